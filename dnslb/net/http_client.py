@@ -10,7 +10,7 @@ import errno
 import os
 import socket
 import ssl
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -141,21 +141,22 @@ class HttpClient:
         head_s_max: float = float("inf"),
         may_connect: bool = True,
         may_repeat: bool = False,
+        on_sent: Callable[[], None] = lambda: None,
     ) -> HttpAnswer:
         """The whole answer, whatever its status. Raises `HttpFailure`.
 
         ``may_connect``: if not, only an open connection is used. ``may_repeat``: the server may get
         the request twice. So it is sent again if the server closes an idle connection at the very
-        moment at which it is used again.
+        moment at which it is used again. ``on_sent`` is called when all of the request has left.
         """
-        exchange = Exchange(request, bytes_max, self._shows_certificate, may_connect)
+        exchange = Exchange(request, bytes_max, self._shows_certificate, may_connect, on_sent)
         with trio.move_on_after(s_max):
             try:
                 return await self._ask(exchange, head_s_max)
             except _Stale:
                 if not may_repeat:
                     raise
-            exchange = Exchange(request, bytes_max, self._shows_certificate, may_connect)
+            exchange = Exchange(request, bytes_max, self._shows_certificate, may_connect, on_sent)
             return await self._ask(exchange, head_s_max)
         what = "answer" if exchange.partial is None else "whole answer"
         raise exchange.failure(TooSlow, f"no {what} within {s_max:g} s")
@@ -233,6 +234,7 @@ class Exchange:
         bytes_max: int,
         shows_certificate: bool,
         may_connect: bool = True,
+        on_sent: Callable[[], None] = lambda: None,
     ) -> None:
         self.status = 0
         self.headers: Mapping[str, str] = {}
@@ -240,6 +242,7 @@ class Exchange:
         self._bytes_max = bytes_max
         self._shows_certificate = shows_certificate
         self._may_connect = may_connect
+        self._on_sent = on_sent
         self._has_connected = self._is_sent = False
         self._streams: list[Any] = []
         self._response: httpx.Response | None = None
@@ -328,6 +331,8 @@ class Exchange:
                     await stream.aclose()
         elif step == "send_request_headers.started" and info["request"].method != b"CONNECT":
             self._is_sent = True
+        elif step == "send_request_body.complete" and self._is_sent:
+            self._on_sent()
 
     @contextmanager
     def _translated(self) -> Iterator[None]:

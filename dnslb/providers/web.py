@@ -62,11 +62,14 @@ async def ask(
     s_max: float,
     bytes_max: int,
     may_connect: bool = True,
+    on_sent: Callable[[], None] = lambda: None,
 ) -> HttpAnswer:
     """As `HttpClient.ask`, and shows request and answer to ``dump``."""
     if dump is not None:
         dump(redactor.request(request.method, str(request.url), request.headers, request.content))
-    answer = await client.ask(request, s_max=s_max, bytes_max=bytes_max, may_connect=may_connect)
+    answer = await client.ask(
+        request, s_max=s_max, bytes_max=bytes_max, may_connect=may_connect, on_sent=on_sent
+    )
     if dump is not None:
         dump(redactor.response(answer.status, answer.headers, answer.body))
     return answer

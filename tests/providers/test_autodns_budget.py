@@ -18,7 +18,8 @@ def budget() -> CallBudget:
 
 
 async def used_at(budget: CallBudget, urgency: Urgency = Urgency.ROUTINE) -> float:
-    assert (await budget.acquire(urgency)).use()
+    with await budget.acquire(urgency) as permit:
+        assert permit.use()
     return trio.current_time()
 
 
@@ -99,7 +100,9 @@ async def test_a_permit_that_is_out_keeps_all_others_waiting(
         nursery.start_soon(other)
         await trio.sleep(1)
         assert permit.use()
-    assert at == pytest.approx([0.4 + 1 + 0.4])
+        await trio.sleep(0.7)
+        permit.give_back()
+    assert at == pytest.approx([0.4 + 1 + 0.7 + 0.4])
 
 
 async def test_what_was_not_used_is_given_back_at_once(

@@ -137,6 +137,7 @@ class AutoDnsGround:
 
     def __init__(self) -> None:
         self.api = AutoDns()
+        self.api.is_in_real_time = True
         self.api.zones.add(
             ZONE,
             [

@@ -69,7 +69,7 @@ class Scene:
 
     def check_pace(self) -> None:
         """Never above what AutoDNS grants, whoever calls; nor above our own rate for long."""
-        at = [seen.at for seen in self.api.seen]
+        at = sorted(seen.at for seen in self.api.seen)
         for first, last in zip(at, at[LIMIT:], strict=False):
             assert last - first > 1.0
         assert len(at) <= RATE * (at[-1] - at[0]) + 2

@@ -13,7 +13,7 @@ from dnslb.net.clock import mono_s
 
 CALLS_PER_S = 2.5
 LAPSE_S = 2.0
-"""A permit that was neither used nor given back for so long binds nobody any more."""
+"""A permit that was not given back for so long binds nobody any more."""
 
 
 class Urgency(Enum):
@@ -26,18 +26,20 @@ class Urgency(Enum):
 
 
 class Permit:
-    """Allows one call. As a context manager, it is given back if it was not used."""
+    """Allows one call. As a context manager, it is given back at the end."""
 
     def __init__(self, budget: CallBudget) -> None:
         self._budget = budget
+        self.is_in_use = False
 
     def use(self) -> bool:
-        """To be called right before the first byte. False if it has lapsed or was used: then
-        nothing may be sent."""
+        """To be called when the call begins. False if it has lapsed or was used: then nothing may
+        be sent."""
         return self._budget._use(self)
 
     def give_back(self) -> None:
-        """Changes nothing if it was used."""
+        """To be called when the request has been sent, or will not be. The wait for the next
+        permit counts from here, since connecting can take longer than that wait."""
         self._budget._give_back(self)
 
     def __enter__(self) -> Self:
@@ -99,7 +101,7 @@ class CallBudget:
             self._wake_next()
 
     def hold(self, seconds: float) -> None:
-        """Gives no permit for this time, because AutoDNS has refused too many calls."""
+        """Gives no permit for this time."""
         self._begin()
         self._due_mono = max(self._due_mono, mono_s() + seconds)
 
@@ -119,14 +121,16 @@ class CallBudget:
             self._waiting[0].woken.set()
 
     def _use(self, permit: Permit) -> bool:
-        if permit is not self._out or mono_s() >= self._lapses_mono:
+        if permit is not self._out or permit.is_in_use or mono_s() >= self._lapses_mono:
             return False
-        self._out = None
-        self._due_mono = max(self._due_mono, mono_s() + self._interval_s)
-        self._wake_next()
+        permit.is_in_use = True
+        self.hold(self._interval_s)
         return True
 
     def _give_back(self, permit: Permit) -> None:
+        if permit.is_in_use:
+            permit.is_in_use = False
+            self.hold(self._interval_s)
         if permit is self._out:
             self._out = None
             self._wake_next()

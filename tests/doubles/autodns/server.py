@@ -56,6 +56,12 @@ class Fault:
     method: str | None = None
 
 
+def _waited_s(stream: trio.SocketStream) -> float:
+    """Since the last byte came: ``tcpi_last_data_recv`` in linux/tcp.h."""
+    info = stream.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 56)
+    return struct.unpack_from("I", info, 52)[0] / 1000
+
+
 class AutoDns:
     """``zones`` is what it serves; tests edit it behind everybody's back."""
 
@@ -82,7 +88,9 @@ class AutoDns:
         self.after: Callable[[Seen], None] = lambda seen: None
         """Called when a request has been carried out, before it is answered."""
         self.port = 0
-        self._granted: dict[str, deque[float]] = {}
+        self._granted: dict[str, list[float]] = {}
+        self.is_in_real_time = False
+        """Then a request counts from when the kernel got it: this process may be busy for long."""
         self._number = 100_000
 
     @property
@@ -151,10 +159,11 @@ class AutoDns:
         headers = {n.decode().lower(): v.decode() for n, v in request.headers}
         target = request.target.decode().removeprefix("/v1")
         peer = stream.socket.getpeername()[0]
+        at = trio.current_time() - (_waited_s(stream) if self.is_in_real_time else 0.0)
         if fault is None or fault.lands:
-            status, answer, extra = self._handle(method, target, headers, body, peer)
+            status, answer, extra = self._handle(method, target, headers, body, peer, at)
         else:
-            self._see(method, target, headers, body)
+            self._see(method, target, headers, body, at)
             status, answer, extra = 0, b"", {}
         if method == "PATCH" and self.zone_s and status == 200:
             zones = len(self.seen[-1].body.get("objects", ())) or 1
@@ -208,22 +217,22 @@ class AutoDns:
                 return fault
         return None
 
-    def _see(self, method: str, target: str, headers: dict[str, str], body: bytes) -> Seen:
-        seen = Seen(
-            method, target, headers, json.loads(body) if body else None, trio.current_time()
-        )
+    def _see(
+        self, method: str, target: str, headers: dict[str, str], body: bytes, at: float
+    ) -> Seen:
+        seen = Seen(method, target, headers, json.loads(body) if body else None, at)
         self.seen.append(seen)
         return seen
 
     # ------------------------------------------------------------------------------------- API
 
     def _handle(
-        self, method: str, target: str, headers: dict[str, str], body: bytes, peer: str
+        self, method: str, target: str, headers: dict[str, str], body: bytes, peer: str, at: float
     ) -> tuple[int, bytes, dict[str, str]]:
-        if self.limiter and not self._grant(peer):
+        if self.limiter and not self._grant(peer, at):
             self.limited += 1
             return 429, b"<html>Too Many Requests</html>", {}
-        seen = self._see(method, target, headers, body)
+        seen = self._see(method, target, headers, body, at)
         self.zones.wall = self.clock() + self.clock_ahead_s
         extra: dict[str, str] = {}
         try:
@@ -277,15 +286,13 @@ class AutoDns:
         self._number += 1
         return f"20261123-app1-{self._number}"
 
-    def _grant(self, peer: str) -> bool:
+    def _grant(self, peer: str, at: float) -> bool:
         """Three in any second, refused ones not counted."""
-        granted, now = self._granted.setdefault(peer, deque()), trio.current_time()
+        granted = self._granted.setdefault(peer, [])
         # A clock's rounding is no offence.
-        while granted and granted[0] <= now - WINDOW_S + 1e-6:
-            granted.popleft()
-        if len(granted) >= LIMIT:
+        if sum(at - WINDOW_S + 1e-6 < one <= at for one in granted[-100:]) >= LIMIT:
             return False
-        granted.append(now)
+        granted.append(at)
         return True
 
     def _check_headers(self, seen: Seen) -> None:
