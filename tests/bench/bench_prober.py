@@ -1,14 +1,16 @@
 """What the prober costs, beside the least that trio needs to make the same connections.
 
-    python tests/bench/bench_prober.py [--http] [--seconds S] [--interval S] [--rates R ...]
+    python tests/bench/bench_prober.py [--http | --held] [--seconds S] [--interval S] [--rates R ...]
 
 Rows: ``bare`` is one task that connects, waits until writable and closes, one after another, at
 the given rate; with ``--http`` it also sends a request and reads the answer. ``task`` starts a task
-with a time-out for each. ``prober`` is dnslb's, with one endpoint a check (rate × interval of
+with a time-out for each. ``epoll`` makes the same calls without trio, many at a time: nearly all of
+that is the kernel. ``prober`` is dnslb's, with one endpoint a check (rate × interval of
 them), state, votes and reports included. Costs are processor time of this process, kernel included,
 per check. ``gap`` is between two starts of one endpoint, as a multiple of its interval. Targets are
-on loopback, served by one process of its own. Last comes what connections cost that are held, and
-all lost at once.
+on loopback, served by one process of its own. With ``--http`` it closes each connection. With
+``--held`` it keeps them open, and each endpoint has an address of its own, so the prober holds a
+connection to each. Last comes what connections cost that are held, and all lost at once.
 """
 
 from __future__ import annotations
@@ -49,6 +51,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 SECONDS_MAX = 60.0
 RATE_MAX = 30_000
 WARM_UP_S = 2.5
+BATCH = 50
+Protocol = Literal["tcp", "http"]
 
 LISTENER = r"""
 import socket, sys
@@ -71,6 +75,35 @@ while True:
         connection.close()
 """
 
+KEEPING_SERVER = r"""
+import os, select, socket
+listener = socket.socket()
+listener.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"lo")  # all of 127/8, nothing else
+listener.bind(("", 0))
+listener.listen(4096)
+print(listener.getsockname()[1], flush=True)
+answer = (
+    b"HTTP/1.1 200 OK\r\nServer: bench\r\nDate: Thu, 01 Jan 2026 00:00:00 GMT\r\n"
+    b"Content-Type: text/plain\r\nContent-Length: 2\r\nConnection: %b\r\n\r\nok"
+)
+epoll = select.epoll()
+epoll.register(listener, select.EPOLLIN)
+while True:
+    for fd, _ in epoll.poll():
+        if fd == listener.fileno():
+            epoll.register(listener.accept()[0].detach(), select.EPOLLIN)
+            continue
+        try:
+            request = os.read(fd, 4096)
+            stays = b"keep-alive" in request
+            if request:
+                os.write(fd, answer % (b"keep-alive" if stays else b"close"))
+        except ConnectionError:
+            stays = False
+        if not stays:
+            os.close(fd)
+"""
+
 
 class Cost(NamedTuple):
     """Of one run: checks made, processor seconds, wall seconds."""
@@ -91,8 +124,8 @@ class Cost(NamedTuple):
 @contextlib.contextmanager
 def target(does: str = "close") -> Iterator[tuple[int, subprocess.Popen[str]]]:
     """The port of a process that accepts, and closes; or it ``does`` "keep" connections, or answers
-    "http" before."""
-    command = [sys.executable, "-S", "-c", LISTENER, does]
+    "http" before, or answers and has them "held"."""
+    command = [sys.executable, "-S", "-c", KEEPING_SERVER if does == "held" else LISTENER, does]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         try:
@@ -138,6 +171,30 @@ async def bare(port: int, protocol: str, rate: int, seconds: float, *, tasks: bo
     return Cost(count, time.process_time() - cpu_s, trio.current_time() - start_at)
 
 
+def bare_epoll(port: int, protocol: str, rate: int, seconds: float) -> Cost:
+    count = int(rate * seconds) // BATCH * BATCH
+    start_at, cpu_s = time.monotonic(), time.process_time()
+    with select.epoll() as epoll:
+        for number in range(0, count, BATCH):
+            time.sleep(max(0.0, start_at + number / rate - time.monotonic()))
+            socks = {}
+            for _ in range(BATCH):
+                sock = socket.socket(socket.AF_INET, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
+                sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+                sock.connect_ex(("127.0.0.1", port))
+                epoll.register(sock, select.EPOLLOUT)
+                socks[sock.fileno()] = sock
+            while socks:
+                for fd, events in epoll.poll():
+                    if protocol == "http" and events == select.EPOLLOUT:
+                        socks[fd].send(REQUEST)
+                        epoll.modify(fd, select.EPOLLIN)
+                    else:
+                        assert protocol == "tcp" or socks[fd].recv(4096)
+                        socks.pop(fd).close()
+    return Cost(count, time.process_time() - cpu_s, time.monotonic() - start_at)
+
+
 class Noting(Checker[Probe]):
     """Checks that note when each starts."""
 
@@ -155,21 +212,20 @@ class Noting(Checker[Probe]):
 
 
 def endpoints(
-    port: int, count: int, interval_s: float, protocol: Literal["tcp", "http"] = "tcp"
+    port: int, count: int, interval_s: float, protocol: Protocol = "tcp", *, apart: bool = False
 ) -> MonitorList:
-    """``count`` different monitors of the one listener."""
+    """``count`` different monitors of the one listener; ``apart``: each at another address."""
+    hosts = (f"127.1.{n // 250}.{n % 250 + 1}" if apart else "127.0.0.1" for n in range(count))
     return MonitorList(
         tuple(
-            Monitor(protocol, "127.0.0.1", port, interval_s=interval_s, host_header=f"n{number}")
-            for number in range(count)
+            Monitor(protocol, host, port, interval_s=interval_s, host_header=f"n{number}")
+            for number, host in enumerate(hosts)
         ),
         (),
     )
 
 
-async def probed(
-    port: int, protocol: Literal["tcp", "http"], rate: int, seconds: float, interval_s: float
-) -> tuple[Cost, str]:
+async def probed(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
     gaps: list[float] = []
 
     def noting(nursery: trio.Nursery, trust: Trust, wake: Callable[[], None]) -> Noting:
@@ -178,7 +234,7 @@ async def probed(
         return checks
 
     prober = Prober("bench", open_checks=noting)
-    watched = Watchable(endpoints(port, int(rate * interval_s), interval_s, protocol))
+    watched = Watchable(monitors)
     reports: list[Report] = []
 
     async def deliver(report: Report) -> None:
@@ -186,6 +242,8 @@ async def probed(
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, deliver, watched)
+        while not (reports and reports[-1].complete):
+            await trio.sleep(0.1)
         await trio.sleep(WARM_UP_S)
         gaps.clear()
         checks, skipped = prober.counts.started, prober.counts.skipped
@@ -196,13 +254,14 @@ async def probed(
             time.process_time() - cpu_s,
             trio.current_time() - start_at,
         )
+        held = prober.held
         nursery.cancel_scope.cancel()
     gaps.sort()
     note = (
         f"gap p50 {gaps[len(gaps) // 2]:.3f}  p99 {gaps[len(gaps) * 99 // 100]:.3f}  "
         f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped - skipped}  "
         f"not good {prober.counts.started - prober.counts.good - prober.in_flight}  "
-        f"in flight at most {prober.counts.in_flight_peak}"
+        f"in flight at most {prober.counts.in_flight_peak}  held {held}"
     )
     return cost, note
 
@@ -267,23 +326,27 @@ def row(rate: int, name: str, cost: Cost, base: Cost | None, note: str = "") -> 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--http", action="store_true", help="instead of tcp checks")
+    parser.add_argument("--held", action="store_true", help="http, and connections are held")
     parser.add_argument("--seconds", type=float, default=4.0)
     parser.add_argument("--interval", type=float, default=1.0)
     parser.add_argument("--rates", type=int, nargs="+", default=[1000, 2000, 4000, 8000, 12000])
     wanted = parser.parse_args()
     seconds = min(wanted.seconds, SECONDS_MAX)
-    protocol: Literal["tcp", "http"] = "http" if wanted.http else "tcp"
-    with target(protocol) as (port, _):
+    protocol: Protocol = "http" if wanted.http or wanted.held else "tcp"
+    raise_descriptor_limit()
+    with target("held" if wanted.held else protocol) as (port, _):
         for rate in (min(rate, RATE_MAX) for rate in wanted.rates):
             base = trio.run(functools.partial(bare, port, protocol, rate, seconds, tasks=False))
             row(rate, "bare", base, None)
             task = trio.run(functools.partial(bare, port, protocol, rate, seconds, tasks=True))
             row(rate, "task", task, base)
-            cost, note = trio.run(probed, port, protocol, rate, seconds, wanted.interval)
+            row(rate, "epoll", bare_epoll(port, protocol, rate, seconds), base)
+            count = int(rate * wanted.interval)
+            monitors = endpoints(port, count, wanted.interval, protocol, apart=wanted.held)
+            cost, note = trio.run(probed, monitors, seconds)
             row(rate, "prober", cost, base, note)
     pieces = ", ".join(f"{name} {ms:.1f} ms" for name, ms in adoption_ms(10_000).items())
     print(f"10,000 monitors: {pieces}")
-    raise_descriptor_limit()
     print(trio.run(held_costs, min(10_000, resource.getrlimit(resource.RLIMIT_NOFILE)[0] - 100)))
     print(f"peak memory {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024:.0f} MB")
 

@@ -26,7 +26,6 @@ FORM_TRIES_MAX = 50
 _DNSLB = (sys.executable, "-c", "from dnslb.cli.main import cli; cli()")
 _SBIN = "/usr/sbin:/usr/local/sbin"
 _APPARMOR = Path("/etc/apparmor.d/usr.sbin.named")
-_TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _HEAD = f"$TTL {TTL_S}\n@ SOA ns1 hostmaster 1 3600 900 604800 60\n@ NS ns1\nns1 A 127.0.0.1\n"
 
 
@@ -125,8 +124,13 @@ class Program:
         return (self.directory / "log").read_text(errors="replace")[-3000:]
 
     @property
+    def pids(self) -> list[int]:
+        """In the order of `commands`."""
+        return [process.pid for process in self._processes]
+
+    @property
     def cpu_s(self) -> float:
-        return sum(cpu_s(process.pid) for process in self._processes)
+        return sum(map(cpu_s, self.pids))
 
     @property
     def resident_mb(self) -> float:
@@ -136,14 +140,26 @@ class Program:
 
 def cpu_s(pid: int) -> float:
     """Processor time of a process, with that of its threads that have ended."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / _TICKS_PER_S
+    # As clock_getcpuclockid(3) makes it. /proc/PID/stat counts only in steps of 10 ms.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def _first_version(*command: str) -> str:
     done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=10)
     found = re.search(r"\d+\.\d+[\w.+~-]*", done.stdout + done.stderr)
     return found[0] if found else "unknown"
+
+
+class Bare(Program):
+    """`bare_checker.py`: what no program can be better than."""
+
+    title = "bare checker"
+
+    def commands(self) -> list[list[str]]:
+        program, task = Path(__file__).with_name("bare_checker.py"), self.task
+        arguments = [program, self.port, task.port, task.interval_s]
+        arguments += [",".join(site.addresses) for site in task.sites]
+        return [[sys.executable, "-I", "-S", *map(str, arguments)]]
 
 
 class Dnslb(Program):
