@@ -110,6 +110,7 @@ class RaftNode:
         self.removed_members: dict[str, str] = {}
         self._dialled: Configuration | None = None
         self._awaited: trio.Event | None = None
+        self._snapshot_wanted = trio.lowlevel.ParkingLot()
         self._sleep = trio.CancelScope()
         self._last = clock.now()
         self._renewal_at = self._last.mono + RENEWAL_S
@@ -143,11 +144,15 @@ class RaftNode:
     async def _keep_log_short(self) -> None:
         """Takes snapshots. A thread encodes them: a large state would delay heartbeats."""
         while True:
-            while not (self.member.settings.compacts_in_background and self.member.is_snapshot_due):
-                await self.wait_event()
+            while not self._is_snapshot_due:
+                await self._snapshot_wanted.park()
             draft = self.member.draft()
             state = await trio.to_thread.run_sync(draft.encode, abandon_on_cancel=True)
             self._apply(self.member.compact(draft, state, self._now()))
+
+    @property
+    def _is_snapshot_due(self) -> bool:
+        return self.member.settings.compacts_in_background and self.member.is_snapshot_due
 
     def _schedule_tick(self) -> None:
         due, latest = self.member.deadline() + TICK_DELAY_S, self._last.mono + IDLE_S_MAX
@@ -176,6 +181,8 @@ class RaftNode:
         if self._awaited is not None:
             self._awaited.set()
             self._awaited = None
+        if self._is_snapshot_due:
+            self._snapshot_wanted.unpark()
         self._schedule_tick()
         self._on_change()
 
