@@ -55,9 +55,9 @@ class Answer(NamedTuple):
 _PLAIN = HttpOptions()
 
 
-def _request(target: str, authority: str, options: HttpOptions, keeps: bool) -> bytes:
+def _header_lines(options: HttpOptions, keeps: bool) -> str:
+    """All but Host."""
     headers = {
-        "Host": authority,
         "User-Agent": f"dnslb/{__version__}",
         "Accept": "*/*",
         "Connection": "keep-alive" if keeps else "close",
@@ -68,8 +68,15 @@ def _request(target: str, authority: str, options: HttpOptions, keeps: bool) -> 
         ours = {name.lower(): name for name in headers}
         for name, value in options.headers:
             headers[ours.get(name.lower(), name)] = value.value
-    lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-    return f"{options.method} {target} HTTP/1.1\r\n{lines}\r\n".encode()
+    return "".join(f"{name}: {value}\r\n" for name, value in headers.items())
+
+
+_PLAIN_LINES = _header_lines(_PLAIN, False), _header_lines(_PLAIN, True)
+
+
+def _request(target: str, authority: str, options: HttpOptions, keeps: bool) -> bytes:
+    lines = _PLAIN_LINES[keeps] if options is _PLAIN else _header_lines(options, keeps)
+    return f"{options.method} {target} HTTP/1.1\r\nHost: {authority}\r\n{lines}\r\n".encode()
 
 
 class Exchange:
@@ -202,7 +209,9 @@ class Exchange:
 
     def _expects(self, status: int) -> bool:
         expect = self._expect
-        return any(expect[i] <= status <= expect[i + 1] for i in range(0, len(expect), 2))
+        return expect[0] <= status <= expect[1] or any(
+            expect[i] <= status <= expect[i + 1] for i in range(2, len(expect), 2)
+        )
 
     def _read_body(self, status: int, headers: dict[bytes, bytes]) -> Generator[None, None, bytes]:
         """Its first `SEARCHED_BYTES_MAX` bytes, or as many as arrive (RFC 9112 6.3)."""

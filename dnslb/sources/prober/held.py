@@ -145,7 +145,7 @@ class Visit(Generic[K]):
         self.keeps = keeps
         self.began_at = now
         self.beside = state.sock
-        self.is_again = state.again == monitor
+        self.is_again = state.again is not None and state.again == monitor
         self.has_ended = False
         self.is_delayed = self.is_trial = False
         self.delayed_s = 0.0
@@ -290,7 +290,8 @@ class HeldConnections(Generic[K]):
         if visit.is_again and healthy is not None:
             state.again = None
         if healthy:
-            state.failing.discard(monitor)
+            if state.failing:  # to hash a monitor takes long
+                state.failing.discard(monitor)
             if visit.is_again:
                 self._leave_alone(state, REFUSAL)
             elif visit.has_made_room:
