@@ -153,6 +153,30 @@ def test_every_endpoint_keeps_its_cadence_and_turns_are_spread() -> None:
     assert world.schedule.counts.skipped == 0
 
 
+def moments_of(world: World, after: float) -> Counter[float]:
+    """How many checks begin at each instant of the second that follows."""
+    world.run_until(after + 1.0)
+    every = (at for starts in world.starts.values() for at in starts)
+    return Counter(round(at, 2) for at in every if after <= at < after + 1.0)
+
+
+@pytest.mark.parametrize("share", [None, 0.0, 1 / 2, 1 / 3, 2 / 3, 3 / 5])
+def test_few_endpoints_wake_the_event_loop_four_times_a_second(share: float | None) -> None:
+    monitors = [tcp(n) for n in range(1, 67)]
+    world = World(monitor_list(*monitors), good, at=0.03)
+    if share is not None:
+        world.schedule.share_turns(share, 0.0, world.now)
+    moments = moments_of(world, 10.015)
+    assert len(moments) == 4
+    assert max(moments.values()) < 20
+
+
+def test_few_checks_of_one_server_stay_spread() -> None:
+    monitors = [Monitor("http", "192.0.2.1", 80, f"/{n}") for n in range(66)]
+    moments = moments_of(World(monitor_list(*monitors), good), 10.05)
+    assert max(moments.values()) <= 8
+
+
 @pytest.mark.parametrize("interval_s", [1.0, 5.0])
 def test_agents_check_each_endpoint_one_after_the_other(interval_s: float) -> None:
     """Their own clocks have nothing in common, and one of them began alone."""
@@ -750,7 +774,7 @@ def test_what_others_have_told_is_not_told_again(answers: Answer) -> None:
     assert [votes for at, votes, _ in world.news if at > 10.5] == [bytes([DOWN])]
 
 
-@pytest.mark.parametrize(("monitors", "least", "most"), [(50, 40, 40), (5000, 10, 20)])
+@pytest.mark.parametrize(("monitors", "least", "most"), [(100, 40, 40), (5000, 10, 20)])
 def test_the_more_monitors_the_fewer_lost_packets_are_told(
     monitors: int, least: int, most: int
 ) -> None:
