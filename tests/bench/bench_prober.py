@@ -1,6 +1,6 @@
 """What the prober costs, beside the least that trio needs to make the same connections.
 
-    python tests/bench/bench_prober.py [--http | --held] [--seconds S] [--interval S] [--rates R ...]
+    python tests/bench/bench_prober.py [--http|--held] [--seconds S] [--interval S] [--rates R ...]
 
 Rows: ``bare`` is one task that connects, waits until writable and closes, one after another, at
 the given rate; with ``--http`` it also sends a request and reads the answer. ``task`` starts a task
@@ -235,15 +235,15 @@ async def probed(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
 
     prober = Prober("bench", open_checks=noting)
     watched = Watchable(monitors)
-    reports: list[Report] = []
+    has_checked_all = trio.Event()
 
     async def deliver(report: Report) -> None:
-        reports.append(report)
+        if report.complete and report.votes:
+            has_checked_all.set()
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(prober.run, deliver, watched)
-        while not (reports and reports[-1].complete):
-            await trio.sleep(0.1)
+        await has_checked_all.wait()
         await trio.sleep(WARM_UP_S)
         gaps.clear()
         checks, skipped = prober.counts.started, prober.counts.skipped
