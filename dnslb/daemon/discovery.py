@@ -33,8 +33,6 @@ LOOK_S = 1.0
 STORE_S_MAX = 15.0
 LOOKUPS_MAX = 20
 """At once."""
-TURN_MAX = 1000
-"""Targets that are made in one turn of the event loop: there may be very many."""
 T = TypeVar("T")
 
 
@@ -151,17 +149,15 @@ class Discovery:
         async with trio.open_nursery() as nursery:
             for name, lookup in lookups.items():
                 nursery.start_soon(find, name, lookup)
-        targets: dict[Target, None] = {}
-        for name, target in rows:
-            for host in found[name] if name else (target.host,):
-                targets[target._replace(host=host)] = None
-                if not len(targets) % TURN_MAX:
-                    await trio.lowlevel.checkpoint()
+        hosts = {row: found[row.name] if row.name else (row.target.host,) for row in rows}
+        # Counted before they are made: there may be very many.
+        here = sum(map(len, hosts.values()))
         others = sum(len(there) for other, there in self.in_force.items() if other != place)
-        for count, most in ((len(targets), ADDRESSES_MAX), (len(targets) + others, ENDPOINTS_MAX)):
+        for count, most in ((here, ADDRESSES_MAX), (here + others, ENDPOINTS_MAX)):
             if count > most:
                 return (), [f"with {place} there are {count} endpoints, more than {most}"]
-        return tuple(targets), problems
+        targets = (row.target._replace(host=host) for row, some in hosts.items() for host in some)
+        return tuple(dict.fromkeys(targets)), problems
 
     async def _rows(self, place: str) -> tuple[Sequence[ListedTarget], list[str]]:
         """What is listed there, before names are looked up. Raises `DnslbError`."""

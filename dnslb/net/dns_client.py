@@ -20,6 +20,10 @@ from dnslb.net.dns_wire import (
     Response,
     read,
 )
+from dnslb.net.turns import wait_turn
+
+_RECORD_BYTES_MIN = 16
+"""An A record whose name is a pointer."""
 
 
 async def ask_by_udp(address: str, port: int, request: Request) -> Response:
@@ -45,7 +49,9 @@ async def ask_by_tcp(address: str, port: int, request: Request) -> Response:
     try:
         messages = MessageStream(stream)
         await messages.send([request.wire])
-        return read(await messages.receive(), request, ignore_trailing=True)
+        wire = await messages.receive()
+        await wait_turn(len(wire) // _RECORD_BYTES_MIN)
+        return read(wire, request, ignore_trailing=True)
     finally:
         await trio.aclose_forcefully(stream)
 

@@ -8,6 +8,7 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar
 from dnslb.errors import SourceError
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.net.clock import Clock
+from dnslb.net.turns import wait_turn
 
 TTL_S_MIN, TTL_S_MAX = 5.0, 300.0
 RETRY_S = 5.0
@@ -125,6 +126,7 @@ class Lookup(Generic[T]):
             else:
                 self.problem = "" if answer.records else "has no records"
             if answer.records:
+                await wait_turn(len(answer.records))
                 self._add(answer)
             ttl_s = min(max(TTL_S_MIN, answer.ttl_s), TTL_S_MAX)
             self.due_mono = self._clock.now().mono + ttl_s

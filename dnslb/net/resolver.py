@@ -28,6 +28,7 @@ from dnslb.net.dns_wire import (
 )
 from dnslb.net.lookup import Answer, LookupFailed, Service
 from dnslb.net.resolv_conf import ResolvConf, read_hosts, read_resolv_conf
+from dnslb.net.turns import wait_turn
 
 T = TypeVar("T")
 _Address = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -36,6 +37,8 @@ ALIASES_MAX = 16
 """In a row."""
 PAUSE_S, PAUSE_S_MAX = 0.1, 2.0
 """Between two rounds of questions to servers that do not answer; it doubles each time."""
+TURN_MAX = 500
+"""Addresses that become text in one turn of the event loop: one of IPv6 takes 10 µs."""
 
 
 class _Found(NamedTuple):
@@ -83,7 +86,7 @@ class SystemResolver:
         return answer if answer.records else Answer(listed)
 
     async def _find_addresses(self, conf: ResolvConf, name: str) -> Answer[str]:
-        found: list[_Address] = []
+        found: list[bytes] = []
         ttls: list[float] = []
         errors: dict[str, LookupFailed] = {}
 
@@ -94,7 +97,7 @@ class SystemResolver:
                 errors[rtype] = error
                 return
             if answer is not None:
-                found.extend(map(ipaddress.ip_address, answer.rdatas))
+                found.extend(answer.rdatas)
                 ttls.append(answer.ttl)
 
         async with trio.open_nursery() as nursery:
@@ -102,10 +105,7 @@ class SystemResolver:
                 nursery.start_soon(ask, rtype)
         if errors and not found:
             raise errors[min(errors)]
-        if unusable := next(filter(_is_unusable, found), None):
-            raise LookupFailed(f"has the address {unusable}, which nobody can reach")
-        await trio.lowlevel.checkpoint()  # there may be thousands
-        records = tuple(sorted(map(str, found)))
+        records = tuple(sorted(await _to_texts(found)))
         return Answer(records, min(ttls), "".join(errors)) if records else Answer(())
 
     async def find_services(self, name: str) -> Answer[Service]:
@@ -247,6 +247,18 @@ def _followed(response: Response, name: str, rtype: str) -> _Found | None:
         ttls.append(alias.ttl)
         owner = alias.rdatas[0].lower()
     raise _Unusable("with a circle of aliases")
+
+
+async def _to_texts(rdatas: list[bytes]) -> list[str]:
+    """Of A and AAAA records. Raises `LookupFailed` for an address that nobody can reach."""
+    texts: list[str] = []
+    for first in range(0, len(rdatas), TURN_MAX):
+        await wait_turn(len(rdatas))
+        for ip in map(ipaddress.ip_address, rdatas[first : first + TURN_MAX]):
+            if _is_unusable(ip):
+                raise LookupFailed(f"has the address {ip}, which nobody can reach")
+            texts.append(str(ip))
+    return texts
 
 
 def _to_service(rdata: bytes) -> Service:

@@ -1,6 +1,6 @@
 """What tests use of `net`."""
 
-from dnslb.net import files, listeners, resolver, tls
+from dnslb.net import dns_client, files, listeners, resolver, tls
 from dnslb.net.clock import (
     Backoff,
     Clock,

@@ -207,3 +207,17 @@ async def test_a_file_that_is_no_list_gets_a_sentence(
         path.write_bytes(content)
     with pytest.raises(InvalidValue, match=why):
         await look(TargetFile(str(path)), 2)
+
+
+async def test_too_many_addresses_change_nothing(stage: Stage, autojump_clock: MockClock) -> None:
+    many = tuple(f"198.18.{n // 250}.{n % 250}" for n in range(500))
+    stage.records.addresses |= {NAME: (A,), "web1.example": many, "web2.example": many}
+    stage.records.services = (Service("web1.example", 80, 0), Service("web2.example", 80, 0))
+    stage.discovery.lead(True)
+    await trio.sleep(2)
+    assert len(stage.discovery.in_force[SRV]) == 1000
+    assert not stage.row
+    stage.records.addresses["web2.example"] = (*many, B)
+    await trio.sleep(61)
+    assert "1001 endpoints" in stage.row
+    assert stage.hosts(SRV) == set(many)

@@ -1,0 +1,168 @@
+"""For how long the event loop stands still when a name leads to 100,000 addresses.
+
+    python tests/bench/bench_discovery.py [--seconds S]
+
+An SRV record has some targets, and each of them has many addresses. That is too many, so dnslb
+refuses them, but it asks again whenever their TTL of 5 s has passed. ``bare`` fetches the same
+answers as often, and does not read them. The figure is the longest turn of the event loop; its
+processor time is the same on a busy machine. Goal: 50 ms. The name server is on loopback.
+"""
+
+from __future__ import annotations
+
+import argparse
+import gc
+import multiprocessing
+import socket
+import socketserver
+import struct
+import sys
+import threading
+import time
+from collections.abc import Awaitable, Callable
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import trio
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
+
+from tests.bench.side_by_side.observer import make_query
+from tests.build.daemon import GC_THRESHOLDS, ActiveAlerts, Discovery
+from tests.build.model import ANY_ADDRESS, EndpointSource, Found, LoadBalancer, Settings
+from tests.build.net import Clock, ResolvConf, SystemResolver
+from tests.decide.world import World, endpoint, settings
+from tests.system.ports import HOST, free_port
+
+TTL_S, AT_ONCE, SECONDS_MAX = 5, 20, 25.0
+A, AAAA, SRV = 1, 28, 33
+
+
+class Shape(NamedTuple):
+    """So many targets, each with so many addresses of each family. A message has 64 kB."""
+
+    targets: int
+    ipv4: int
+    ipv6: int
+
+
+SHAPES = Shape(25, 4000, 0), Shape(25, 2000, 2000), Shape(100, 1000, 0), Shape(1000, 100, 0)
+
+
+def serve(port: int, shape: Shape) -> None:
+    """A name server. By UDP it only says that the answer is too long."""
+    rdatas = {
+        A: [bytes([198, 18]) + n.to_bytes(2) for n in range(shape.ipv4)],
+        AAAA: [bytes.fromhex("20010db8") + (n + 1).to_bytes(12) for n in range(shape.ipv6)],
+        SRV: [struct.pack("!3H", 0, 0, 80) + b"\4h%03d\4test\0" % n for n in range(shape.targets)],
+    }
+    records = {
+        rtype: b"".join(struct.pack("!3HIH", 0xC00C, rtype, 1, TTL_S, len(r)) + r for r in some)
+        for rtype, some in rdatas.items()
+    }
+
+    def answer(query: bytes, *, is_whole: bool) -> bytes:
+        question = query[12 : query.index(0, 12) + 5]
+        rtype = int.from_bytes(question[-4:-2])
+        flags, count = (0x8180, len(rdatas[rtype])) if is_whole else (0x8380, 0)
+        head = query[:2] + struct.pack("!5H", flags, 1, count, 0, 0)
+        return head + question + (records[rtype] if is_whole else b"")
+
+    class Stream(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            if query := self.rfile.read(int.from_bytes(self.rfile.read(2))):
+                wire = answer(query, is_whole=True)
+                self.wfile.write(len(wire).to_bytes(2) + wire)
+
+    class Server(socketserver.ThreadingTCPServer):
+        request_queue_size = 128
+
+    threading.Thread(target=Server((HOST, port), Stream).serve_forever, daemon=True).start()
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as udp:
+        udp.bind((HOST, port))
+        while True:
+            query, client = udp.recvfrom(512)
+            udp.sendto(answer(query, is_whole=False), client)
+
+
+class Turns(trio.abc.Instrument):
+    """The longest time between two looks of the event loop for input."""
+
+    def __init__(self) -> None:
+        self.longest_s = self.longest_cpu_s = 0.0
+        self.after_io_wait(0.0)
+
+    def after_io_wait(self, timeout: float) -> None:
+        self._began = time.perf_counter(), time.thread_time()
+
+    def before_io_wait(self, timeout: float) -> None:
+        self.longest_s = max(self.longest_s, time.perf_counter() - self._began[0])
+        self.longest_cpu_s = max(self.longest_cpu_s, time.thread_time() - self._began[1])
+
+
+async def bare(port: int, shape: Shape, seconds: float) -> None:
+    async def fetch(count: int) -> None:
+        query = make_query("h000.test", 0)
+        for _ in range(count):
+            async with await trio.open_tcp_stream(HOST, port) as stream:
+                await stream.send_all(len(query).to_bytes(2) + query)
+                while await stream.receive_some():
+                    pass
+
+    with trio.move_on_after(seconds):
+        while True:
+            async with trio.open_nursery() as nursery:
+                for first in range(AT_ONCE):
+                    nursery.start_soon(fetch, len(range(first, shape.targets, AT_ONCE)))
+            await trio.sleep(TTL_S)
+
+
+async def discover(port: int, alerts: ActiveAlerts, seconds: float) -> None:
+    def tell(found: Found) -> None:
+        raise SystemExit("the addresses were accepted")
+
+    discovery = Discovery(Clock(), alerts, tell, lambda: SystemResolver(ResolvConf((HOST,)), port))
+    source = EndpointSource("srv://_x._tcp.web.test", (endpoint(f"tcp://{ANY_ADDRESS}:80"),))
+    discovery.configure(Settings((LoadBalancer("www.example", (), sources=(source,)),)))
+    discovery.lead(True)
+    with trio.move_on_after(seconds):
+        await discovery.run()
+
+
+def measure(title: str, work: Callable[[float], Awaitable[None]], seconds: float) -> None:
+    turns, cpu_s = Turns(), time.process_time()
+    trio.run(work, seconds, instruments=[turns])
+    print(
+        f"  {title:6} longest turn {turns.longest_s * 1e3:5.0f} ms, "
+        f"{turns.longest_cpu_s * 1e3:4.0f} ms of CPU; "
+        f"{(time.process_time() - cpu_s) / seconds:4.0%} of a core",
+        flush=True,
+    )
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("--seconds", type=float, default=14.0, help="for each shape")
+    seconds = min(parser.parse_args().seconds, SECONDS_MAX)
+    gc.freeze()  # as the daemon does
+    gc.set_threshold(*GC_THRESHOLDS)
+    for shape in SHAPES:
+        print(f"{shape.targets} targets with {shape.ipv4} IPv4 and {shape.ipv6} IPv6 addresses")
+        port, alerts = free_port(), ActiveAlerts(lambda: 0.0, lambda: None)
+        server = multiprocessing.Process(target=serve, args=(port, shape), daemon=True)
+        server.start()
+        try:
+            time.sleep(0.5)
+            measure("bare", partial(bare, port, shape), TTL_S)
+            measure("dnslb", partial(discover, port, alerts), seconds)
+        finally:
+            server.kill()
+            server.join()
+        rows = alerts.added_to(World(settings()).start().status).attention
+        if not any("100000 endpoints" in row.sentence for row in rows):
+            raise SystemExit(f"not all addresses were found: {[row.sentence for row in rows]}")
+
+
+if __name__ == "__main__":
+    main()
