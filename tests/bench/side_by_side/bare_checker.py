@@ -13,7 +13,8 @@ import socket
 import sys
 import time
 
-TIMEOUT_S = 1.0
+TIMEOUT_S = 0.99
+"""So that a check has ended before the next one begins."""
 TURNS = 10
 """In each interval: checks begin together, as those of dnslb do."""
 REQUEST = b"GET /healthz HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"
