@@ -72,6 +72,7 @@ def test_where_there_are_many_checks_they_leave_no_port_occupied(leaves_port: bo
     with socket.socket() as listener, socket.socket() as sock, socket.socket() as successor:
         listener.bind((LOOPBACK, 0))
         listener.listen()
+        sock.bind((LOOPBACK, 0))  # connect() may choose a port that other connections have, too
         sock.connect(listener.getsockname())
         own = sock.getsockname()
         accepted, _ = listener.accept()

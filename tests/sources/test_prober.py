@@ -294,6 +294,7 @@ async def test_a_mass_failure_is_told_at_a_bounded_rate(autojump_clock: MockCloc
 
 async def test_another_list_is_answered_at_once(autojump_clock: MockClock) -> None:
     scene = Scene(tcp(1), tcp(2))
+    scene.takes_s = 0.01
     async with scene.probed():
         await trio.sleep(5)
         scene.monitors.set(MonitorList((tcp(3), tcp(2))))
