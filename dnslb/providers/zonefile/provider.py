@@ -11,6 +11,7 @@ import hashlib
 import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
@@ -148,7 +149,8 @@ class ZoneFileProvider:
         self._revising = threading.Semaphore(2)
         self._writers = trio.CapacityLimiter(32)
         self._syncs = DirectorySync()
-        self._search = ZoneSearch(self._in_thread)
+        # Not behind the readings, which wait for it.
+        self._search = ZoneSearch(partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1)))
 
     def _watch_loading(self, ask: Ask) -> LoadedWatch:
         def waits(zone: str) -> bool:
@@ -465,12 +467,10 @@ class ZoneFileProvider:
         revised = with_notes(revised, plan)
         self._versions.note_lifted(plan.zone, limits_passed(plan))
         lifted = self._versions.lifted(plan.zone)
-        text = revised.text
+        text, before = revised.text, known.text.text
         for change in plan.changes:
             if change.after is not None:
-                refuse_unservable(
-                    change.after, change.before, known.text.text, path, plan.changes, lifted
-                )
+                refuse_unservable(change.after, change.before, before, path, plan.changes, lifted)
         refuse_many_types(known.text, revised, {c.key.name for c in plan.changes}, path)
         new = replace(known, text=revised, derived=True)
         if len(text) <= FULL_CHECK_BYTES_MAX:

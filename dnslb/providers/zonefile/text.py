@@ -122,7 +122,7 @@ class ZoneText(NamedTuple):
 
     @property
     def text(self) -> str:
-        return "".join(entry.text for entry in self.entries)
+        return "".join([entry.text for entry in self.entries])
 
     @property
     def records(self) -> list[Entry]:
