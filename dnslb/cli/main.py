@@ -7,6 +7,7 @@ Every error, wrong usage included, is a message on standard error and exit code 
 from __future__ import annotations
 
 import errno
+import gc
 import importlib
 import os
 import sys
@@ -17,6 +18,13 @@ from dnslb import __version__
 from dnslb.config.findings import ConfigProblems, found, similar
 from dnslb.errors import DnslbError
 
+GC_THRESHOLDS = (10_000, 2, 100)
+"""Thresholds of the garbage collector. With Python's own, a change of 10,000 zones causes full
+collections that stall the event loop for 0.2 s and more. With these they are rarer."""
+SWITCH_S = 0.001
+"""How long a thread waits for the interpreter lock while another one computes. It does so after
+each system call: with Python's 5 ms, to replace a zone file took 0.1 s beside a busy event loop."""
+
 
 def cli() -> None:
     """The console script. Exits with the code that the command or the daemon returns."""
@@ -24,6 +32,8 @@ def cli() -> None:
         from dnslb.cli.process_one import stay_behind  # noqa: PLC0415 - lazy: in containers alone
 
         stay_behind()
+    gc.set_threshold(*GC_THRESHOLDS)
+    sys.setswitchinterval(SWITCH_S)
     sys.exit(run(sys.argv[1:]))
 
 

@@ -31,9 +31,6 @@ from dnslb.net.sdnotify import Notifier
 log = logging.getLogger(__name__)
 
 EXIT_S_MAX = 4.8
-GC_THRESHOLDS = (1_000, 5, 500)
-"""Thresholds of the garbage collector. With Python's own, a change of 10,000 zones causes full
-collections that stall the event loop for 0.2 s and more. With these they are rarer."""
 LAST_WORDS_S_MAX = 0.1
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
@@ -101,7 +98,6 @@ async def _tell_ready(instance: Instance, notifier: Notifier) -> None:
     # would stand still for 30 ms each time with a large configuration.
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
     config = instance.config
     lbs = messages.plural(len(config.loadbalancers), "load balancer")
     lbs += f", provider {config.provider_text or 'none'}"

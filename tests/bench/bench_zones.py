@@ -14,7 +14,7 @@ from collections import deque
 from collections.abc import Iterable
 from pathlib import Path
 
-from tests.build.daemon import GC_THRESHOLDS
+from tests.build.cli import main as command_line
 from tests.build.decide import (
     Action,
     Event,
@@ -129,7 +129,7 @@ def measure(zones: int) -> dict[str, list[float]]:
     found = {"a start": bench.started, "the first report": bench.run(bench.report(up=True))}
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*GC_THRESHOLDS)
+    gc.set_threshold(*command_line.GC_THRESHOLDS)
     found["an unchanged report"] = [
         taken for _ in range(20) for taken in bench.run(bench.report(up=True))
     ]

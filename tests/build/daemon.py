@@ -34,7 +34,7 @@ from dnslb.daemon.monitor_list import (
 )
 from dnslb.daemon.notifier import FAILED as NOTIFIER_FAILED, Deliver, Notifier
 from dnslb.daemon.operations import CHECK_S_MAX, DaemonOperations
-from dnslb.daemon.process import EXIT_S_MAX, GC_THRESHOLDS
+from dnslb.daemon.process import EXIT_S_MAX
 from dnslb.daemon.publication import Publication
 from dnslb.daemon.raft_coordinator import VotingAgents
 from dnslb.daemon.registry import make_publication
