@@ -64,7 +64,7 @@ def _replay(directory: Path, settings: Settings | None, wanted: Arguments) -> in
         print(f"dnslb: the journal begins at {to_time(begins_wall)}", file=sys.stderr)
         since_wall = begins_wall
     retold = retell(past, settings, max(begins_wall, since_wall - _WARM_UP_S))
-    real = [one for one in past.changes(since_wall) if (one.applied_wall or 0.0) > since_wall]
+    real = [one for one in retold.real if (one.applied_wall or 0.0) > since_wall]
     known = [one for one in real if not retold.was_absent(one)]
     rows = compare(known, [made for made in retold.made if made.wall > since_wall])
     if wanted[JSON]:

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from dnslb.decide.events import Committed, StateLoaded
 from dnslb.decide.state.elsewhere import changes_between
-from dnslb.journal.inputs import EventReader
+from dnslb.journal.inputs import EventReader, has_members
 from dnslb.journal.lines import AnyLine, Began, Changed, Configured, Logged, Stored
 from dnslb.journal.outputs import OPEN
 from dnslb.journal.reading import JournalFile, records
@@ -46,7 +46,7 @@ class Changes:
             case Logged(kind="election", fields={"leader": str(leader)}):
                 self._leader, self._is_behind = leader, False
             case Configured(settings=settings):
-                self._has_members = bool(settings.digest)
+                self._has_members = has_members(settings)
             case Changed(change=change):
                 self._put(change)
                 self._note_write(change)

@@ -6,12 +6,14 @@ a provider remembers for itself (``basis``) is left out: no decision depends on 
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import math
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
-from typing import Any
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -81,6 +83,7 @@ _DIFFERENT = re.compile(rb"[^\0]")
 _TURNED_SHARE_MAX = 0.1
 _LISTS_MAX = 200
 
+T = TypeVar("T")
 Rows = list[tuple[str, str, int, tuple[str, ...]]]
 
 
@@ -260,6 +263,31 @@ def _raw(value: object) -> msgspec.Raw:
     return msgspec.Raw(msgspec.json.encode(value))
 
 
+_in_use: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
+
+
+def _decoded(raw: msgspec.Raw, kind: type[T]) -> T:
+    """Each file repeats the configuration. It is not decoded again while it is in use."""
+    digest = hashlib.blake2b(memoryview(raw)).digest()
+    value: T | None = _in_use.get(digest)
+    if value is None:
+        value = _in_use[digest] = msgspec.json.decode(raw, type=kind)
+    return value
+
+
+class _Digest(msgspec.Struct):
+    digest: object = ""
+
+
+def has_members(settings: msgspec.Raw) -> bool:
+    """Whether these are the settings of a member of a cluster; quicker than decoding them."""
+    try:
+        return bool(msgspec.json.decode(settings, type=_Digest).digest)
+    except msgspec.ValidationError as error:
+        log.debug("settings in the journal cannot be used: %s", error)
+        return False
+
+
 class EventWriter:
     """Turns events into lines, in their order."""
 
@@ -321,7 +349,7 @@ class EventWriter:
             case ReportArrived(report):
                 yield from self._report(report, now)
             case SettingsChanged(settings):
-                yield Configured(now, settings_without(settings))
+                yield Configured(now, _raw(settings_without(settings)))
             case StateLoaded(state, guard_age_s):
                 yield self._stored(state, now, guard_age_s=guard_age_s)
             case Committed(ticket, state):
@@ -340,7 +368,7 @@ class EventWriter:
                 self._lists, self._reports = [], {}
             number = len(self._lists)
             self._lists.append(report.monitors)
-            yield Monitors(number, monitors_without(report.monitors))
+            yield Monitors(number, _raw(monitors_without(report.monitors)))
         last = self._reports.get(report.agent)
         self._reports[report.agent] = report
         votes, turned, known = "", dict[int, str](), dict[int, str]()
@@ -420,12 +448,13 @@ class EventReader:
             case Monitors(number, monitors):
                 # The controller compares lists, which is quick for the same object only.
                 own = self._settings.monitors
-                self._lists[number] = own if monitors == own else monitors
+                is_own = monitors == _raw(own)
+                self._lists[number] = own if is_own else _decoded(monitors, MonitorList)
             case Reported():
                 return ReportArrived(self._report(line))
             case Configured(settings=settings):
-                self._settings = settings
-                return SettingsChanged(settings)
+                self._settings = _decoded(settings, Settings)
+                return SettingsChanged(self._settings)
             case Stored():
                 self._store(line)
                 if line.ticket is None:
@@ -477,10 +506,12 @@ class EventReader:
     def _store(self, line: Stored) -> None:
         state = from_bytes(bytes(line.state), "a line of the journal").state
         before, news = self.state.checkpoint, state.checkpoint
-        gone = {*line.gone} | news.owned.keys()
-        owned = {key: one for key, one in before.owned.items() if key not in gone}
+        owned = dict(before.owned)
+        for key in (*line.gone, *news.owned):
+            owned.pop(key, None)
+        owned.update(news.owned)
         precedent = news.precedent if line.in_force else before.precedent
-        checkpoint = replace(news, owned={**owned, **news.owned}, precedent=precedent)
+        checkpoint = replace(news, owned=owned, precedent=precedent)
         self.state = replace(state, checkpoint=checkpoint)
 
 

@@ -12,10 +12,8 @@ import msgspec
 
 from dnslb.errors import LocalError
 from dnslb.model.instant import Now
-from dnslb.model.loadbalancer import MonitorList
 from dnslb.model.operator import Override
 from dnslb.model.records import RRsetKey
-from dnslb.model.settings import Settings
 from dnslb.model.status import Attention, ChangeView, LoadBalancerState
 
 FORMAT = 1
@@ -59,10 +57,10 @@ class Woke(Step, tag="woke"):
 
 
 class Monitors(Line, tag="monitors"):
-    """A monitor list that later reports name by its number."""
+    """A `MonitorList` that later reports name by its number."""
 
     number: int
-    monitors: MonitorList
+    monitors: msgspec.Raw
 
 
 class Reported(Step, tag="report"):
@@ -86,7 +84,9 @@ class Reported(Step, tag="report"):
 
 
 class Configured(Step, tag="settings"):
-    settings: Settings
+    """``settings``: a `Settings`. It takes long to decode, and most readers need little of it."""
+
+    settings: msgspec.Raw
 
 
 class Stored(Step, tag="state"):

@@ -47,9 +47,10 @@ class Absence(NamedTuple):
 
 
 class Retold(NamedTuple):
-    """``made``: the changes of DNS."""
+    """``made``: the changes of DNS. ``real``: those that the journal has, newest first."""
 
     made: list[Made]
+    real: list[ChangeView]
     absences: list[Absence]
 
     def was_absent(self, change: ChangeView) -> bool:
@@ -64,13 +65,17 @@ class Translator:
     def __init__(self, monitors: MonitorList) -> None:
         self.monitors = monitors
         self._of: MonitorList | None = None
-        self._places: list[int | None] = []
+        self._places: list[int | None] | None = None
+        """None: the same as there."""
 
     def __call__(self, report: Report) -> Report:
         if report.monitors is not self._of:
             self._of = report.monitors
             theirs = {monitor.url: i for i, monitor in enumerate(report.monitors.monitors)}
-            self._places = [theirs.get(monitor.url) for monitor in self.monitors.monitors]
+            found = [theirs.get(monitor.url) for monitor in self.monitors.monitors]
+            self._places = None if found == [*range(len(report.monitors))] else found
+        if self._places is None:
+            return replace(report, monitors=self.monitors)
         votes = bytes(UNKNOWN if i is None else report.votes[i] for i in self._places)
         places = {old: new for new, old in enumerate(self._places) if old is not None}
         messages = {places[i]: text for i, text in report.messages.items() if i in places}
@@ -80,7 +85,8 @@ class Translator:
 def retell(past: Past, settings: Settings | None, since_wall: float) -> Retold:
     """``settings`` None: those that were in force. Raises `NotKept`."""
     files = files_since(past.directory, since_wall)
-    edits = [one for one in past.changes(since_wall) if one.cause == "drift"]
+    real = past.changes(since_wall)
+    edits = [one for one in real if one.cause == "drift"]
     retelling = _Retelling(settings, past.picture_at(since_wall), FailedWrites(files), edits)
     for number, file in enumerate(files):
         is_news = number > 0
@@ -91,7 +97,7 @@ def retell(past: Past, settings: Settings | None, since_wall: float) -> Retold:
             is_news = is_news or (isinstance(line, Step) and line.at.wall > since_wall)
             if is_news:
                 retelling.add(line, event)
-    return retelling.end()
+    return retelling.end(real)
 
 
 class _Retelling:
@@ -121,9 +127,9 @@ class _Retelling:
         if self._simulation.leads:
             self._absent_since_wall = None
 
-    def end(self) -> Retold:
+    def end(self, real: list[ChangeView]) -> Retold:
         self._note_absence()
-        return Retold(self._simulation.made, self._absences)
+        return Retold(self._simulation.made, real, self._absences)
 
     def add(self, line: AnyLine, event: Event | None) -> None:
         match line:

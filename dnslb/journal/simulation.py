@@ -31,8 +31,10 @@ from dnslb.decide.events import (
     TakeFence,
     Woke,
     WriteEnded,
+    ZoneAnswer,
     ZoneFound,
     ZoneRead,
+    ZonesAnswered,
 )
 from dnslb.journal.failed_writes import FailedWrites
 from dnslb.journal.picture import Picture
@@ -41,7 +43,7 @@ from dnslb.model.health import Report
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.names import longest_zone
+from dnslb.model.names import of_closest_zone
 from dnslb.model.operator import Command
 from dnslb.model.records import (
     Change,
@@ -95,6 +97,7 @@ class Simulation:
         self._state = start.state
         self._guard_wall = start.guard_wall
         self._zones = {name: zone for name, zone in start.zones.items() if zone is not None}
+        self._known_zones = {zone: zone for zone in self._zones.values()}
         self._records = dict(_records(start))
         self.begin(start.now)
 
@@ -120,6 +123,7 @@ class Simulation:
             owner_id=real.owner_id,
             agents=tried.agents or real.agents,
             local_agent=None,
+            download_interval_s=math.inf,  # Only `edit` changes DNS behind its back.
             dry_run=False,
             keeps_monitor_list=False,
             digest="",
@@ -187,7 +191,7 @@ class Simulation:
                 if due_mono is None or due_mono > self.now.mono:
                     return
                 waiting.append(Woke())
-            for action in self._controller.step(waiting.popleft(), self.now):
+            for action in self._controller.step(_take(waiting), self.now):
                 waiting.extend(self._carry_out(action))
         raise RuntimeError("the simulation does not come to rest: this is a defect")
 
@@ -200,7 +204,8 @@ class Simulation:
             case ReadMarker(zone):
                 yield MarkerRead(zone, None)
             case ReadZone(zone, names):
-                read = {k: rrset for k, rrset in self._records.items() if k.name in names}
+                keys = [RRsetKey(name, rtype) for name in sorted(names) for rtype in ("A", "AAAA")]
+                read = {key: self._records[key] for key in keys if key in self._records}
                 yield ZoneRead(ReadOutcome(zone, ZoneReading(zone, names, read)))
             case Commit(ticket, changes):
                 for change in changes:
@@ -213,7 +218,7 @@ class Simulation:
 
     def _zone_of(self, name: str) -> str:
         """For a name that is new, one that is known, else the domain above it."""
-        known = self._zones.get(name) or longest_zone(name, tuple(set(self._zones.values())))
+        known = self._zones.get(name) or of_closest_zone(name, self._known_zones)
         return known or name.partition(".")[2] or name
 
     def edit(self, restored: ChangeView) -> None:
@@ -240,6 +245,15 @@ class Simulation:
             self._records.pop(key, None)
         else:
             self._records[key] = rrset
+
+
+def _take(waiting: deque[Event]) -> Event:
+    """Answers about zones that follow one another come together, as in the daemon."""
+    answers: list[ZoneAnswer] = []
+    while waiting and isinstance(first := waiting[0], ZoneAnswer):
+        answers.append(first)
+        waiting.popleft()
+    return ZonesAnswered(tuple(answers)) if answers else waiting.popleft()
 
 
 def _simulated(provider: ProviderSettings) -> ProviderSettings:
