@@ -235,17 +235,19 @@ async def _accepted(plan: Plan) -> TakeBack | None:
 
 
 class Turns:
-    """Reading, marking and writing do not wait for each other. ``at_once`` infinite: the provider
-    itself says whose turn it is."""
+    """Reading, marking, withdrawing and other writing do not wait for each other. ``at_once``
+    infinite: the provider itself says whose turn it is."""
 
     def __init__(self, at_once: float = ZONES_AT_ONCE) -> None:
         self._of_readings = trio.CapacityLimiter(at_once)
         self._of_markers = trio.CapacityLimiter(at_once)
         self._of_writes = trio.CapacityLimiter(at_once)
+        self._of_withdrawals = trio.CapacityLimiter(at_once)
 
     def of(self, job: Job) -> trio.CapacityLimiter:
         if isinstance(job, Plan):
-            return self._of_writes
+            withdraws = any(change.withdrawn for change in job.changes)
+            return self._of_withdrawals if withdraws else self._of_writes
         return self._of_readings if isinstance(job, ReadZone) else self._of_markers
 
 

@@ -10,6 +10,7 @@ that one; any other error ends the process (`safety.md` 4.8).
 from __future__ import annotations
 
 from collections.abc import Collection, Generator, Iterable
+from dataclasses import replace
 from itertools import islice
 
 from dnslb.decide.endpoint import Balancer
@@ -102,6 +103,7 @@ class Controller:
         self._vote_count = VoteCount()
         self._votes: list[bytes] | None = None
         self._balancers: dict[str, Balancer] = {}
+        self._flapped: dict[str, None] = {}
         self._by_monitor: list[list[str]] = []
         self._zones = Zones()
         self._store = Store()
@@ -114,7 +116,7 @@ class Controller:
         )
         self._lease: Lease | None = None
         self._resigned: Resigned | None = None
-        self._to_evaluate = Backlog(self._zones.of_owner)
+        self._to_evaluate = Backlog(self._zones.has_addresses, self._zones.of_owner)
         self._due = Schedule()
         self._actions: list[Action] = []
         self._marked: list[str] = []
@@ -156,7 +158,7 @@ class Controller:
             self._zones.on_lease_lost()
         self._actions += yield from self._writer.verify(leads, now)
         self._actions += self._journal.drain()
-        self._actions.append(PublishStatus(self._build_status(evaluated, now)))
+        self._publish_status(evaluated, now)
         self._zones.end_pass(now.mono)
         self._last_deadline = now.mono if is_behind else self._next_deadline(now)
         return self._actions
@@ -306,9 +308,11 @@ class Controller:
             self._journal.count("read_failures")
             if is_news:
                 self._journal.log("zone-error", f"{name}: {result.sentence}", now)
-        if name in self._balancers:
-            self._balancers[name].zone = self._zones.of_owner.get(name)
-            self._to_evaluate.add([name])
+        if (balancer := self._balancers.get(name)) is not None:
+            is_confirmed = result == balancer.zone and result is not None and not balancer.unserved
+            balancer.zone = self._zones.of_owner.get(name)
+            if not is_confirmed:
+                self._to_evaluate.add([name])
         if result is None and (zone := self._zones.of_owner.get(name)) is not None:
             self._evaluate_soon(self._zones.names_in(zone))
 
@@ -374,13 +378,16 @@ class Controller:
             self._resign_if_fenced(result, now)
             return
         self._zones.note_answer(zone.name, None, None)
+        names: Iterable[str] = self._zones.names_in(zone.name)
+        if zone.is_confirmed_by(result):
+            names = [n for n in names if n in self._balancers and not self._balancers[n].is_at_rest]
         if zone.record_reading(result, now):
             if result.shows_marker:
                 self._compare_marker(zone.name, result.marker)
             self._relocation.record_reading(zone, now)
             for change, plan_id, _ in self._writer.recognize(zone, now):
                 self._journal.log("applied", f"{change.key}: {change.reason}", now, plan=plan_id)
-        self._evaluate_soon(self._zones.names_in(zone.name))
+        self._evaluate_soon(names)
 
     def _on_write_ended(self, event: WriteEnded, now: Now) -> None:
         plan, result = event.outcome.plan, event.outcome.result
@@ -476,7 +483,7 @@ class Controller:
             self._use_stored(self._found.in_force, self._learning.take(), now)
 
     def _configure(self, settings: Settings, now: Now) -> None:
-        self._configured = settings
+        self._configured, before = settings, self._settings
         self._settings = settings = settings.with_found(
             self._found.in_force, self._learning.in_force
         )
@@ -485,24 +492,8 @@ class Controller:
         self._gate.start(now)
         self._agents.configure(settings)
         self._learning.configure(settings)
-        old, self._balancers = self._balancers, {}
-        monitors = settings.monitors
-        for lb in settings.loadbalancers:
-            balancer = old.get(lb.name)
-            if balancer is None:
-                balancer = Balancer(lb, monitors)
-            else:
-                balancer.reconfigure(lb, monitors)
-            balancer.zone = self._zones.of_owner.get(lb.name)
-            self._balancers[lb.name] = balancer
-        self._by_monitor = [[] for _ in monitors.monitors]
-        for name, balancer in self._balancers.items():
-            for index in set(balancer.indexes):
-                self._by_monitor[index].append(name)
+        self._renew_balancers(is_alike=_without_names(settings) == _without_names(before))
         self._votes = None
-        self._due.clear()
-        self._to_evaluate.clear()
-        self._to_evaluate.add(self._balancers)
         self._writer.configure(settings, leads=self._lease is not None)
         self._restore_flaps(now)
         self._want_zones()
@@ -511,6 +502,32 @@ class Controller:
             self._keep_monitor_list()
             if moved:
                 self._zones.read_anew(moved, self._lease.clean_start, now.mono)
+
+    def _renew_balancers(self, *, is_alike: bool) -> None:
+        """By the present settings. ``is_alike``: only load balancers have changed, so those that
+        are the same and at rest need no evaluation."""
+        old, self._balancers = self._balancers, {}
+        monitors = self._settings.monitors
+        self._by_monitor = [[] for _ in monitors.monitors]
+        changed: list[str] = []
+        for lb, indexes in zip(self._settings.loadbalancers, self._settings.indexes, strict=True):
+            balancer = old.get(lb.name)
+            if balancer is None:
+                balancer = Balancer(lb, indexes)
+                changed.append(lb.name)
+            elif not (is_alike and balancer.stays_at_rest(lb, indexes)):
+                balancer.reconfigure(lb, indexes)
+                changed.append(lb.name)
+            elif lb.name in self._to_evaluate:
+                changed.append(lb.name)
+            balancer.zone = self._zones.of_owner.get(lb.name)
+            self._balancers[lb.name] = balancer
+            for index in set(indexes):
+                self._by_monitor[index].append(lb.name)
+        self._flapped = {name: None for name in self._flapped if name in self._balancers}
+        self._due.clear()
+        self._to_evaluate.clear()
+        self._to_evaluate.add(changed)
 
     def _keep_monitor_list(self) -> None:
         """Asked for at each change of the list or the lease; a worker of the daemon does it."""
@@ -643,7 +660,12 @@ class Controller:
             return []
         if balancer.due_mono is not None:
             self._due.put(name, balancer.due_mono)
-        return balancer.turned
+        if balancer.flaps:
+            self._flapped[name] = None
+        else:
+            self._flapped.pop(name, None)
+        turned, balancer.turned = balancer.turned, []
+        return turned
 
     def _plan(self, evaluated: list[str], now: Now) -> Generator[None, None, bool]:
         """Asks for what must be read, and for the writes that may go out. Returns whether there is
@@ -665,12 +687,21 @@ class Controller:
         return is_behind
 
     def _context(self, now: Now) -> StepContext:
-        return StepContext(self._settings, self._balancers, self._lease, self._gate, now)
+        return StepContext(
+            self._settings, self._balancers, self._flapped, self._lease, self._gate, now
+        )
 
-    def _build_status(self, evaluated: list[str], now: Now) -> Status:
-        counters = self._journal.counters
-        context = self._context(now)
-        return self._status.build(context, evaluated, self._vote_count, self._resigned, counters)
+    def _publish_status(self, evaluated: list[str], now: Now) -> None:
+        status = self._status.build(
+            self._context(now),
+            evaluated,
+            self._vote_count,
+            self._resigned,
+            self._journal.counters,
+            is_awaited=any(isinstance(action, Answer) for action in self._actions),
+        )
+        if status is not None:
+            self._actions.append(PublishStatus(status))
 
     def _published(self, name: str, ours: tuple[str, ...] | None) -> tuple[str, ...] | None:
         """The addresses in DNS, as last read or written. An instance that may not write does not
@@ -698,6 +729,10 @@ class Controller:
         # What was due has been looked at in this pass; if nothing came of it, no hurry helps.
         soonest = min((at for at in due if at is not None and at > now.mono), default=float("inf"))
         return None if soonest == float("inf") else soonest
+
+
+def _without_names(settings: Settings) -> Settings:
+    return replace(settings, loadbalancers=(), digest="")
 
 
 def _answer(result: CommandResult) -> Answer:

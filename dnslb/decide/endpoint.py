@@ -7,9 +7,10 @@ and continues with the others (`safety.md` 4.8).
 from __future__ import annotations
 
 import math
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
+from functools import lru_cache
 from typing import Literal, NamedTuple
 
 from dnslb.decide.desired import Candidate, Desired, Past, decide, families_lost, with_spares
@@ -25,7 +26,6 @@ from dnslb.model.loadbalancer import (
     UP_AFTER_S,
     Endpoint,
     LoadBalancer,
-    MonitorList,
     Policy,
     rtype_of,
 )
@@ -274,6 +274,9 @@ _NEW_S_MAX = 600.0
 _AWAITED_S_MAX = 60.0
 """A new address that has no verdict for longer needs a person."""
 _URGENT = (DOWN, UNKNOWN, UP)
+_NONE: frozenset[str] = frozenset()
+"""Shared, since each empty set takes 216 bytes."""
+_NO_ROLES: Mapping[int, tuple[int, ...]] = {}
 
 CountsAs = Literal["living", "dead", "unknown", "drained"]
 
@@ -307,7 +310,7 @@ def _roles(priorities: Sequence[int]) -> Mapping[int, tuple[int, ...]]:
     """See `_Address.roles`."""
     different = sorted(set(priorities))
     if len(different) == 1:
-        return {}
+        return _NO_ROLES
     return {
         one: tuple(i for i, priority in enumerate(priorities) if priority == one)
         for one in different
@@ -340,11 +343,23 @@ class _Shown(NamedTuple):
     lives_otherwise: bool
 
 
+_to_shown = lru_cache(maxsize=64)(_Shown)
+
+
 class Balancer:
     """State of one load balancer between steps. ``flaps``: whether an address may have returns or
-    flaps that are worth storing."""
+    flaps that are worth storing. ``indexes``: of its endpoints' monitors in the monitor list."""
 
-    def __init__(self, lb: LoadBalancer, monitors: MonitorList) -> None:
+    # With so many attributes, a dictionary for them takes 1.6 kB.
+    __slots__ = (
+        "_addresses", "_awaited_mono", "_ended", "_evaluated_mono", "_history", "_is_mixed",
+        "_known_since", "_left_dead", "_new", "_new_until_mono", "_orders", "_returning",
+        "_returning_until_mono", "_rows", "_since_wall", "_states", "awaiting", "dampers",
+        "decided", "desired", "due_mono", "flaps", "frozen", "indexes", "is_dying", "lb", "living",
+        "operator_out", "ttl", "turned", "unserved", "unsure", "view", "zone",
+    )  # fmt: skip
+
+    def __init__(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
         self.lb = lb
         self.zone: str | None = None
         self.unserved = ""
@@ -360,29 +375,29 @@ class Balancer:
         self.frozen: str | None = lb.fault or None
         self.view: LoadBalancerView | None = None
         self.flaps = False
-        self.operator_out: frozenset[str] = frozenset()
-        self.living: frozenset[str] = frozenset()
-        self.unsure: frozenset[str] = frozenset()
-        self.awaiting: frozenset[str] = frozenset()
+        self.operator_out: frozenset[str] = _NONE
+        self.living: frozenset[str] = _NONE
+        self.unsure: frozenset[str] = _NONE
+        self.awaiting: frozenset[str] = _NONE
         """Addresses that live again, and return only when a person approves it."""
         self._new = frozenset(lb.addresses)
         self._new_until_mono: float | None = None
         self._evaluated_mono = -math.inf
         self._awaited_mono: float | None = None
-        self._left_dead: frozenset[str] = frozenset()
-        self._returning: frozenset[str] = frozenset()
+        self._left_dead: frozenset[str] = _NONE
+        self._returning: frozenset[str] = _NONE
         self._returning_until_mono: float | None = None
         self._orders: dict[str, Override] = {}
         self._ended: dict[str, Override] = {}
         self.turned: list[tuple[Endpoint, str]] = []
-        self._history: deque[Decision] = deque(maxlen=_HISTORY)
+        self._history: tuple[Decision, ...] = ()
         self._since_wall: list[float] = []
         self._known_since: dict[Endpoint, float] = {}
-        self._place(monitors)
+        self._place(indexes)
 
-    def _place(self, monitors: MonitorList) -> None:
+    def _place(self, indexes: tuple[int, ...]) -> None:
         endpoints = self.lb.endpoints
-        self.indexes = tuple(monitors.index_of[e.monitor] for e in endpoints)
+        self.indexes = indexes
         speakers: dict[str, list[int]] = {}
         for position, endpoint in enumerate(endpoints):
             speakers.setdefault(endpoint.address, []).append(position)
@@ -403,7 +418,18 @@ class Balancer:
         self._is_mixed = len({rtype_of(address) for address in self.lb.addresses}) > 1
         self._states = bytes(len(endpoints))
 
-    def reconfigure(self, lb: LoadBalancer, monitors: MonitorList) -> None:
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether all is well here, and time alone changes nothing."""
+        is_healthy = self.view is not None and self.view.state == "healthy"
+        return is_healthy and self.due_mono is None and not self.flaps
+
+    def stays_at_rest(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> bool:
+        """Whether `reconfigure` and another evaluation would change nothing."""
+        is_same = (lb, indexes) == (self.lb, self.indexes)
+        return is_same and self.is_at_rest and not lb.visits.servers
+
+    def reconfigure(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
         """A reload: addresses that stay keep their dampers, and endpoints their verdicts."""
         if self._since_wall:
             self._known_since = dict(zip(self.lb.endpoints, self._since_wall, strict=True))
@@ -412,7 +438,7 @@ class Balancer:
         self.lb = lb
         self.dampers = {a: self.dampers.get(a, FlapDamper()) for a in lb.addresses}
         self.frozen = lb.fault or None
-        self._place(monitors)
+        self._place(indexes)
         self._states = bytes([states.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
         self._since_wall = []
 
@@ -468,9 +494,9 @@ class Balancer:
             waiting = [c.address for c in candidates if c.drained and c.spare == "return"]
             self.awaiting = frozenset(waiting)
         self.flaps = any(damper.has_history for damper in self.dampers.values())
-        self.living = frozenset([c.address for c in candidates if c.lives])
-        self.unsure = frozenset([c.address for c in candidates if c.unsure])
-        self.operator_out = frozenset([c.address for c in candidates if c.is_taken_out])
+        self.living = frozenset([c.address for c in candidates if c.lives]) or _NONE
+        self.unsure = frozenset([c.address for c in candidates if c.unsure]) or _NONE
+        self.operator_out = frozenset([c.address for c in candidates if c.is_taken_out]) or _NONE
         if self._orders or self._ended or any(overrides):
             self._note_orders(overrides, standing)
         past = self._past(candidates, published, ours, outages, now)
@@ -594,7 +620,7 @@ class Balancer:
         """From the first address that lives again until the others have had the same time."""
         losses = outages.of(self.lb.name)
         if losses is None or losses.down_since is None:
-            self._returning, self._returning_until_mono = frozenset(), None
+            self._returning, self._returning_until_mono = _NONE, None
             return
         if self._returning_until_mono is None:
             self._returning = frozenset((*(published or ()), *self.desired.addresses))
@@ -602,7 +628,7 @@ class Balancer:
         is_over = 0 < self.lb.policy.enough <= len(self.living)
         if is_over or now.mono >= self._returning_until_mono:
             outages.end(self.lb.name)
-            self._returning, self._returning_until_mono = frozenset(), None
+            self._returning, self._returning_until_mono = _NONE, None
         elif self.due_mono is None or self._returning_until_mono < self.due_mono:
             self.due_mono = self._returning_until_mono
 
@@ -636,7 +662,7 @@ class Balancer:
         """Which endpoints' verdicts turned, for the event log."""
         self.turned = []
         if not self._since_wall:
-            known = self._known_since
+            known, self._known_since = self._known_since, {}
             self._since_wall = [known.get(e, now.wall) for e in self.lb.endpoints]
         all_states = votes.states
         states = bytes([all_states[i] for i in self.indexes])
@@ -667,9 +693,8 @@ class Balancer:
     def _remember(self, desired: Desired, now: Now) -> None:
         same = desired.addresses == self.desired.addresses and desired.rule == self.desired.rule
         if not (self.decided and same):
-            self._history.append(
-                Decision(now.wall, desired.addresses, desired.rule, desired.sentence)
-            )
+            decision = Decision(now.wall, desired.addresses, desired.rule, desired.sentence)
+            self._history = (*self._history, decision)[-_HISTORY:]
         self.desired, self.decided = desired, True
 
     def freeze(self, sentence: str, published: tuple[str, ...] | None) -> None:
@@ -689,7 +714,7 @@ class Balancer:
             rule="frozen",
             sentence=sentence,
             frozen=sentence,
-            history=tuple(self._history),
+            history=self._history,
             ttl=self.ttl or self.lb.policy.ttl,
             min_published=self.lb.least,
             draw=tuple,
@@ -737,7 +762,7 @@ class Balancer:
             rule=self.desired.rule,
             sentence=sentence,
             frozen=None,
-            history=tuple(self._history),
+            history=self._history,
             ttl=self.ttl or self.lb.policy.ttl,
             min_published=self.lb.least,
             draw=self._endpoint_views(candidates, votes, overrides, now),
@@ -843,7 +868,7 @@ class Balancer:
     def _shown(self, one: _Address, candidate: Candidate, now: Now) -> _Shown:
         damper = one.damper
         waiting_s = damper.waiting_s(self.lb.policy, now.mono)
-        return _Shown(
+        return _to_shown(
             _counts_as(candidate),
             candidate.published,
             damper.flap_count(now.mono) if damper.flaps else 0,

@@ -432,9 +432,7 @@ class VoteCount:
     details: VoteDetails = field(default=VoteDetails(MonitorList(), ()), repr=False, compare=False)
 
     def verdict(self, index: int) -> Verdict:
-        ups, downs = self.ups[index], self.downs[index]
-        state = VOTE_WORDS[self.states[index]]
-        return Verdict(state, ups, downs, self.agents - ups - downs)
+        return _verdict(self.states[index], self.ups[index], self.downs[index], self.agents)
 
     def changed_since(self, older: VoteCount) -> Iterable[int]:
         """Indexes whose state or counts differ; all of them if the monitor list changed."""
@@ -446,6 +444,11 @@ class VoteCount:
         differs = int.from_bytes(self.ups) ^ int.from_bytes(older.ups)
         differs |= int.from_bytes(self.downs) ^ int.from_bytes(older.downs)
         return [found.start() for found in _NOT_ZERO.finditer(differs.to_bytes(len(self.states)))]
+
+
+@cache
+def _verdict(state: int, ups: int, downs: int, agents: int) -> Verdict:
+    return Verdict(VOTE_WORDS[state], ups, downs, agents - ups - downs)
 
 
 @cache

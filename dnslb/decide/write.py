@@ -50,14 +50,18 @@ WRITTEN_SOON = (_UNDER_WAY, _PAUSES)
 """In `ZoneView.blocked`, if the next write only has to wait a moment."""
 _FEW_WRITES = 16
 """While more writes than these wait, nothing new is verified."""
+FEW_NAMES = 250
+"""With more, each commit and each status costs so much that changes are gathered for them."""
 
 
 @dataclass(frozen=True, slots=True)
 class StepContext:
-    """What holds during one pass of the controller."""
+    """What holds during one pass of the controller. ``flapped``: load balancers with returns or
+    flaps that may be worth storing."""
 
     settings: Settings
     balancers: Mapping[str, Balancer]
+    flapped: Collection[str]
     lease: Lease | None
     gate: StartupGate
     now: Now
@@ -97,7 +101,9 @@ class Writer:
         self.plans: dict[str, ZonePlan] = {}
         self._open: dict[str, set[str]] = {}
         """By zone: names that are not as wanted, or were not looked at yet."""
-        self._to_plan = Backlog()
+        self._withdrawing: set[str] = set()
+        """Zones from which an address may have to leave. They go first, and wait for no others."""
+        self._to_plan = Backlog(self._withdrawing.__contains__)
         self._incomplete: set[str] = set()
         """Zones to plan as soon as all of their names are evaluated, since each write has a
         price."""
@@ -135,6 +141,7 @@ class Writer:
         """Drops all plans."""
         self.active_configuration.on_lease_lost()
         self._forget({*self.plans, *self._open, *self._ready})
+        self._withdrawing.clear()
         for waiting in (self._to_plan, self._incomplete, self._asked, self._judged):
             waiting.clear()
 
@@ -147,6 +154,7 @@ class Writer:
         for zone in zones:
             for known in (self.plans, self._open, self._ready, self._replanned):
                 known.pop(zone, None)
+            self._withdrawing.discard(zone)
             self._due.put(zone, float("inf"))
         self._zones.news.update(zones)
         self.history.forget_zones(zones)
@@ -183,7 +191,7 @@ class Writer:
         drafts: list[Draft] = []
         for zone, balancers in self._next_zones(context.balancers, unevaluated):
             drafts.append((yield from self._planner.draft(zone, balancers, inputs)))
-        is_whole = not (unevaluated or self._to_plan)
+        is_whole = not self._may_withdraw_more(unevaluated)
         drafts, kept = yield from self._judge(drafts, inputs, is_whole=is_whole)
         actions: list[Action] = []
         planned: list[tuple[Zone, ZonePlan, list[Change]]] = []
@@ -214,14 +222,25 @@ class Writer:
             yield
         newest = next(reversed(self._ready.values()), None)
         awaited = newest is not None and newest.version > decisions.committed
-        more = bool(self._to_plan or self._judged)
-        everyone = context.balancers.values()
-        if commit := self._store.propose_record(everyone, now, awaited=awaited, more=more):
+        more = bool(self._judged) or self._to_plan.has_urgent
+        if self._withdrawing.isdisjoint(self._ready):
+            more = more or bool(self._to_plan) or len(context.balancers) > FEW_NAMES
+        flapped = (context.balancers[name] for name in context.flapped)
+        if commit := self._store.propose_record(flapped, now, awaited=awaited, more=more):
             actions.append(commit)
         for ready in self._pop_durable(unevaluated, now):
             actions += self._send(ready, context, lease)
             yield
         return actions
+
+    def _may_withdraw_more(self, unevaluated: Backlog) -> bool:
+        """Whether withdrawals may follow from what is known already. Names without an address in
+        DNS have none, however many of them wait."""
+        return (
+            unevaluated.has_urgent
+            or self._to_plan.has_urgent
+            or not self._incomplete.isdisjoint(self._withdrawing)
+        )
 
     def _look_at_configuration(self, lease: Lease | None, now: Now) -> None:
         waited = self.active_configuration.due
@@ -237,10 +256,14 @@ class Writer:
         lease, gate, now = context.lease, context.gate, context.now
         news = {*self._zones.news, *self._due.pop_due(now.mono)}
         for name in names:
-            zone_name = self._zones.of_owner.get(name)
-            if zone_name is not None and not self._is_settled(context.balancers[name]):
+            zone_name, balancer = self._zones.of_owner.get(name), context.balancers[name]
+            if zone_name is not None and not self._is_settled(balancer):
                 self._open.setdefault(zone_name, set()).add(name)
                 news.add(zone_name)
+                if not set(balancer.desired.addresses).issuperset(
+                    self._zones.published(name) or ()
+                ):
+                    self._withdrawing.add(zone_name)
             elif zone_name in self._incomplete:
                 news.add(zone_name)
         if gate.no_withdrawals != self._no_withdrawals:
@@ -315,8 +338,9 @@ class Writer:
     ) -> Iterator[tuple[Zone, list[Balancer]]]:
         """As many as fit into one pass, each with the load balancers to look at."""
         deleting, room = self._deleting(), _WORK_A_PASS
-        while room > 0 and (backlog := self._to_plan or self._judged):
-            name = backlog.take()
+        while room > 0 and (self._to_plan or self._judged):
+            is_newer = self._to_plan.has_urgent or not self._judged
+            name = (self._to_plan if is_newer else self._judged).take()
             self._judged.discard(name)
             self._asked.pop(name, None)
             zone, names = self._zones.by_name.get(name), self._open.get(name, set())
@@ -324,6 +348,8 @@ class Writer:
                 self._forget([name])
             elif self._zones.has_any(name, unevaluated):
                 self._incomplete.add(name)
+                if name in self._withdrawing:
+                    unevaluated.hurry(self._zones.names_in(name))
             elif (names or name in deleting or name in self.plans) and self._zones.is_readable(
                 zone
             ):
@@ -365,6 +391,8 @@ class Writer:
         unread = self._open.pop(name, set()) - zone.names_read
         if still := plan.open | unread & self._zones.names_in(name):
             self._open[name] = still
+        else:
+            self._withdrawing.discard(name)
         if plan.changes or plan.waiting or plan.held or plan.troubles:
             self.plans[name] = plan
         else:
@@ -520,6 +548,7 @@ class Writer:
         names.difference_update(c.key.name for c in written.changes if c.cause == "health")
         if not names:
             del self._open[zone.name]
+            self._withdrawing.discard(zone.name)
 
     def recognize(self, zone: Zone, now: Now) -> list[Unanswered]:
         """After a zone was read: finds the writes whose answer was lost, but which were made. What

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from itertools import islice
 from typing import Literal
 
 from dnslb.errors import InvalidValue
@@ -113,6 +114,12 @@ class Settings:
     @cached_property
     def monitors(self) -> MonitorList:
         return MonitorList.of(self.loadbalancers, self.anchors)
+
+    @cached_property
+    def indexes(self) -> tuple[tuple[int, ...], ...]:
+        """For each load balancer: where the monitors of its endpoints are in `monitors`."""
+        slots = iter(self.monitors.slots)
+        return tuple([tuple(islice(slots, len(lb.endpoints))) for lb in self.loadbalancers])
 
     @cached_property
     def by_name(self) -> dict[str, LoadBalancer]:

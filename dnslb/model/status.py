@@ -186,7 +186,10 @@ class LoadBalancerView:
     @cached_property
     def endpoints(self) -> tuple[EndpointView, ...]:
         """In the order of the configuration; the same objects at each look."""
-        return self.draw()
+        drawn = self.draw()
+        # What it was drawn from includes the votes on all other endpoints.
+        object.__setattr__(self, "draw", lambda: drawn)
+        return drawn
 
 
 def renewed(

@@ -245,9 +245,14 @@ def checked_by(name: str, way: Way) -> str:
     return f"{name} is checked as visitors use it: {way.protocol}://{name}/{also}"
 
 
+_NO_VISITS = Visits()
+
+
 def unlearned(servers: Sequence[Endpoint]) -> Visits:
     """While nothing is known of the name. The ports are checked already, so that nothing is new to
     the agents when a way is learned: they fetch their list only from time to time."""
+    if not servers:
+        return _NO_VISITS
     unseen = frozenset(server.address for server in servers)
     return Visits(tuple(servers), questions(servers), _ports(servers, _WAYS), unseen)
 

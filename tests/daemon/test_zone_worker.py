@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from dataclasses import replace as changed
+from dataclasses import replace, replace as changed
 
 import pytest
 import trio
@@ -112,6 +112,18 @@ async def test_a_write_goes_before_a_reading_that_waits_for_others(
         assert [type(event) for event in b.told] == [WriteEnded]
         await trio.sleep(100)
         assert [type(event) for event in b.told] == [WriteEnded, *[ZoneRead] * (OTHERS + 1)]
+
+
+async def test_a_withdrawal_does_not_wait_for_additions(autojump_clock: MockClock) -> None:
+    adding = change()
+    leaving = replace(adding, before=replace(adding.after, values=("198.51.100.9",)))
+    async with bench(ScriptedProvider(send_s=5.0), turns=Turns(1)) as b:
+        for worker in b.others:
+            worker.apply_nowait(plan(adding))
+        await trio.sleep(1)
+        b.worker.apply_nowait(plan(leaving))
+        await trio.sleep(6)
+        assert plan(leaving) in b.provider.sent
 
 
 async def test_a_plan_that_waits_for_others_can_be_replaced_and_recalled(

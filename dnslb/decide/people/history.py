@@ -7,7 +7,6 @@ Finished ones are kept in a bounded list.
 from __future__ import annotations
 
 import hashlib
-from collections import deque
 from collections.abc import Iterable
 from dataclasses import replace
 
@@ -19,6 +18,7 @@ from dnslb.model.records import Change, Expected, Failure, Plan
 from dnslb.model.status import ChangeState, ChangeView
 
 DONE_MAX = 200
+"""Finished changes that are kept. Each one is listed at least once, for the journal."""
 
 
 def change_id(zone: str, change: Change) -> str:
@@ -82,7 +82,9 @@ class ChangeHistory:
     """Open and finished changes."""
 
     def __init__(self) -> None:
-        self._done: deque[ChangeView] = deque(maxlen=DONE_MAX)
+        self._done: list[ChangeView] = []
+        self._unlisted = 0
+        """How many of them `views` has not returned yet."""
         self._zones: dict[str, _Zone] = {}
         self._born: dict[str, float] = {}
         self._decided: dict[str, float] = {}
@@ -161,9 +163,8 @@ class ChangeHistory:
 
     def applied(self, plan: Plan, now: Now) -> list[ChangeView]:
         """The provider accepted it; returns the finished rows."""
-        sent = [replace(view, attempts=view.attempts + 1) for view in self._end(plan)]
-        rows = [self._finished(view, now) for view in sent]
-        self._done.extend(rows)
+        rows = [self._finished(view, view.attempts + 1, now) for view in self._end(plan)]
+        self._add_done(rows)
         self.revision += 1
         return rows
 
@@ -173,17 +174,23 @@ class ChangeHistory:
         rows = [self._row(here, zone, change, None, now, plan_id) for change, plan_id, _ in made]
         ids = {row.id for row in rows}
         here.open = [row for row in here.open if row.id not in ids]
-        self._done.extend([self._finished(row, now) for row in rows])
+        self._add_done([self._finished(row, row.attempts, now) for row in rows])
         self._prune(zone, here)
         self.revision += 1
 
-    def _finished(self, view: ChangeView, now: Now) -> ChangeView:
+    def _add_done(self, rows: list[ChangeView]) -> None:
+        self._done += rows
+        self._unlisted += len(rows)
+        del self._done[: -max(DONE_MAX, self._unlisted)]
+
+    def _finished(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
         decided = self._decided.pop(view.id, None)
         self._born.pop(view.id, None)
         self.failures.pop(view.id, None)
         return replace(
             view,
             state="applied",
+            attempts=attempts,
             error=None,
             applied_wall=now.wall,
             decided_to_applied_s=None if decided is None else now.mono - decided,
@@ -207,8 +214,9 @@ class ChangeHistory:
     def _add_failed(self, view: ChangeView) -> None:
         """In place of the try before, so that many of them push nothing else out."""
         before = (view.id, "failed", view.attempts - 1)
-        others = [one for one in self._done if (one.id, one.state, one.attempts) != before]
-        self._done = deque([*others, view], maxlen=DONE_MAX)
+        self._done = [one for one in self._done if (one.id, one.state, one.attempts) != before]
+        self._done.append(view)
+        del self._done[: -max(DONE_MAX, self._unlisted)]
 
     def published(self, seen: Iterable[Expected], now: Now) -> None:
         """All name servers that were asked answer these."""
@@ -249,4 +257,7 @@ class ChangeHistory:
         zones = self._zones.values()
         open_rows = [view for here in zones for view in here.open]
         applying = [view for here in zones for views in here.applying.values() for view in views]
-        return (*applying, *open_rows, *reversed(self._done))
+        listed = (*applying, *open_rows, *reversed(self._done))
+        del self._done[:-DONE_MAX]
+        self._unlisted = 0
+        return listed

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence, Sized
 from datetime import UTC, datetime
+from sys import intern
 
 from dnslb.decide.votes import VoteDetails
 from dnslb.model.health import Verdict
@@ -30,7 +31,7 @@ def verdict(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
     if total == 0:
         return "no agents are configured, so nothing is known"
     if seen.state == "up":
-        return f"{seen.ups} of {total} agents say up"
+        return intern(f"{seen.ups} of {total} agents say up")
     if seen.state == "down":
         text = f"{seen.downs} of {total} agents say down"
         message = vote_details.why_down(index)

@@ -1,6 +1,6 @@
-"""Builds the `Status` that is published after each step.
+"""Builds the `Status` that is published after a pass.
 
-Decides nothing. What did not change since the last step is the same object in the next status.
+Decides nothing. What did not change since the last status is the same object in the next one.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dnslb.decide.people.attention_list import AttentionList
 from dnslb.decide.state.learning import Learning
 from dnslb.decide.state.store import Store
 from dnslb.decide.votes import Agents, VoteCount
-from dnslb.decide.write import StepContext, Writer
+from dnslb.decide.write import FEW_NAMES, StepContext, Writer
 from dnslb.decide.zones.search import Zones
 from dnslb.model.health import VOTE_WORDS
 from dnslb.model.instant import Now
@@ -34,9 +34,9 @@ from dnslb.model.status import (
     ZoneView,
 )
 
-_CHANGES_LISTED_ALWAYS = 250
-_CHANGES_S = 0.2
-"""Longer lists of changes are rebuilt at most this often."""
+_APART_S = 0.2
+"""Between two statuses of more than `FEW_NAMES`, unless a person gave a command, or the
+configuration, the lease or the gate changed."""
 _AGENTS_START_S = 15.0
 """How long agents may take to report for the first time before that is worth a row."""
 _AGENTS_RESTART_S = 60.0
@@ -74,8 +74,11 @@ class StatusBuilder:
         self._restored: list[ChangeView] = []
         """What somebody else had changed, and was put right; the newest first."""
         self._changes_revision = -1
-        self._changes_mono = float("-inf")
-        self._changes_due: float | None = None
+        self._evaluated: dict[str, None] = {}
+        self._zone_news: set[str] = set()
+        """Names and zones that changed since the last status."""
+        self._basis: tuple[object, ...] = ()
+        self._put_off_until_mono: float | None = None
         self._revision = 0
         self._released: tuple[str, ...] = ()
         self._released_basis: object = None
@@ -87,12 +90,19 @@ class StatusBuilder:
         votes: VoteCount,
         resigned: Resigned | None,
         counters: Mapping[str, float],
-    ) -> Status:
-        """``evaluated``: the load balancers that may have changed in this step."""
+        *,
+        is_awaited: bool,
+    ) -> Status | None:
+        """None: it is put off until `next_due`. ``evaluated``: the load balancers that may have
+        changed in this pass. ``is_awaited``: a command was answered."""
         settings, operator, now = context.settings, self._store.operator, context.now
-        self._update_balancers(context.balancers, evaluated, settings)
+        self._evaluated.update(dict.fromkeys(evaluated))
+        self._zone_news |= self._zones.news
+        if self._puts_off(context, is_awaited=is_awaited):
+            return None
+        self._update_balancers(context.balancers, settings)
         self._update_zones(settings, now)
-        self._update_changes(now)
+        self._update_changes()
         self._update_released(context.balancers)
         for name in sorted(self._learning.renoted):
             self._attention.put_visitors(name, self._learning.notes.get(name))
@@ -131,9 +141,20 @@ class StatusBuilder:
         )
         return self.newest
 
+    def _puts_off(self, context: StepContext, *, is_awaited: bool) -> bool:
+        before = self._basis
+        self._basis = (context.settings, context.lease, context.gate.closed, self._store.operator)
+        self._put_off_until_mono = None
+        if self.newest is None or is_awaited or len(context.balancers) <= FEW_NAMES:
+            return False
+        until_mono = self.newest.at.mono + _APART_S
+        if context.now.mono < until_mono and self._basis == before:
+            self._put_off_until_mono = until_mono
+        return self._put_off_until_mono is not None
+
     def next_due(self, now: Now) -> float | None:
         """When the status changes without an event."""
-        due = [self._changes_due, *self._restarting.values()]
+        due = [self._put_off_until_mono, *self._restarting.values()]
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENTS_START_S)
         if (wait_s := attention.orders_due(self._store.operator, now)) is not None:
@@ -160,10 +181,9 @@ class StatusBuilder:
         rows += attention.of_operator(operator, now)
         return rows
 
-    def _update_balancers(
-        self, balancers: Mapping[str, Balancer], evaluated: Collection[str], settings: Settings
-    ) -> None:
-        if not evaluated and len(self._balancer_views) == len(balancers):
+    def _update_balancers(self, balancers: Mapping[str, Balancer], settings: Settings) -> None:
+        evaluated, self._evaluated = self._evaluated, {}
+        if not evaluated and balancers is self._balancers:
             return
         views = dict(self._balancer_views)
         if balancers is not self._balancers:
@@ -173,7 +193,7 @@ class StatusBuilder:
                 self._sites.put(name, {})
                 self._attention.put_name(name, None, settings)
         for name in evaluated:
-            if (view := balancers[name].view) is not None:
+            if name in balancers and (view := balancers[name].view) is not None:
                 views[name] = view
                 self._sites.put(name, view.sites)
                 self._attention.put_name(name, view, settings)
@@ -181,7 +201,8 @@ class StatusBuilder:
 
     def _update_zones(self, settings: Settings, now: Now) -> None:
         """Of the zones that changed, and of those whose trouble gets more severe with time."""
-        news = self._zones.news | set(self._attention.zones_due.pop_due(now.mono))
+        news, self._zone_news = self._zone_news, set()
+        news.update(self._attention.zones_due.pop_due(now.mono))
         if not news:
             return
         views = dict(self._zone_views)
@@ -195,17 +216,11 @@ class StatusBuilder:
             self._attention.put_zone(name, zone, planned, settings, now)
         self._zone_views = views
 
-    def _update_changes(self, now: Now) -> None:
-        """With thousands of open changes, not every step lists them all anew."""
+    def _update_changes(self) -> None:
         history = self._writer.history
-        self._changes_due = None
         if history.revision == self._changes_revision:
             return
-        due = self._changes_mono + _CHANGES_S
-        if len(self._changes) > _CHANGES_LISTED_ALWAYS and now.mono < due:
-            self._changes_due = due
-            return
-        self._changes_revision, self._changes_mono = history.revision, now.mono
+        self._changes_revision = history.revision
         self._changes = history.views()
         self._restored = [
             change

@@ -50,7 +50,7 @@ _NOT_AWAITED_S = 2.0
 _NOT_AWAITED_REST = 10.0
 _NOT_AWAITED_REST_S_MAX = 10.0
 
-# While more writes are planned, records take a fifth of the time at most.
+# While more writes are expected, records take a fifth of the time at most.
 _APART_S = 0.05
 _APART_REST = 5.0
 _APART_S_MAX = 1.0
@@ -266,6 +266,7 @@ class Store:
         self._state = StoredState()
         self._composed_mono = 0.0
         self._proposed_mono = float("-inf")
+        self._put_off_until_mono = float("-inf")
         self._took_s = 0.0
         self.awaited_version = 0
         self._flaps: Mapping[Member, Flaps] = {}
@@ -379,8 +380,8 @@ class Store:
         self, balancers: Iterable[Balancer], now: Now, *, awaited: bool = True, more: bool = False
     ) -> Commit | None:
         """A commit of all decisions not yet durable; None when there is nothing, one is under
-        way, or the last one failed a moment ago. ``awaited``: a write waits for it; ``more``: the
-        next step will plan more of them."""
+        way, or the last one failed a moment ago. ``awaited``: a write waits for it; ``more``: it
+        can wait a moment for more of them. ``balancers``: those that may have flaps."""
         decisions = self.decisions
         if self._record is not None or decisions.version == decisions.committed:
             return None
@@ -391,12 +392,12 @@ class Store:
                 return None
             self._not_awaited.append(now.mono)
         elif more and now.mono < self._proposed_mono + self._apart_s:
+            self._put_off_until_mono = self._proposed_mono + self._apart_s
             return None
         self._proposed_mono = now.mono
         flaps = {
             (balancer.lb.name, address): remembered
             for balancer in balancers
-            if balancer.flaps
             for address, damper in balancer.dampers.items()
             if (remembered := damper.to_flaps(now.mono)) is not None
         }
@@ -529,6 +530,7 @@ class Store:
             self._backoff.until_mono,
             self._precedent_backoff.until_mono,
             self._gather_until_mono,
+            self._put_off_until_mono,
         )
         due += [at for at in waits if at > now.mono]
         return min(due, default=None)

@@ -113,6 +113,9 @@ class Quarantine:
             sound = [unit for unit in sound if unit.rtype == rtype]
         if len(sound) < 2:
             self._at_most = None
+        if self._at_most is not None:
+            # Among thousands of additions the search takes a dozen writes.
+            sound = [u for u in sound if any(change.withdrawn for change in units[u])] or sound
         due = [u for u, refused in self._refused.items() if refused.not_before_mono <= now.mono]
         chosen = sound[: self._at_most] or sorted(due, key=self._last_tried)[:1]
         return [change for unit in chosen for change in units[unit]]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Set as AbstractSet
 
 NEVER = float("inf")
 _STALE_MAX = 64
@@ -54,30 +54,51 @@ class Schedule:
 
 
 class Backlog:
-    """Names that wait for their turn. The newest come first, so that a new failure does not wait
-    behind thousands of others. Of those that came together, the names of a zone follow one
-    another. ``zone_of``: by name."""
+    """Names that wait for their turn. Urgent ones come first, and among equals the newest, so that
+    a new failure does not wait behind thousands of others. Of those that came together, the names
+    of a zone follow one another. ``is_urgent`` is asked when a name is added. ``zone_of``: by
+    name."""
 
-    def __init__(self, zone_of: Mapping[str, str] | None = None) -> None:
+    def __init__(
+        self,
+        is_urgent: Callable[[str], bool] = lambda name: True,
+        zone_of: Mapping[str, str] | None = None,
+    ) -> None:
+        self._is_urgent = is_urgent
         self._zone_of = {} if zone_of is None else zone_of
-        self._waiting: dict[str, None] = {}
+        self._urgent: dict[str, None] = {}
+        self._others: dict[str, None] = {}
 
     def __len__(self) -> int:
-        return len(self._waiting)
+        return len(self._urgent) + len(self._others)
 
     def __contains__(self, name: str) -> bool:
-        return name in self._waiting
+        return name in self._urgent or name in self._others
+
+    @property
+    def has_urgent(self) -> bool:
+        return bool(self._urgent)
+
+    def has_any(self, names: AbstractSet[str]) -> bool:
+        return not (self._urgent.keys().isdisjoint(names) and self._others.keys().isdisjoint(names))
 
     def add(self, names: Iterable[str]) -> None:
         for name in sorted(names, key=lambda n: (self._zone_of.get(n, n), n), reverse=True):
-            self._waiting.pop(name, None)
-            self._waiting[name] = None
+            self.discard(name)
+            (self._urgent if self._is_urgent(name) else self._others)[name] = None
+
+    def hurry(self, names: AbstractSet[str]) -> None:
+        """Those of them that wait are urgent now."""
+        for name in sorted(self._others.keys() & names):
+            self._urgent[name] = self._others.pop(name)
 
     def take(self) -> str:
-        return self._waiting.popitem()[0]
+        return (self._urgent or self._others).popitem()[0]
 
     def discard(self, name: str) -> None:
-        self._waiting.pop(name, None)
+        self._urgent.pop(name, None)
+        self._others.pop(name, None)
 
     def clear(self) -> None:
-        self._waiting.clear()
+        self._urgent.clear()
+        self._others.clear()

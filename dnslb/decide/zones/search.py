@@ -266,7 +266,12 @@ class Zones:
 
     def has_any(self, zone: str, names: Backlog) -> bool:
         """Whether any of ``names`` is in ``zone``."""
-        return any(name in names for name in self._members.get(zone, ()))
+        return names.has_any(self._members.get(zone, frozenset()))
+
+    def has_addresses(self, name: str) -> bool:
+        """Whether anything is known to stand at ``name`` that could be withdrawn."""
+        zone = self.by_name.get(self.of_owner.get(name, ""))
+        return zone is not None and ((name, "A") in zone.rrsets or (name, "AAAA") in zone.rrsets)
 
     def requests(self, token: FencingToken | None, now: Now) -> list[Action]:
         """What the providers must be asked now. ``token``: what the marker of a zone must hold
@@ -276,9 +281,11 @@ class Zones:
         if now.mono >= self._search_due_mono:
             names = [
                 n
-                for n, s in sorted(self._searches.items())
+                for n, s in self._searches.items()
                 if s.asked is None and now.mono >= s.not_before_mono
             ]
+            # New names first, and those of a zone together, so that it is read and written once.
+            names.sort(key=lambda n: (n in self.of_owner, n.split(".")[::-1]))
             for name in names:
                 self._searches[name].asked = contact = self._contact(name)
                 contact.searches += 1

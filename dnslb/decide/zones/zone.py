@@ -165,6 +165,17 @@ class Zone:
         until_mono = now.mono + backoff_s(trouble.failures, failure)
         self.not_before_mono = max(self.not_before_mono, until_mono)
 
+    def is_confirmed_by(self, reading: ZoneReading) -> bool:
+        """Whether it shows only what is known and trusted."""
+        known = (self.names_read, self.rrsets, self.cnames, self.hidden)
+        is_in_doubt = self.stale or self.missing or self.serial_fell or reading.serial_fell
+        return not (is_in_doubt or self.came_from or self.unanswered) and known == (
+            reading.names,
+            reading.rrsets,
+            reading.cnames,
+            reading.hidden,
+        )
+
     def record_reading(self, reading: ZoneReading, now: Now) -> bool:
         """Returns whether the reading counts."""
         if self.reading_is_void:

@@ -1,0 +1,150 @@
+"""Thousands of names: what is urgent goes first, and what has not changed costs nothing."""
+
+from __future__ import annotations
+
+from collections import deque
+from dataclasses import replace
+
+from tests.build.decide import (
+    DONE_MAX,
+    CommandGiven,
+    Event,
+    PublishStatus,
+    ReportArrived,
+    SettingsChanged,
+    Woke,
+)
+from tests.build.model import DOWN, UP, Command, GuardSettings, Report, RRsetKey
+from tests.decide.test_quarantine import Picky
+from tests.decide.world import World, balancer, settings
+
+OLD, A, B = "www.old.example", "192.0.2.1", "192.0.2.2"
+COUNT = 300
+
+
+def own(i: int) -> str:
+    return f"10.0.{i // 250}.{i % 250 + 1}"
+
+
+def others(zone: str = "example.org", count: int = COUNT) -> list:
+    return [balancer(f"n{i}.{zone}", own(i)) for i in range(count)]
+
+
+def started(*more, kind: type[World] = World, **options) -> World:
+    lbs = (balancer(OLD, A, B), *more)
+    world = kind(settings(*lbs, agents=("a1",), **options), zones=("old.example", "example.org"))
+    world.start().vote_all("up")
+    world.wait(5)
+    return world
+
+
+def configure(world: World, lbs, **options) -> None:
+    world.settings = replace(world.settings, loadbalancers=tuple(lbs), **options)
+    world.feed(SettingsChanged(world.settings))
+
+
+def report(world: World, *dead: str) -> ReportArrived:
+    monitors, now = world.settings.monitors, world.now
+    votes = bytes(DOWN if m.host in dead else UP for m in monitors.monitors)
+    return ReportArrived(Report("a1", monitors, votes, now.mono, now.wall))
+
+
+def passes_until(world: World, event: Event, is_done) -> int:
+    waiting, count = deque([event]), 0
+    while not is_done():
+        count += 1
+        assert count < 100
+        for action in world.controller.step(waiting.popleft() if waiting else Woke(), world.now):
+            waiting.extend(world._carry_out(action))
+    return count
+
+
+def test_a_death_does_not_wait_for_new_names() -> None:
+    world = started()
+    configure(world, [balancer(OLD, A, B), *others(count=1000)])
+    # One report has the first votes on all new names, and the death.
+    assert passes_until(world, report(world, A), lambda: world.dns(OLD) == (B,)) == 2
+
+
+def test_a_failure_is_judged_whole_though_new_names_wait_in_its_zone() -> None:
+    """Of two deaths one may leave: that of the name which keeps a living address."""
+    lone = balancer("lone.example.org", "192.0.2.3", when_all_down="none", min_published=0)
+    world = started(lone, guard=GuardSettings(max_withdraw_total=0.3, total_from=1))
+    configure(world, [balancer(OLD, A, B), lone, *others("old.example")])
+    world.feed(report(world, A, "192.0.2.3"))
+    assert (world.dns(OLD), world.dns(lone.name)) == ((B,), ("192.0.2.3",))
+
+
+def test_a_death_does_not_wait_for_the_search_for_a_refused_name() -> None:
+    world = started(kind=Picky)
+    world.bad, world.slow = ("n7.old.example",), True
+    configure(world, [balancer(OLD, A, B), *others("old.example")])
+    world.vote_all("up")
+    world.wait(4)
+    world.finish_writes()
+    world.vote_all({A: "down"})
+    for _ in range(3):
+        world.wait(1)
+        world.finish_writes()
+    assert world.dns(OLD) == (B,)
+    world.slow = False
+    world.finish_writes()
+    world.wait(30)
+    assert len(world.records) == COUNT
+    assert world.status.zones["old.example"].refused == world.bad
+
+
+def test_a_reload_leaves_alone_what_is_the_same_and_healthy() -> None:
+    world = started(*others())
+    before = world.status.loadbalancers
+    configure(world, [balancer(OLD, A, "192.0.2.9"), *others()])
+    world.wait(1)
+    after = world.status.loadbalancers
+    assert [name for name in after if after[name] is not before[name]] == [OLD]
+
+
+def test_after_a_reload_endpoints_know_their_new_place_among_the_monitors() -> None:
+    world = started(*others(count=3))
+    configure(world, [balancer(OLD, A, B, "192.0.2.9"), *others(count=3)])
+    for view in world.status.loadbalancers.values():
+        for one in view.endpoints:
+            assert world.status.monitors.monitors[one.monitor_index] == one.endpoint.monitor
+
+
+def test_a_reading_that_shows_nothing_new_leaves_healthy_names_alone() -> None:
+    world = started(*others())
+    before, read_wall = world.status.loadbalancers, world.status.zones["example.org"].last_read_wall
+    world.records[RRsetKey(OLD, "A")] = (60, ("198.51.100.1",))
+    world.wait(310)
+    after = world.status.loadbalancers
+    assert world.status.zones["example.org"].last_read_wall > read_wall
+    assert [name for name in after if after[name] is not before[name]] == [OLD]
+    assert world.dns(OLD) == (A, B)
+
+
+def test_statuses_are_a_moment_apart_unless_a_person_waits() -> None:
+    world = started(*others())
+
+    def is_shown(event: Event) -> bool:
+        actions = world.controller.step(event, world.now)
+        return any(isinstance(action, PublishStatus) for action in actions)
+
+    world.now = world.now.later(1)
+    assert is_shown(Woke())
+    assert not is_shown(report(world, own(0)))
+    assert world.controller.deadline() <= world.now.mono + 0.2
+    assert is_shown(CommandGiven(1, Command("sync", (), "kim")))
+    assert world.status.loadbalancers["n0.example.org"].state == "down"
+
+
+def test_each_change_of_a_large_write_is_listed_as_applied_once() -> None:
+    """The journal knows changes from the status."""
+    world = started()
+    configure(world, [balancer(OLD, A, B), *others()])
+    world.vote_all("up")
+    world.wait(4)
+    applied = {c.key.name for c in world.status.changes if c.state == "applied"}
+    assert len(applied - {OLD}) == COUNT > DONE_MAX
+    world.vote_all({A: "down"})
+    world.wait(1)
+    assert len(world.status.changes) == DONE_MAX
