@@ -130,15 +130,10 @@ class Bind:
 
 
 class Daemon:
-    def __init__(self, directory: Path, settings: str, zones: int, port: int) -> None:
+    def __init__(self, directory: Path, settings: str, names: str) -> None:
         (directory / "state").mkdir()
         self.directory = directory
         self.process: subprocess.Popen[bytes] | None = None
-        names = "\n".join(
-            f'"www.z{i}.example" = ["none://{own(i)}:80", '
-            f'{{ monitor = "tcp://127.0.0.1:{port}", address = "{SHARED}" }}]'
-            for i in range(zones)
-        )
         (directory / "dnslb.toml").write_text(
             f'election = "singleton"\ninstance-identifier = "b"\n{settings}port = 0\n'
             f'state-dir = "{directory / "state"}"\ncontrol-socket = "{directory / "s.sock"}"\n'
@@ -194,7 +189,12 @@ def measure(kind: str, zones: int) -> None:
         directory = Path(name)
         ground = Files(directory, zones) if kind == "file" else Bind(directory, zones)
         endpoint = Endpoint()
-        daemon = Daemon(directory, ground.settings, zones, endpoint.port)
+        names = "\n".join(
+            f'"www.z{i}.example" = ["none://{own(i)}:80", '
+            f'{{ monitor = "tcp://127.0.0.1:{endpoint.port}", address = "{SHARED}" }}]'
+            for i in range(zones)
+        )
+        daemon = Daemon(directory, ground.settings, names)
         try:
             print(f"  baseline: a bare loop over all zones   {ground.bare():6.2f} s")
             if isinstance(ground, Bind):

@@ -1,0 +1,313 @@
+"""What 20,000 endpoints cost a whole process, each figure beside a bare baseline of the same run.
+
+Run: ``python -m tests.bench.bench_limits [CASE]...``. Reported, not asserted.
+The endpoints are not checked (protocol none); `bench_prober.py` has the cost of checks.
+
+| case | what | goal |
+|---|---|---|
+| zones | 2,000 zone files, each with a new name of ten addresses | 15 s |
+| names | one zone file with 5,000 new names of four addresses | 6 s |
+| both | 2,000 zone files, each with five new names of two addresses | 15 s |
+| refused | as ``names``, but one of them has an underscore, which the provider refuses | |
+| in these | a death meanwhile; memory afterwards; a reload with one change | 0.5 s; 150 MB; 1 s |
+| plan | ``dnslb plan`` before the first publication of ``zones`` | 6 s of CPU |
+| replay | ``dnslb replay`` of a day of ``zones``, a death every ten minutes | 5 s of CPU |
+"""
+
+from __future__ import annotations
+
+import gzip
+import json
+import math
+import os
+import resource
+import signal
+import statistics
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import tomllib
+from collections import deque
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from tests.bench.bench_hoster import Daemon, Files, own, wait_until
+from tests.build.decide import (
+    Action,
+    Event,
+    FindZones,
+    PublishStatus,
+    ReportArrived,
+    Woke,
+    ZoneAnswer,
+    ZoneFound,
+    ZonesAnswered,
+)
+from tests.build.journal import (
+    FORMAT,
+    Began,
+    JournalFiles,
+    Transcript,
+    files_in,
+    recorder,
+    to_bytes,
+)
+from tests.build.model import DOWN, UP, Report, RRset, RRsetKey, ZoneReading
+from tests.decide.world import World, balancer, settings
+from tests.system.stage import CLI, Endpoint
+
+ENDPOINTS = 20_000
+SHAPES = {"zones": (2000, 1, 10), "names": (1, 5000, 4), "both": (2000, 5, 2)}
+SHAPES["refused"] = SHAPES["names"]
+"""Zones, names in each, addresses of each."""
+DEATHS_MAX, DEATHS_APART_S = 8, 1.5
+HEAD = "$TTL 300\n@ IN SOA ns hostmaster ( 1 3600 600 86400 300 )\n  IN NS ns\nns IN A 127.0.0.1\n"
+
+
+def show(label: str, figure: float, unit: str, bare: float, bare_label: str) -> None:
+    print(
+        f"  {label:34} {figure:7.2f} {unit:2} {figure / bare:6.1f} times {bare_label} "
+        f"({bare:.3g} {unit})",
+        flush=True,
+    )
+
+
+def addresses_by_name(shape: str) -> dict[str, list[str]]:
+    zones, names, each = SHAPES[shape]
+    return {
+        f"n{n}.z{z}.example": [own((z * names + n) * each + a) for a in range(each)]
+        for z in range(zones)
+        for n in range(names)
+    }
+
+
+class Installation:
+    """Zone files without the new names. Further zones have one name each, which is published
+    already, and whose server can die."""
+
+    def __init__(self, directory: Path, shape: str) -> None:
+        zones = SHAPES[shape][0]
+        self.files = Files(directory, zones)
+        for path in self.files.paths:
+            path.write_text(HEAD)
+        self.wanted = addresses_by_name(shape)
+        lines = [
+            f'"{name}" = {[f"none://{address}:80" for address in addresses]}'
+            for name, addresses in self.wanted.items()
+        ]
+        self.mortal = {}
+        for i in range(DEATHS_MAX):
+            path, endpoint = self.files.directory / f"old{i}.example.zone", Endpoint()
+            path.write_text(f"{HEAD}www 60 IN A 192.0.2.1\nwww 60 IN A 192.0.2.2\n")
+            self.mortal[path] = endpoint
+            monitor = f'{{ monitor = "tcp://127.0.0.1:{endpoint.port}", address = "192.0.2.2" }}'
+            lines.append(f'"www.old{i}.example" = ["none://192.0.2.1:80", {monitor}]')
+        # Their endpoints count for the limit, too.
+        for name in list(self.wanted)[: math.ceil(2 * DEATHS_MAX / SHAPES[shape][2])]:
+            del self.wanted[name], lines[0]
+        if shape == "refused":
+            name = list(self.wanted)[len(lines) // 3]
+            del self.wanted[name]
+            lines = [line.replace(f'"{name}"', f'"{name[:3]}_{name[3:]}"') for line in lines]
+        top = f"{self.files.settings}adopt-existing = true\n"
+        self.daemon = Daemon(directory, top, "\n".join(lines))
+        self.config = directory / "dnslb.toml"
+
+    def wait_published(self) -> None:
+        count: dict[str, int] = {}
+        for name, addresses in self.wanted.items():
+            zone = name.partition(".")[2]
+            count[zone] = count.get(zone, 0) + len(addresses)
+        for zone, wanted in count.items():
+            path = self.files.directory / f"{zone}.zone"
+            wait_until(lambda p=path, n=wanted: p.read_bytes().count(b"198.18.") == n)
+
+    def kill_until(self, is_over: threading.Event, taken: list[float]) -> None:
+        for path, endpoint in self.mortal.items():
+            if is_over.wait(DEATHS_APART_S):
+                return
+            began = time.perf_counter()
+            endpoint.down()
+            wait_until(lambda path=path: b"192.0.2.2" not in path.read_bytes(), 60)
+            taken.append(time.perf_counter() - began)
+
+    def close(self) -> None:
+        if self.daemon.process is not None:
+            self.daemon.process.kill()
+            self.daemon.process.wait()
+        for endpoint in self.mortal.values():
+            endpoint.down()
+
+
+def memory_mb(pid: int) -> float:
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1]) * resource.getpagesize() / 1e6
+
+
+def cpu_s(work: Callable[[], object]) -> float:
+    began = time.process_time()
+    work()
+    return time.process_time() - began
+
+
+def parsed_mb(config: Path) -> float:
+    """Of an interpreter that has parsed the configuration."""
+    code = "import sys, tomllib; _ = tomllib.load(open(sys.argv[1], 'rb')); print(); input()"
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", code, config], **pipes) as process:
+        process.stdout.readline()
+        taken_mb = memory_mb(process.pid)
+        process.communicate(b"\n")
+    return taken_mb
+
+
+def publish(installation: Installation) -> None:
+    daemon, taken, is_over = installation.daemon, [], threading.Event()
+    ready_s = daemon.start()
+    killer = threading.Thread(target=installation.kill_until, args=(is_over, taken))
+    began = time.perf_counter()
+    killer.start()
+    try:
+        installation.wait_published()
+        published_s = time.perf_counter() - began
+    finally:
+        is_over.set()
+        killer.join()
+    _, used_s = daemon.rest()
+    used_mb = memory_mb(daemon.process.pid)
+    text = installation.config.read_text()
+    installation.config.write_text(text.replace(f"//{own(ENDPOINTS - 1)}:", "//192.0.2.77:"))
+    daemon.process.send_signal(signal.SIGHUP)
+    wait_until(lambda: b"192.0.2.77" in installation.files.paths[-1].read_bytes())
+    reload_s = daemon.rest()[1] - used_s
+    daemon.stop()
+    files_s = installation.files.bare()
+    print(f"  ready after {ready_s:.1f} s; {used_s:.1f} s of CPU until it is at rest")
+    show("first publication", published_s, "s", files_s, "replacing the files")
+    one_s = files_s / len(installation.files.paths)
+    for label, pick in (("median", statistics.median), ("longest", max)):
+        if taken:
+            show(f"{len(taken)} deaths meanwhile, {label}", pick(taken), "s", one_s, "one file")
+    show("memory", used_mb, "MB", parsed_mb(installation.config), "the parsed configuration")
+    show("reload, CPU", reload_s, "s", cpu_s(lambda: tomllib.loads(text)), "parsing it")
+
+
+def verb_cpu_s(directory: Path, *words: str | Path, code: int) -> float:
+    """As installed: compiled before."""
+    environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(directory / "compiled")}
+    environment.pop("PYTHONDONTWRITEBYTECODE", None)
+    subprocess.run([*CLI, words[0], "--help"], env=environment, capture_output=True, check=True)
+    before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    done = subprocess.run([*CLI, *words], env=environment, capture_output=True, check=False)
+    assert done.returncode == code, (done.stdout[-1000:], done.stderr[-1000:])
+    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
+
+
+def plan(installation: Installation) -> None:
+    config = installation.config
+    used_s = verb_cpu_s(config.parent, "plan", "-cfg", config, code=2)
+    bare_s = cpu_s(lambda: tomllib.loads(config.read_text()))
+    bare_s += cpu_s(lambda: [path.read_bytes() for path in installation.files.paths])
+    show("dnslb plan, CPU", used_s, "s", bare_s, "reading the files")
+
+
+class Recorded(World):
+    """Writes a journal as the daemon does. Finds and reads a zone without a look at the others."""
+
+    def record(self, directory: Path) -> None:
+        self.files = JournalFiles(directory, 1 << 30, 1e9)
+        self.transcript = Transcript()
+        self.begin_file(first=True)
+
+    def begin_file(self, *, first: bool) -> None:
+        self.files.begin(self.now.wall)
+        began = Began(FORMAT, "run", "here", "bench", self.now.wall, first)
+        size = self.put([began] if first else [began, *self.transcript.repeat()])
+        self.room = max(recorder.FILE_BYTES_MIN, recorder.FILE_BYTES_FACTOR * size) - size
+
+    def put(self, lines: Iterable[object]) -> int:
+        data = b"".join(to_bytes(line) + b"\n" for line in lines)
+        self.files.put(data)
+        return len(data)
+
+    def feed(self, event: Event) -> list[Action]:
+        waiting = deque([event])
+        while waiting or (self.controller.deadline() or math.inf) <= self.now.mono:
+            answers = []
+            while waiting and len(answers) < 50 and isinstance(waiting[0], ZoneAnswer):
+                answers.append(waiting.popleft())
+            if answers:
+                event = ZonesAnswered(tuple(answers))
+            else:
+                event = waiting.popleft() if waiting else Woke()
+            actions = self.controller.step(event, self.now)
+            self.room -= self.put(self.transcript.lines(event, self.now, actions))
+            for action in actions:
+                if isinstance(action, FindZones):
+                    waiting += [ZoneFound(name, name.partition(".")[2]) for name in action.names]
+                elif not isinstance(action, PublishStatus):
+                    waiting += self._carry_out(action)
+        if self.room <= 0:
+            self.files.flush()
+            self.begin_file(first=False)
+        return []
+
+    def _read(self, zone: str, names: frozenset[str]) -> ZoneReading:
+        keys = [RRsetKey(name, "A") for name in names]
+        return ZoneReading(zone, names, {key: RRset(key, *self.records[key]) for key in keys})
+
+
+def record_a_day(directory: Path) -> None:
+    wanted = addresses_by_name("zones")
+    lbs = [balancer(name, *addresses) for name, addresses in wanted.items()]
+    records = {RRsetKey(name, "A"): (60, tuple(sorted(one))) for name, one in wanted.items()}
+    world = Recorded(settings(*lbs, agents=("a1",)), records=records)
+    world.record(directory)
+    world.start()
+    monitors = world.settings.monitors
+    for turn in range(24 * 360):  # An agent without news reports every ten seconds.
+        votes, texts = bytearray([UP]) * ENDPOINTS, {}
+        if turn % 60 in range(30, 36):
+            votes[turn // 60 * 100], texts[turn // 60 * 100] = DOWN, "connection refused"
+        now = world.now
+        world.feed(ReportArrived(Report("a1", monitors, bytes(votes), now.mono, now.wall, texts)))
+        ends_mono = now.mono + 10
+        while (due_mono := world.controller.deadline() or math.inf) < ends_mono:
+            world.now = world.now.later(due_mono - world.now.mono + 1e-6)
+            world.feed(Woke())
+        world.now = world.now.later(ends_mono - world.now.mono)
+    assert len(world.applied) == 2 * 24 * 6
+    world.files.flush()
+
+
+def replay(directory: Path) -> None:
+    journal = directory / "journal"
+    record_a_day(journal)
+    used_s = verb_cpu_s(directory, "replay", "--journal", journal, code=0)
+
+    def read() -> None:
+        for path in files_in(journal):
+            with (gzip.open if path.suffix == ".gz" else open)(path, "rb") as file:
+                for line in file:
+                    json.loads(line)
+
+    show("dnslb replay, CPU", used_s, "s", cpu_s(read), "parsing its lines")
+
+
+def main() -> None:
+    for case in sys.argv[1:] or ("zones", "names", "both", "refused", "plan", "replay"):
+        print(case, flush=True)
+        with tempfile.TemporaryDirectory() as name:
+            if case == "replay":
+                replay(Path(name))
+                continue
+            installation = Installation(Path(name), "zones" if case == "plan" else case)
+            try:
+                plan(installation) if case == "plan" else publish(installation)
+            finally:
+                installation.close()
+
+
+if __name__ == "__main__":
+    main()
