@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import trio
 
-from dnslb.api.messages import Change, Endpoint, Pause, StandingOrder, Status
+from dnslb.api.messages import Change, Endpoint, StandingOrder, Status
 from dnslb.api.version import STALE_HEADER
 from dnslb.cli.control_client import NotRunning, ask
 from dnslb.config.config import Config
@@ -25,6 +25,7 @@ from dnslb.config.load import socket_directories
 from dnslb.decide.people.messages import listed, plural
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.operator import scopes_over
 
 APPROVALS_MAX = 100
 """What one command may name."""
@@ -98,7 +99,7 @@ async def advise(config: Config, changes: Sequence[NetChange]) -> str | None:
         if theirs != tuple(changes):
             why = await why_different(config, changes, theirs)
             return f"the running dnslb plans something else: {why}"
-        if (pause := _pause_on(changes, status["pauses"])) is not None:
+        if (pause := _pause_on(changes, status)) is not None:
             return pause
         zones = {change.zone for change in changes}
         if errors := [z["error"] for z in status["zones"] if z["error"] and z["name"] in zones]:
@@ -144,7 +145,7 @@ async def carry_out(config: Config, wanted: str) -> tuple[NetChange, ...] | None
     changes = net_changes(rows)
     if plan_id(changes) != wanted:
         return changes
-    if (pause := _pause_on(changes, status["pauses"])) is not None:
+    if (pause := _pause_on(changes, status)) is not None:
         raise CommandRefused(f"nothing was changed: {pause}")
     socket = _find_socket(config)
     held = [change for change in rows if change["state"] == "held"]
@@ -188,9 +189,10 @@ def _check_leader(status: Status) -> None:
         )
 
 
-def _pause_on(changes: Iterable[NetChange], pauses: Iterable[Pause]) -> str | None:
-    names = {name for change in changes for name in ("", change.zone, change.name)}
-    for pause in pauses:
+def _pause_on(changes: Iterable[NetChange], status: Status) -> str | None:
+    providers = {zone["name"]: zone.get("provider", "") for zone in status["zones"]}
+    names = {s for c in changes for s in scopes_over(providers.get(c.zone, ""), c.zone, c.name)}
+    for pause in status["pauses"]:
         if (scope := pause["scope"]) in names:
             command = f"dnslbctl resume {scope}".rstrip()
             what = f"changes of {scope or 'everything'} ({pause['reason']})"

@@ -22,7 +22,7 @@ from dnslb.daemon import registry
 from dnslb.daemon.publication import Publication
 from dnslb.errors import DnslbError, FenceLost, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken
-from dnslb.model.names import MARKER_LABEL
+from dnslb.model.names import MARKER_LABEL, plain_name
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.clock import Backoff, Clock
 from dnslb.verify.exchange import Exchange, Question, Records, Server
@@ -102,7 +102,7 @@ class Canary:
         name, config = self._name, self._config
         if config.dry_run:
             raise DnslbError("-dry-run is set, so no canary is written")
-        if name in {lb.name for lb in config.loadbalancers}:
+        if name in {plain_name(lb.name) for lb in config.loadbalancers}:
             raise DnslbError(f"--canary: {name} is configured; name one that nobody needs")
         if name.startswith(("*.", f"{MARKER_LABEL}.")):
             raise DnslbError(f"--canary: {name} has a meaning of its own; name an ordinary one")

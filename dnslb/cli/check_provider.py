@@ -14,7 +14,7 @@ from typing import Any
 from dnslb.cli.arguments import split
 from dnslb.cli.canary import Canary
 from dnslb.cli.examination import Examination, Finding, Tell
-from dnslb.cli.provider_access import each_provider, load, provider_of, with_provider
+from dnslb.cli.provider_access import each_provider, load, providers_of, with_provider
 from dnslb.config.arguments import asks_for_help
 from dnslb.config.config import Config
 from dnslb.config.kinds import SWITCH, TEXT, Flag
@@ -50,7 +50,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
             print(f"{finding.level:9}{finding.subject}: {finding.sentence}", flush=True)
 
     measured = None
-    asked = each_provider(config) if name is None else (provider_of(config, name),)
+    asked = each_provider(config) if name is None else providers_of(config, name)
     for one in asked:
         try:
             found = with_provider(one, partial(_look, one, name, tell), limit_s=LOOK_S_MAX)

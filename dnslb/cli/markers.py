@@ -134,7 +134,7 @@ def act_on(config: Config, zones: Mapping[str, FencingToken], act: Act) -> int:
 
     done = 0
     for one in each_provider(config):
-        if own := {zone: held for zone, held in zones.items() if config.of_provider(zone) is one}:
+        if own := {zone: held for zone, held in zones.items() if config.is_kept_by(zone, one)}:
             done += with_provider(one, partial(each, own), limit_s=_limit_s(own))
     return done
 

@@ -20,6 +20,7 @@ from dnslb.daemon import registry
 from dnslb.daemon.logs import set_up_logging
 from dnslb.daemon.publication import Publication
 from dnslb.errors import DnslbError
+from dnslb.model.names import at_provider
 from dnslb.net.clock import Clock
 
 T = TypeVar("T")
@@ -52,12 +53,22 @@ def each_provider(config: Config) -> tuple[Config, ...]:
     return config.by_provider
 
 
-def provider_of(config: Config, name: str) -> Config:
-    """A configuration with the provider that this zone or name belongs to. Raises `DnslbError`."""
+def providers_of(config: Config, name: str) -> list[Config]:
+    """A configuration for each provider that keeps this zone or name. Raises `DnslbError` if none
+    does."""
     each_provider(config)
-    if (found := config.of_provider(name)) is None:
+    if not (found := config.keepers_of(name)):
         raise DnslbError(f"{name} is in no zone of any provider: {config.provider_text}")
     return found
+
+
+def provider_of(config: Config, name: str) -> Config:
+    """As `providers_of`; raises `DnslbError` also if there are several."""
+    found = providers_of(config, name)
+    if len(found) > 1:
+        names = ", ".join(at_provider(name, one.provider_name) for one in found)
+        raise DnslbError(f"several providers keep {name}; say which: {names}")
+    return found[0]
 
 
 def with_provider(

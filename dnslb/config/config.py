@@ -52,7 +52,7 @@ from dnslb.config.notify import NotifyConfig
 from dnslb.config.tables import OctodnsTable
 from dnslb.config.values import Secret
 from dnslb.model.loadbalancer import LoadBalancer, Monitor
-from dnslb.model.names import of_closest_zone, provider_in
+from dnslb.model.names import of_closest_zone, plain_name, provider_in
 from dnslb.model.records import Capabilities
 from dnslb.model.settings import DriftPolicy, GuardSettings, ProviderSettings, Settings
 
@@ -292,14 +292,22 @@ class Config:
         return self.providers or ((self,) if self.provider is not None else ())
 
     @cached_property
-    def _by_zone(self) -> dict[str, Config]:
-        return {zone: one for one in reversed(self.by_provider) for zone in one.zones or ("",)}
+    def _by_zone(self) -> dict[str, list[Config]]:
+        found: dict[str, list[Config]] = {}
+        for one in self.by_provider:
+            for zone in one.zones or ("",):
+                found.setdefault(zone, []).append(one)
+        return found
 
-    def of_provider(self, name: str) -> Config | None:
-        """That of the provider which a zone or any other name belongs to."""
-        if said := provider_in(name):
-            return next((one for one in self.providers if one.provider_name == said), None)
-        return of_closest_zone(name, self._by_zone)
+    def keepers_of(self, name: str) -> list[Config]:
+        """Those of the providers that keep a zone or any other name; of ``name@provider``, only
+        that one."""
+        keepers = of_closest_zone(plain_name(name), self._by_zone) or ()
+        return [one for one in keepers if provider_in(name) in ("", one.provider_name)]
+
+    def is_kept_by(self, name: str, provider: Config) -> bool:
+        """``provider``: one of `by_provider`."""
+        return any(one is provider for one in self.keepers_of(name))
 
     @property
     def provider_text(self) -> str:

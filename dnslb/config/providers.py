@@ -80,14 +80,14 @@ def read_providers(
 
 
 def keepers(values: Values) -> dict[str, tuple[str, ...]]:
-    """Zone → the providers that keep it, in the order of the file; "" stands for all zones that no
-    table names. What is wrong in the tables is reported by `read_providers`."""
+    """Zone → the providers that keep it, in the order of their names; "" stands for all zones that
+    no table names. What is wrong in the tables is reported by `read_providers`."""
     document = values.document
     tables = document.values.get(Config.provider.key) if document else None
     if document is None or not isinstance(tables, dict) or values.is_given(Config.provider):
         return {}
     found: dict[str, tuple[str, ...]] = {}
-    for name, table in tables.items():
+    for name, table in sorted(tables.items()):
         if isinstance(table, dict):
             given = Given((table.get("zones", []),), FromFile(document, ()))
             for zone in dict.fromkeys(_read_one(ZONES, given, Findings()) or ("",)):
@@ -226,7 +226,7 @@ def with_providers(config: Config, tables: list[ProviderTable], findings: Findin
 
 
 def _with_own_names(provider: Config, whole: Config) -> Config:
-    lbs = (lb for lb in whole.loadbalancers if whole.of_provider(lb.name) is provider)
+    lbs = (lb for lb in whole.loadbalancers if whole.is_kept_by(lb.name, provider))
     return replace(provider, loadbalancers=tuple(lbs))
 
 

@@ -54,7 +54,7 @@ from dnslb.control.views import (
 from dnslb.control.watch import Elsewhere, LeaderChanges, Watchers, as_led
 from dnslb.control.why import parse_at, why_message, why_message_at
 from dnslb.errors import CommandRefused, DnslbError, InvalidValue, NoLeader, NotKept, NotLeader
-from dnslb.model.names import to_shown_name
+from dnslb.model.names import plain_name, to_shown_name
 from dnslb.model.operator import CommandReply
 from dnslb.model.status import LoadBalancerView, LogEntry
 from dnslb.net.clock import Clock
@@ -159,8 +159,10 @@ class Handlers:
 
     async def endpoints(self, request: Request) -> Response:
         parameters = request.parameters
-        lb = self._loadbalancer(parameters["lb"]).name if "lb" in parameters else None
+        lb = _to_name(parameters["lb"]) if "lb" in parameters else None
         status, now = self._operations.status.value, self._clock.now()
+        if lb is not None and not status.meant(lb, status.loadbalancers):
+            raise _no_loadbalancer(lb)
         called = parameters.get("called")
         return self._stream(endpoint_pieces(status, now, self._own, lb=lb, called=called))
 
@@ -194,7 +196,7 @@ class Handlers:
         if at is not None and self.past is not None:
             at_wall = parse_at(at, now)
             if at_wall < now.wall:
-                told = await self.past.why(_to_name(name), at_wall)
+                told = await self.past.why(self._called(name), at_wall)
                 return _with_missing(self._json(told.value), told.missing)
         self._loadbalancer(name)
         return await self._known_best(request, self._why)
@@ -214,7 +216,8 @@ class Handlers:
         rows, missing = await self._past.availability(since_wall, now.wall)
         if "lb" in parameters:
             name = _to_name(parameters["lb"])
-            rows = [row for row in rows if row["lb"] == name]
+            names = self._operations.status.value.meant(name, {row["lb"] for row in rows})
+            rows = [row for row in rows if row["lb"] in names]
             if not rows:
                 raise Unknown(f"the journal has no load balancer {name} in that time")
         return _with_missing(self._stream(list_pieces(iter(rows))), missing)
@@ -399,11 +402,23 @@ class Handlers:
 
     # --------------------------------------------------------------------------------- answers
 
+    def _called(self, text: str) -> str:
+        """What the one load balancer is called that is meant, if there is one now. Raises
+        `Unknown` if there are several."""
+        name, status = _to_name(text), self._operations.status.value
+        if name in status.loadbalancers:
+            return name
+        name, *others = status.meant(name, status.loadbalancers) or [name]
+        if others:
+            names = ", ".join([name, *others])
+            raise Unknown(f"several providers have {plain_name(name)}; say which: {names}")
+        return name
+
     def _loadbalancer(self, text: str) -> LoadBalancerView:
         """The load balancer of that name, however it is written; raises `Unknown`."""
-        name = _to_name(text)
+        name = self._called(text)
         if (view := self._operations.status.value.loadbalancers.get(name)) is None:
-            raise Unknown(f"there is no load balancer {name}; see dnslbctl endpoints")
+            raise _no_loadbalancer(name)
         return view
 
     def _headers(self) -> tuple[tuple[str, str], ...]:
@@ -433,6 +448,10 @@ class Handlers:
     ) -> Response:
         body = {"error": sentence, "kind": kind or _KINDS.get(status, "failed"), **more}
         return Response(status, to_json(body) + b"\n", headers=(*self._headers(), *headers))
+
+
+def _no_loadbalancer(name: str) -> Unknown:
+    return Unknown(f"there is no load balancer {name}; see dnslbctl endpoints")
 
 
 def _to_name(text: str) -> str:

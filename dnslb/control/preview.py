@@ -14,7 +14,7 @@ from dnslb.control.views import Votes
 from dnslb.errors import InvalidValue
 from dnslb.model.draining import Rest, rest_of
 from dnslb.model.instant import Now
-from dnslb.model.names import to_name
+from dnslb.model.names import plain_name, to_shown_name, ways_to_say
 from dnslb.model.operator import Command
 from dnslb.model.sites import site_in, to_subject
 from dnslb.model.spelling import read_called
@@ -58,13 +58,14 @@ def concerned(orders: Sequence[Command], status: Status) -> Iterator[Concerned |
     if orders[0].kind not in _ON_ENDPOINTS:
         return
     wanted = [
-        (place, order.lb and to_name(order.lb), read_called(order.subjects[0]))
+        (place, order.lb and to_shown_name(order.lb), read_called(order.subjects[0]))
         for place, order in enumerate(orders)
     ]
-    names = dict.fromkeys(name for _, name, _ in wanted)
-    for name in status.loadbalancers if None in names else names:
-        if (view := status.loadbalancers.get(name or "")) is not None:
-            yield _concerned(view, [(i, text) for i, of, text in wanted if of in (None, name)])
+    plain = {name and plain_name(name) for _, name, _ in wanted}
+    for name, view in status.loadbalancers.items():
+        if None in plain or plain_name(name) in plain:
+            said = (None, *ways_to_say(name, status.provider_of(name)))
+            yield _concerned(view, [(i, text) for i, of, text in wanted if of in said])
 
 
 def _concerned(view: LoadBalancerView, wanted: Sequence[tuple[int, str]]) -> Concerned | None:

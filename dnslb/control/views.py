@@ -571,15 +571,16 @@ def endpoint_pieces(
     lb: str | None = None,
     called: str | None = None,
 ) -> Iterator[bytes]:
-    """The list of `messages.Endpoint`. ``lb``: only those of this load balancer. ``called``: only
-    those that an operator means by this text."""
+    """The list of `messages.Endpoint`. ``lb``: only those of this load balancer, at all providers
+    that are meant. ``called``: only those that an operator means by this text."""
+    lbs = None if lb is None else status.meant(lb, status.loadbalancers)
     votes = Votes(status, now, own)
     called = None if called is None else read_called(called)
     at_once = per_piece(status)
     lead = b"["
     piece: list[bytes] = []
     for view in status.loadbalancers.values():
-        if lb is not None and view.name != lb:
+        if lbs is not None and view.name not in lbs:
             continue
         for endpoint in view.endpoints:
             if called is None or endpoint.endpoint.is_called(called):

@@ -50,11 +50,7 @@ def why_message(
         "state": view.state,
         "frozen": view.frozen,
         "gate": status.gate,
-        "pauses": [
-            pause_message(pause)
-            for pause in status.operator.pauses.values()
-            if pause.scope in ("", view.name) or pause.scope == view.zone
-        ],
+        "pauses": [pause_message(pause) for pause in status.pauses_on(view.zone, view.name)],
         "changes": [change_message(c) for c in own if is_shown(c, now)][:CHANGES_MAX],
         "history": [decision_message(decision) for decision in view.history],
         "provider": "" if zone is None else zone.provider,

@@ -42,6 +42,7 @@ from dnslb.decide.events import (
     StateLoaded,
     TakeFence,
     UseEndpoints,
+    UseNames,
     Verify,
     Woke,
     ZoneAnswer,
@@ -51,6 +52,7 @@ from dnslb.errors import StoreError, StoreUncertain
 from dnslb.model.discovery import Found
 from dnslb.model.health import Report
 from dnslb.model.instant import Now
+from dnslb.model.naming import Naming
 from dnslb.model.records import Expected, RRsetKey
 from dnslb.model.settings import Settings
 from dnslb.model.status import Status
@@ -337,7 +339,7 @@ class Decider(Protocol):
 class Reconciler:
     """``monitor_list``: None if the settings say so; then the controller never asks for it.
     ``publish`` gets each status, ``answer`` the result of each operator's command, ``use_found``
-    the endpoints that were found elsewhere."""
+    the endpoints that were found elsewhere, ``use_names`` who has the plain names."""
 
     def __init__(
         self,
@@ -352,6 +354,7 @@ class Reconciler:
         publish: Callable[[Status], None],
         answer: Callable[[Answer], None],
         use_found: Callable[[Found, Ways], None],
+        use_names: Callable[[Naming], None] = lambda naming: None,
         monitor_list: MonitorListWorker | None = None,
     ) -> None:
         self._controller = controller
@@ -364,6 +367,7 @@ class Reconciler:
         self._publish = publish
         self._answer = answer
         self._use_found = use_found
+        self._use_names = use_names
         self._monitor_list = monitor_list
         self._nursery: trio.Nursery | None = None
         self._rested_mono = float("-inf")
@@ -455,6 +459,9 @@ class Reconciler:
                 self._monitor_list.keep_nowait(action)
             case UseEndpoints(found, ways):
                 self._use_found(found, ways)
+            case UseNames(settings):
+                self._zones.settings = settings
+                self._use_names(settings.naming)
             case Commit():
                 self._commits.propose_nowait(action)
             case Answer():

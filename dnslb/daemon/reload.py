@@ -22,7 +22,6 @@ from dnslb.daemon.logs import set_up_logging
 from dnslb.decide.people import messages
 from dnslb.errors import DnslbError
 from dnslb.model.operator import CommandReply
-from dnslb.model.settings import Settings
 from dnslb.model.status import Status
 from dnslb.net.sdnotify import Notifier
 
@@ -70,27 +69,6 @@ def change_of_providers(old: Config, new: Config) -> str | None:
         return None
     texts = (old.provider_text or "none", new.provider_text or "none")
     return "the providers were {} and are to be {}, which takes a restart".format(*texts)
-
-
-def change_of_names(old: Settings, new: Config) -> str | None:
-    """Why nothing of ``new`` can be used before a restart, or None. The first provider of a zone
-    has the plain names. If another one takes its place, what is known by the old names, such as
-    drains, is not known by the new ones."""
-    before, after = dict[str, list[str]](), dict[str, list[str]]()
-    for one in old.providers:
-        for zone in one.zones or ("",):
-            before.setdefault(zone, []).append(one.name)
-    for config in new.by_provider:
-        for zone in config.zones or ("",):
-            after.setdefault(zone, []).append(config.provider_name)
-    for zone, (first, *_) in after.items():
-        if first in before.get(zone, [])[1:]:
-            return (
-                f"{first} would be the first provider of {zone or 'all other zones'} instead of "
-                f"{before[zone][0]}, so the names there would be called otherwise, and their "
-                "drains would end; this takes a restart"
-            )
-    return None
 
 
 def _shown(value: object) -> str:
@@ -197,7 +175,7 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
         _refuse(instance, problems)
         return CommandReply(False, tuple(map(str, problems.problems)))
     _log_as(config, running)
-    why = change_of_providers(running, config) or change_of_names(instance.settings, config)
+    why = change_of_providers(running, config)
     if why is not None:
         log.error("%s", why)
         sentence = f"the changed configuration is not in force, the older one is: {why}"

@@ -36,7 +36,7 @@ from dnslb.errors import (
 )
 from dnslb.model.lease import FencingToken, Lease, Takeover
 from dnslb.model.names import known_as, plain_name
-from dnslb.model.operator import ANY_SCOPE, Pause
+from dnslb.model.operator import Pause, scopes_over
 from dnslb.model.records import (
     Failure,
     FailureKind,
@@ -66,7 +66,7 @@ class WriteGate:
     lease in the same turn of the event loop as the elector, without a queue.
 
     ``closed``: why nothing may be written under any lease (a dry run, stopping), or None.
-    ``pauses``: those in force, by scope.
+    ``pauses``: those in force, by scope. ``provider_of``: zone → the name of its provider.
     """
 
     def __init__(
@@ -81,6 +81,7 @@ class WriteGate:
         self._barred: FencingToken | None = None
         self.closed = closed
         self.pauses: Mapping[str, Pause] = {}
+        self.provider_of: Callable[[str], str] = lambda zone: ""
 
     @property
     def lease(self) -> Lease | None:
@@ -127,8 +128,10 @@ class WriteGate:
         return None
 
     def _paused(self, plan: Plan) -> str | None:
-        names = (plan.zone, *(change.key.name for change in plan.changes))
-        for scope in (ANY_SCOPE, *names, *map(plain_name, names)):
+        if not self.pauses:
+            return None
+        names = (change.key.name for change in plan.changes)
+        for scope in scopes_over(self.provider_of(plan.zone), plan.zone, *names):
             if (pause := self.pauses.get(scope)) is not None:
                 return f"not sent: paused by {pause.by}: {pause.reason}"
         return None

@@ -36,6 +36,7 @@ from dnslb.decide.events import (
     SettingsChanged,
     StateLoaded,
     UseEndpoints,
+    UseNames,
     Woke,
     WriteEnded,
     ZoneFound,
@@ -454,6 +455,7 @@ class Controller:
             owned=self._store.decisions.owned,
             in_force_with=self._writer.active_configuration.approved,
             given_up=self._given_up,
+            settings=self._settings,
         )
 
     def _on_commit_ended(self, result: CommandResult | None, now: Now) -> None:
@@ -484,11 +486,12 @@ class Controller:
 
     def _configure(self, settings: Settings, now: Now) -> None:
         self._configured, before = settings, self._settings
-        self._settings = settings = settings.with_found(
-            self._found.in_force, self._learning.in_force
-        )
+        self._store.decisions.settle_at(settings, leads=self._lease is not None)
+        named = self._store.decisions.settings
+        if named.naming:
+            self._actions.append(UseNames(named))
+        self._settings = settings = named.with_found(self._found.in_force, self._learning.in_force)
         moved = self._zones.configure(settings)
-        self._relocation.configure(settings, leads=self._lease is not None)
         self._gate.start(now)
         self._agents.configure(settings)
         self._learning.configure(settings)
@@ -553,6 +556,8 @@ class Controller:
 
     def _on_state_replaced(self, now: Now) -> None:
         """The stored state was loaded or taken over, so everything is evaluated again."""
+        if self._store.decisions.settings.naming != self._settings.naming:
+            self._configure(self._configured, now)
         self._restore_flaps(now)
         self._want_zones()
         self._to_evaluate.add(self._balancers)
@@ -683,7 +688,8 @@ class Controller:
         if leads:
             self._actions += self._found.propose(self._configured, self._store, now)
             self._actions += self._learning.propose(self._store, now)
-            self._actions += self._store.upkeep(self._writer.history.held, self._zones, now)
+            held = self._writer.history.held
+            self._actions += self._store.upkeep(held, self._zones, self._settings, now)
         return is_behind
 
     def _context(self, now: Now) -> StepContext:

@@ -29,8 +29,7 @@ from dnslb.model.loadbalancer import (
     Policy,
     rtype_of,
 )
-from dnslb.model.names import plain_name
-from dnslb.model.operator import ANY_SCOPE, OperatorState, Override, Pause, plain_id
+from dnslb.model.operator import ANY_SCOPE, OperatorState, Override, Pause, plain_id, scopes_over
 from dnslb.model.sites import to_subject
 from dnslb.model.status import (
     Death,
@@ -259,10 +258,12 @@ def _word_on(overrides: Sequence[Override | None]) -> Word | None:
     return "drain" if "drain" in kinds else None
 
 
-def pause_on(pauses: Mapping[str, Pause], zone: str | None, lb: str | None) -> Pause | None:
+def pause_on(
+    pauses: Mapping[str, Pause], zone: str | None, lb: str | None, provider: str
+) -> Pause | None:
     """The widest pause that covers this zone and load balancer."""
     if pauses:
-        for scope in (ANY_SCOPE, *(s for one in (zone, lb) if one for s in (plain_name(one), one))):
+        for scope in scopes_over(provider, zone, lb):
             if scope in pauses:
                 return pauses[scope]
     return None

@@ -274,6 +274,13 @@ class UseEndpoints:
 
 
 @dataclass(frozen=True, slots=True)
+class UseNames:
+    """Zones and load balancers are called as in these settings from now on."""
+
+    settings: Settings
+
+
+@dataclass(frozen=True, slots=True)
 class Commit:
     """Make these changes durable, in this order; answered by `Committed` or `CommitFailed`."""
 
@@ -321,6 +328,7 @@ Action = (
     | Verify
     | KeepMonitorList
     | UseEndpoints
+    | UseNames
     | Commit
     | Answer
     | Resign

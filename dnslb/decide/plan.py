@@ -29,7 +29,7 @@ from dnslb.decide.zones.zone import Zone
 from dnslb.model.checkpoint import Owned
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.operator import OperatorState
+from dnslb.model.operator import OperatorState, Pause
 from dnslb.model.records import Change, RRset, RRsetKey
 from dnslb.model.settings import Settings
 from dnslb.model.status import Attention
@@ -67,6 +67,11 @@ class PlanningInputs:
     active_configuration: ActiveConfiguration
     no_withdrawals: str | None
     now: Now
+
+    def pause_on(self, zone: str, lb: str) -> Pause | None:
+        if not (pauses := self.operator.pauses):
+            return None
+        return pause_on(pauses, zone, lb, self.settings.provider_of(zone).name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,11 +113,10 @@ class Planner:
         for d in different if inputs.operator.approvals else ():
             _note_returns(d, inputs, out)
         exempt = {d.key: self._exempt(zone, d, inputs, out) for d in different}
-        pauses = inputs.operator.pauses
         withdrawals = [
             _withdrawal(zone, d, exempt[d.key])
             for d in different
-            if d.withdrawn and pause_on(pauses, zone.name, d.balancer.lb.name) is None
+            if d.withdrawn and inputs.pause_on(zone.name, d.balancer.lb.name) is None
         ]
         return Draft(zone, balancers, different, exempt, withdrawals, out)
 
@@ -243,7 +247,7 @@ class Planner:
         wait = self.rivals.wait_until(d.key, now.mono)
         if wait is None:
             return True
-        pause = pause_on(inputs.operator.pauses, zone.name, d.key.name)
+        pause = inputs.pause_on(zone.name, d.key.name)
         out.troubles.append(attention.rival(d.key, pause, dry_run=settings.dry_run))
         if now.mono < wait:
             out.due_mono = min(out.due_mono, wait)
@@ -377,7 +381,7 @@ class Planner:
                 if not (d.wanted or stays or others_live):
                     out.troubles.append(attention.would_empty(d.key))
                 continue
-            pause = pause_on(inputs.operator.pauses, zone.name, d.balancer.lb.name)
+            pause = inputs.pause_on(zone.name, d.balancer.lb.name)
             if pause is not None:
                 out.waiting.append((change, messages.paused(pause)))
             else:
@@ -395,7 +399,7 @@ class Planner:
                 text = messages.RAISES_SERIAL
                 change = Change(key, existing, existing, text, "drift", renews=True)
                 out.open.add(key.name)
-                pause = pause_on(inputs.operator.pauses, zone.name, key.name)
+                pause = inputs.pause_on(zone.name, key.name)
                 if pause is None:
                     out.changes.append(change)
                 else:
@@ -412,7 +416,7 @@ class Planner:
                 continue
             if name not in zone.names_read or name in zone.hidden:
                 continue
-            pause = pause_on(inputs.operator.pauses, zone.name, name)
+            pause = inputs.pause_on(zone.name, name)
             for key, mine in sorted(owned.items()):
                 existing = zone.rrsets.get(key)
                 if existing is None:

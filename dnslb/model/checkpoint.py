@@ -106,8 +106,9 @@ class Precedent:
 class Checkpoint:
     """``places``: for each zone, a digest of the place (provider, server, owner id) where the
     RRsets in ``owned`` are ours. Empty if an older release stored it; then they are ours where DNS
-    is written now. ``found``: endpoints that the configuration does not list. ``ways``: what was
-    learned of names with plain addresses."""
+    is written now. It also says who has the plain names (`dnslb.model.naming`). ``found``:
+    endpoints that the configuration does not list. ``ways``: what was learned of names with plain
+    addresses."""
 
     owned: Mapping[RRsetKey, Owned] = field(default_factory=dict)
     guard: GuardMemory = field(default_factory=GuardMemory)

@@ -2,10 +2,9 @@
 
 Names with escapes are refused, since no load balancer needs one.
 
-A zone can be kept by several providers, for instance in two views. The first one has it under its
-plain name. At the others, zones and names are called ``www.example.org@outside``, after the
-provider. So each of them is decided, stored and shown for itself. Providers see plain names only
-(`dnslb.daemon.views`).
+A zone can be kept by several providers, for instance in two views. Then zones and names are called
+``www.example.org@outside``, after the provider, so that each is decided, stored and shown for
+itself (`dnslb.model.naming`). Providers see plain names only (`dnslb.daemon.views`).
 """
 
 from __future__ import annotations
@@ -104,7 +103,7 @@ def marker_name(zone: str) -> str:
 
 
 def at_provider(name: str, provider: str) -> str:
-    """What a zone or name is called at a provider that is not the first one to have it."""
+    """What a zone or name is called at a provider that does not have the plain names."""
     return f"{name}@{provider}"
 
 
@@ -122,6 +121,15 @@ def to_shown_name(text: str) -> str:
     """As `to_name`, for a name as people read it in the status."""
     name, at, provider = text.strip().partition("@")
     return at_provider(to_name(name), provider) if at else to_name(name)
+
+
+def ways_to_say(name: str, provider: str = "") -> tuple[str, ...]:
+    """What people may call this zone or name of ``provider``. First the plain name, which stands
+    for all providers that have it."""
+    plain = plain_name(name)
+    if plain != name:
+        return plain, name
+    return (plain, at_provider(plain, provider)) if provider else (plain,)
 
 
 def known_as(name: str, provider: str, known: Container[str]) -> str:

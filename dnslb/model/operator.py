@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal, get_args
 
+from dnslb.model.names import ways_to_say
 from dnslb.model.sites import site_in
 
 OverrideKind = Literal["drain", "force-up", "force-down"]
@@ -72,6 +73,11 @@ class Pause:
     by: str
     created_wall: float
     expires_wall: float | None = None
+
+
+def scopes_over(provider: str, *names: str | None) -> list[str]:
+    """The scopes of all pauses that cover these zones and names of ``provider``, in their order."""
+    return [ANY_SCOPE, *(said for name in names if name for said in ways_to_say(name, provider))]
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,8 @@ from dnslb.errors import InvalidValue
 from dnslb.model.checkpoint import Member
 from dnslb.model.discovery import Found, with_found
 from dnslb.model.loadbalancer import LoadBalancer, Monitor, MonitorList
-from dnslb.model.names import of_closest_zone, plain_name, provider_in
+from dnslb.model.names import at_provider, of_closest_zone, plain_name, provider_in
+from dnslb.model.naming import Naming, naming_for
 from dnslb.model.records import Capabilities
 from dnslb.model.visits import Made, Ways, with_ways
 
@@ -69,7 +70,8 @@ class Settings:
     ``anchors``: an agent that sees none of them has no vote, since its own network is broken.
     ``upload_interval_s``: between two writes to one zone; None: as the provider needs it.
     ``warn_below``: a dead endpoint is a warning if fewer of its name live; a float is a share.
-    ``unlisted``: the name of this instance if ``agents`` lacks it, and nobody else can report."""
+    ``unlisted``: the name of this instance if ``agents`` lacks it, and nobody else can report.
+    ``naming``: who has the plain names; if empty, the provider of a zone that has only one."""
 
     loadbalancers: tuple[LoadBalancer, ...] = ()
     agents: tuple[str, ...] = ()
@@ -88,6 +90,7 @@ class Settings:
     anchors: tuple[Monitor, ...] = ()
     warn_below: int | float = 0
     unlisted: str = ""
+    naming: Naming = field(default_factory=dict)
 
     def __post_init__(self) -> None:
         if len(self.by_name) != len(self.loadbalancers):
@@ -137,33 +140,64 @@ class Settings:
         lb = self.by_name.get(member[0])
         return "" if lb is None else lb.sites.get(member[1], "")
 
+    def named_by(self, places: Mapping[str, str]) -> Settings:
+        """With the names that follow from the stored `Checkpoint.places`."""
+        has_tables = any(one.name for one in self.providers)
+        naming = naming_for(self._keepers, places) if has_tables else {}
+        if naming == self.naming:
+            return self
+        named = replace(self, loadbalancers=(), naming=naming)
+        lbs = self.loadbalancers
+        if any(one.is_final for one in (*naming.values(), *self.naming.values())):
+            lbs = tuple(named._called(lb, self.provider_of(lb.name)) for lb in lbs)
+        return replace(named, loadbalancers=lbs)
+
+    def _called(self, lb: LoadBalancer, provider: ProviderSettings) -> LoadBalancer:
+        if provider is NO_PROVIDER:
+            return lb
+        name = plain_name(lb.name)
+        if self.provider_of(name) is not provider:
+            name = at_provider(name, provider.name)
+        return lb if name == lb.name else replace(lb, name=name)
+
     @cached_property
-    def _by_zone(self) -> dict[str, ProviderSettings]:
-        """The first provider of each; "" stands for all zones that are not named."""
-        return {zone: one for one in reversed(self.providers) for zone in one.zones or ("",)}
+    def _keepers(self) -> dict[str, list[ProviderSettings]]:
+        """The providers of each zone; "" stands for all zones that are not named."""
+        keepers: dict[str, list[ProviderSettings]] = {}
+        for one in self.providers:
+            for zone in one.zones or ("",):
+                keepers.setdefault(zone, []).append(one)
+        return keepers
+
+    @cached_property
+    def _holders(self) -> dict[str, ProviderSettings]:
+        """The provider with the plain names of each zone."""
+        holders = {}
+        for zone in {*self._keepers, *self.naming}:
+            keepers = of_closest_zone(zone, self._keepers) or []
+            if (holder := of_closest_zone(zone, self.naming)) is not None:
+                keepers = [one for one in keepers if one.name == holder.provider]
+            holders[zone] = keepers[0] if len(keepers) == 1 else NO_PROVIDER
+        return holders
 
     def provider_of(self, name: str) -> ProviderSettings:
-        """The provider of a zone or of any other name; `NO_PROVIDER` if it belongs to none. The
-        configuration alone decides, so that no provider has to be asked about the others."""
-        first = of_closest_zone(plain_name(name), self._by_zone) or NO_PROVIDER
+        """The provider of a zone or of any other name; `NO_PROVIDER` if it belongs to none. No
+        provider has to be asked about the others. The same records never have two names."""
+        plain = plain_name(name)
+        holder = of_closest_zone(plain, self._holders) or NO_PROVIDER
         if not (said := provider_in(name)):
-            return first
-        # If it has become the first one, its records are those of the plain name: whoever deletes
-        # what is left of the old name must not find them.
-        return next((p for p in self.providers if p.name == said != first.name), NO_PROVIDER)
-
-    @cached_property
-    def _keepers(self) -> Counter[str]:
-        return Counter(zone for one in self.providers for zone in one.zones or ("",))
+            return holder
+        keepers = of_closest_zone(plain, self._keepers) or ()
+        return next((one for one in keepers if one.name == said != holder.name), NO_PROVIDER)
 
     def has_several_keepers(self, zone: str) -> bool:
         """Whether more than one provider keeps this zone."""
-        return (of_closest_zone(plain_name(zone), self._keepers) or 0) > 1
+        return len(of_closest_zone(plain_name(zone), self._keepers) or ()) > 1
 
     @cached_property
     def are_zones_shared_out(self) -> bool:
         """Whether zones belong to different providers, or some to none."""
-        return len(self.providers) > 1 or self._by_zone.keys() != {""}
+        return any(one.name or one.zones for one in self.providers) or len(self.providers) != 1
 
     @property
     def quorum(self) -> int:

@@ -17,7 +17,8 @@ from dnslb.model.health import Report, Verdict, VerdictState
 from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
 from dnslb.model.loadbalancer import Endpoint, MonitorList
-from dnslb.model.operator import OperatorState, Override
+from dnslb.model.names import plain_name, ways_to_say
+from dnslb.model.operator import OperatorState, Override, Pause, scopes_over
 from dnslb.model.recent_votes import RecentVotes
 from dnslb.model.records import Cause, Lag, RRsetKey
 
@@ -317,6 +318,25 @@ class Status:
     """How many monitors have each verdict; None while nobody has counted."""
     sites: tuple[SiteView, ...] = ()
     recent: RecentVotes = field(default_factory=RecentVotes, repr=False)
+
+    def provider_of(self, name: str) -> str:
+        """Of a zone or load balancer; "" if it has no name, or the zone is not known."""
+        view = self.loadbalancers.get(name)
+        zone = self.zones.get(name if view is None else view.zone or "")
+        return "" if zone is None else zone.provider
+
+    def meant(self, said: str, names: Iterable[str]) -> list[str]:
+        """Those of these zones or load balancers that an operator means; a plain name stands for
+        all its providers."""
+        plain = plain_name(said)
+        alike = (name for name in names if plain_name(name) == plain)
+        return [name for name in alike if said in ways_to_say(name, self.provider_of(name))]
+
+    def pauses_on(self, zone: str | None, lb: str) -> list[Pause]:
+        """The widest first."""
+        pauses = self.operator.pauses
+        scopes = scopes_over(self.provider_of(zone or ""), zone, lb) if pauses else ()
+        return [pauses[scope] for scope in dict.fromkeys(scopes) if scope in pauses]
 
     @property
     def paused(self) -> bool:

@@ -39,7 +39,6 @@ from dnslb.daemon.publication import Publication
 from dnslb.daemon.raft_coordinator import VotingAgents
 from dnslb.daemon.registry import make_publication
 from dnslb.daemon.reload import (
-    change_of_names,
     change_of_providers,
     differences_needing_restart,
     sentence,

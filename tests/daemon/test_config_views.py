@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from tests.build.config import Config, load_config
-from tests.build.daemon import change_of_names
 from tests.build.model import Capabilities
 from tests.daemon.loading import MINIMAL, Loader
 
@@ -40,13 +39,13 @@ def test_each_view_has_an_address_of_its_own_and_one_health(loader: Loader, tabl
         """
     )
     assert published(config) == {
-        "outside": {"www.example.org": ("::9", "192.0.2.3")},
+        "outside": {"www.example.org@outside": ("::9", "192.0.2.3")},
         "inside": {"www.example.org@inside": ("10.0.0.1", "10.0.0.2", "192.0.2.3")},
     }
     settings = config.to_settings([one.to_provider(Capabilities()) for one in config.by_provider])
     assert len(settings.monitors) == 3
     places = {n: settings.provider_of(n).name for n in ("example.org", "a.example.org@inside")}
-    assert places == {"example.org": "outside", "a.example.org@inside": "inside"}
+    assert places == {"example.org": "", "a.example.org@inside": "inside"}
 
 
 def test_a_view_without_an_address_does_not_have_the_name(loader: Loader, tables: str) -> None:
@@ -63,7 +62,7 @@ def test_two_services_without_zones_both_have_all_names(loader: Loader, tables: 
         tables.replace("zones =", "# ") + '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
     )
     assert published(config) == {
-        "outside": {"www.example.org": ("192.0.2.1",)},
+        "outside": {"www.example.org@outside": ("192.0.2.1",)},
         "inside": {"www.example.org@inside": ("192.0.2.1",)},
     }
 
@@ -82,9 +81,9 @@ def test_servers_are_visited_by_the_name_that_visitors_use(loader: Loader, table
     [
         (
             '{ insid = "10.0.0.1" }',
-            "this name is kept by outside, inside, found 'insid'; did you mean inside?",
+            "this name is kept by inside, outside, found 'insid'; did you mean inside?",
         ),
-        ("{}", "expected addresses by provider (outside, inside), found none"),
+        ("{}", "expected addresses by provider (inside, outside), found none"),
         ('{ inside = "10.0.0" }', "[0]: '10.0.0' is no IPv4 or IPv6 address"),
     ],
 )
@@ -106,7 +105,7 @@ def test_a_mistake_at_the_start_freezes_the_name_in_each_view(loader: Loader, ta
     loader.file.write_text(tables + lbs)
     config = load_config(["-cfg", str(loader.file), *MINIMAL], {}, at_start=True)
     faulty = [lb.name for lb in config.loadbalancers if lb.fault]
-    assert faulty == ["a.example.org", "a.example.org@inside"]
+    assert faulty == ["a.example.org@inside", "a.example.org@outside"]
     assert len(config.faults) == 1
 
 
@@ -121,18 +120,20 @@ def test_each_view_may_have_a_fallback_of_its_own_also_by_name(loader: Loader, t
     )
     policies = [lb.policy for lb in config.loadbalancers]
     assert [(one.fallback, one.fallback_names) for one in policies] == [
-        (("192.0.2.9",), ()),
         (("10.0.0.9",), ("sorry.example",)),
+        (("192.0.2.9",), ()),
     ]
 
 
-def test_no_reload_changes_what_names_are_called(loader: Loader, tables: str) -> None:
+def test_the_order_of_the_tables_means_nothing(loader: Loader, tables: str) -> None:
     lb = '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
-    both = loader.load(tables + lb)
     outside, inside = (f"[provider.{one}" for one in tables.split("[provider.")[1:])
-    running = both.to_settings([one.to_provider(Capabilities()) for one in both.by_provider])
-    assert change_of_names(running, both) is None
-    assert change_of_names(running, loader.load(outside + lb)) is None
-    for other in (inside, inside + outside):
-        told = change_of_names(running, loader.load(other + lb)) or ""
-        assert told.startswith("inside would be the first provider of example.org instead of outs")
+    assert loader.load(outside + inside + lb).digest == loader.load(inside + outside + lb).digest
+
+
+def test_a_login_is_one_check_however_many_providers_there_are(loader: Loader, tables: str) -> None:
+    lb = '[lb."www.example.org"]\nendpoints = ["http://192.0.2.1:80"]\ntoken = "secret"\n'
+    alone = loader.load(tables.partition("[provider.inside]")[0] + lb)
+    assert loader.load(tables + lb).to_settings().monitors.monitors == (
+        alone.to_settings().monitors.monitors
+    )

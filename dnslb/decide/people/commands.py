@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
 from dnslb.decide.endpoint import Balancer, override_of, pause_on
@@ -18,7 +18,7 @@ from dnslb.model.checkpoint import Owned, Precedent, PutInForce, RecordWays, Sta
 from dnslb.model.draining import rest_of
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.names import to_shown_name
+from dnslb.model.names import plain_name, to_shown_name, ways_to_say
 from dnslb.model.operator import (
     ANY_SCOPE,
     Approval,
@@ -39,6 +39,7 @@ from dnslb.model.operator import (
     plain_id,
 )
 from dnslb.model.records import RRsetKey
+from dnslb.model.settings import Settings
 from dnslb.model.sites import site_in, to_subject
 from dnslb.model.spelling import read_called
 
@@ -60,7 +61,21 @@ class LiveState:
     held: Mapping[str, Question]
     owned: Mapping[RRsetKey, Owned]
     in_force_with: Callable[[Iterable[str]], Precedent]
-    given_up: Container[str]
+    given_up: Iterable[str]
+    settings: Settings
+
+    def meant(self, said: str, names: Iterable[str]) -> list[str]:
+        """Those of ``names`` that an operator means; a plain name stands for all its providers."""
+        plain = plain_name(said)
+        alike = (name for name in names if plain_name(name) == plain)
+        return sorted(name for name in alike if said in self._ways_to_say(name))
+
+    def alone(self, lb: str) -> str:
+        """How to name this load balancer and no other."""
+        return self._ways_to_say(lb)[-1] if self.meant(lb, self.balancers)[1:] else lb
+
+    def _ways_to_say(self, name: str) -> tuple[str, ...]:
+        return ways_to_say(name, self.settings.provider_of(name).name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,16 +143,21 @@ def _until(command: Command) -> str:
     return "" if wall is None else f" until {messages.instant(wall)}"
 
 
+def _loadbalancers(subject: str, live: LiveState) -> list[str]:
+    """At least one."""
+    name = to_shown_name(subject)
+    if not (found := live.meant(name, live.balancers)):
+        raise CommandRefused(f"there is no load balancer {name}; see dnslbctl endpoints")
+    return found
+
+
 def _targets(command: Command, live: LiveState) -> list[Target]:
     """All endpoints that the command's subject names, in all load balancers or that of ``--lb``."""
     wanted = _only_subject(command, "exactly one endpoint")
     called = read_called(wanted)
     lbs = live.balancers
     if command.lb is not None:
-        name = to_shown_name(command.lb)
-        if name not in lbs:
-            raise CommandRefused(f"there is no load balancer {name}; see dnslbctl endpoints")
-        lbs = {name: lbs[name]}
+        lbs = {name: lbs[name] for name in _loadbalancers(command.lb, live)}
     found = [
         (balancer, endpoint)
         for _, balancer in sorted(lbs.items())
@@ -158,7 +178,7 @@ def _override(command: Command, kind: OverrideKind, live: LiveState, now: Now) -
     if len(live.operator.overrides) + len(found) > _OVERRIDES_MAX:
         raise CommandRefused(f"more than {_OVERRIDES_MAX} overrides; clear some first")
     if kind == "drain":
-        _check_drains(found, command.insist)
+        _check_drains(found, command.insist, live)
     called = dict(_called(balancer, endpoint) for balancer, endpoint in found)
     overrides = tuple(
         Override(lb, subject, kind, reason, command.by, now.wall, command.expires_wall)
@@ -181,8 +201,8 @@ def _override_site(
     command: Command, kind: OverrideKind, reason: str, site: str, found: list[Target], now: Now
 ) -> Accepted:
     """One order for all endpoints of a site, also for those that are configured later."""
-    lb = ANY_SCOPE if command.lb is None else found[0][0].lb.name
     leaving = _by_balancer(found)
+    lbs = [] if command.lb is None else [balancer.lb.name for balancer, _ in leaving]
     if kind == "drain" and not command.insist:
         few = [
             balancer.lb.name
@@ -196,16 +216,19 @@ def _override_site(
                 "--yes drains the site all the same"
             )
     subject, until = to_subject(site), command.expires_wall
-    order = Override(lb, subject, kind, reason, command.by, now.wall, until)
+    orders = tuple(
+        Override(lb, subject, kind, reason, command.by, now.wall, until)
+        for lb in lbs or [ANY_SCOPE]
+    )
     size = f"{messages.plural(len(found), 'endpoint')} of {messages.plural(len(leaving), 'name')}"
-    where = f" in {lb}" if lb else ""
+    where = f" in {messages.listed(lbs)}" if lbs else ""
     sentence = f"site {site}{where} ({size}) is {messages.DONE[kind]}{_until(command)}"
     stay = [b.lb.name for b, addresses in leaving if b.living and b.living <= addresses]
     if kind == "drain" and stay:
         sentence += (
             f"; its addresses still serve {messages.listed(stay)}, where no other address lives"
         )
-    return Accepted((SetOverrides((order,)),), sentence, *_concerned(found))
+    return Accepted((SetOverrides(orders),), sentence, *_concerned(found))
 
 
 def _by_balancer(found: list[Target]) -> list[tuple[Balancer, set[str]]]:
@@ -221,7 +244,7 @@ def _concerned(found: list[Target]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     return lbs, tuple(dict.fromkeys(e.address for _, e in found))
 
 
-def _check_drains(found: list[Target], insist: bool) -> None:
+def _check_drains(found: list[Target], insist: bool, live: LiveState) -> None:
     """As `_check_drain`, for all names. A refusal names those where the drain is possible."""
     refusals, possible = [], []
     for balancer in {b.lb.name: b for b, _ in found}.values():
@@ -235,9 +258,10 @@ def _check_drains(found: list[Target], insist: bool) -> None:
         return
     why = refusals[0]
     if len(possible) == 1:
-        why += f"; --lb {possible[0]} drains it there alone"
+        why += f"; --lb {live.alone(possible[0])} drains it there alone"
     elif possible:
-        why += f"; --lb NAME drains it in one name alone: {messages.listed(possible, 3)}"
+        names = [*map(live.alone, possible[:3]), *possible[3:]]
+        why += f"; --lb NAME drains it in one name alone: {messages.listed(names, 3)}"
     raise CommandRefused(why)
 
 
@@ -267,15 +291,14 @@ def _clear(command: Command, live: LiveState) -> Accepted:
     """Ends overrides, also of endpoints and load balancers that have left the configuration."""
     wanted = _only_subject(command, "exactly one endpoint")
     called = read_called(wanted)
-    lb = None if command.lb is None else to_shown_name(command.lb)
     if (site := site_in(wanted)) is not None:
         return _clear_site(site, command, live)
     found = []
-    for name, id_ in sorted(live.operator.overrides):
+    for name, id_ in sorted(_orders_in(command.lb, live)):
         if site_in(id_) is not None:
             continue
         endpoints = _configured(live, name, id_) or [Endpoint.from_id(id_)]
-        if lb in (None, name) and any(endpoint.is_called(called) for endpoint in endpoints):
+        if any(endpoint.is_called(called) for endpoint in endpoints):
             found.append((name, id_, endpoints[0]))
     if not found:
         return _already_clear(command, live)
@@ -289,6 +312,15 @@ def _clear(command: Command, live: LiveState) -> Accepted:
     return Accepted((ClearOverrides(keys),), sentence, lbs, addresses)
 
 
+def _orders_in(lb: str | None, live: LiveState) -> list[tuple[str, str]]:
+    """The keys of all overrides, or of those in ``lb``."""
+    keys = live.operator.overrides
+    if lb is None:
+        return list(keys)
+    names = live.meant(to_shown_name(lb), {name for name, _ in keys})
+    return [key for key in keys if key[0] in names]
+
+
 def _already_clear(command: Command, live: LiveState) -> Accepted:
     """Nothing is left to do, so that a deployment can be repeated. Raises `CommandRefused` if there
     is no such endpoint, or if an order on more than was named is still on it."""
@@ -299,7 +331,7 @@ def _already_clear(command: Command, live: LiveState) -> Accepted:
     for balancer, endpoint in found:
         order = override_of(live.operator, balancer.lb.name, endpoint)
         if order is not None and order.site is not None:
-            only = f" --lb {order.lb}" if order.lb else ""
+            only = f" --lb {live.alone(order.lb)}" if order.lb else ""
             raise CommandRefused(
                 f"nothing overrides {labels}{where}, but {order.endpoint} is "
                 f"{messages.spoken(order)}; dnslbctl{only} clear {order.endpoint} ends that"
@@ -310,9 +342,8 @@ def _already_clear(command: Command, live: LiveState) -> Accepted:
 
 def _clear_site(site: str, command: Command, live: LiveState) -> Accepted:
     """Ends the orders on the site. Those on single endpoints there stay."""
-    lb = None if command.lb is None else to_shown_name(command.lb)
     subject = to_subject(site)
-    keys = tuple(k for k in live.operator.overrides if k[1] == subject and lb in (None, k[0]))
+    keys = tuple(key for key in _orders_in(command.lb, live) if key[1] == subject)
     if not keys:
         return _already_clear(command, live)
     names = {name for name, _ in keys}
@@ -340,11 +371,12 @@ def _scope(command: Command, live: LiveState) -> str:
         return ANY_SCOPE
     if len(command.subjects) != 1:
         raise CommandRefused("one load balancer or zone was expected, or none for everything")
-    return _known(command.subjects[0], live)
+    _known(command.subjects[0], live)
+    return to_shown_name(command.subjects[0])
 
 
 def _sync(command: Command, live: LiveState) -> Accepted:
-    names = sorted({_known(subject, live) for subject in command.subjects})
+    names = sorted({name for subject in command.subjects for name in _known(subject, live)})
     what, verb = messages.listed(names), messages.are(names)
     if not names:
         names, what, verb = [*live.balancers, *live.zones], "all zones", "are"
@@ -353,22 +385,22 @@ def _sync(command: Command, live: LiveState) -> Accepted:
 
 def _learn(command: Command, live: LiveState) -> Accepted:
     """Forgets how visitors use a name, so that it is learned from what its servers answer now."""
-    name = to_shown_name(_only_subject(command, "the name of one load balancer"))
-    if name not in live.balancers:
-        raise CommandRefused(f"there is no load balancer {name}; see dnslbctl endpoints")
-    if not live.balancers[name].lb.visits.servers:
+    subject = _only_subject(command, "the name of one load balancer")
+    name, found = to_shown_name(subject), _loadbalancers(subject, live)
+    if not (visited := [one for one in found if live.balancers[one].lb.visits.servers]):
         raise CommandRefused(
             f"{name} has no plain addresses: its configuration says how they are checked"
         )
     sentence = f"what the servers of {name} answer now is what visitors are to get"
-    return Accepted((RecordWays({name: None}),), sentence)
+    return Accepted((RecordWays(dict.fromkeys(visited)),), sentence)
 
 
-def _known(subject: str, live: LiveState) -> str:
+def _known(subject: str, live: LiveState) -> list[str]:
+    """The load balancers and zones that it means; at least one."""
     name = to_shown_name(subject)
-    if name not in live.balancers and name not in live.zones:
+    if not (found := live.meant(name, {*live.balancers, *live.zones})):
         raise CommandRefused(f"{name} is neither a load balancer nor a zone of dnslb")
-    return name
+    return found
 
 
 def _pause(command: Command, live: LiveState, now: Now) -> Accepted:
@@ -382,23 +414,31 @@ def _pause(command: Command, live: LiveState, now: Now) -> Accepted:
 def _resume(command: Command, live: LiveState) -> Accepted:
     pauses = live.operator.pauses
     scopes = tuple(pauses)
-    if command.subjects and (scope := to_shown_name(command.subjects[0])) in pauses:
-        scopes = (scope,)
-    elif command.subjects:
-        scope = _known(scope, live)
-        balancer = live.balancers.get(scope)
-        if (wider := pause_on(pauses, balancer.zone if balancer else None, None)) is not None:
-            raise CommandRefused(f"{scope} is paused {_as_part_of(wider)}")
-        return Accepted((), f"{scope} is not paused")
+    if command.subjects:
+        scope = to_shown_name(command.subjects[0])
+        scopes = (scope,) if scope in pauses else tuple(s for s in pauses if plain_name(s) == scope)
+        if not scopes:
+            if (wider := _pause_over(_known(scope, live), pauses, live)) is not None:
+                raise CommandRefused(f"{scope} is paused {_as_part_of(wider)}")
+            return Accepted((), f"{scope} is not paused")
     if not scopes:
         return Accepted((), "nothing is paused")
     what = messages.listed([s or "everything" for s in scopes])
     sentence = f"changes of {what} go on"
     left = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
-    balancer = live.balancers.get(scopes[0])
-    if (wider := pause_on(left, balancer.zone if balancer else None, None)) is not None:
+    names = live.meant(scopes[0], {*live.balancers, *live.zones})
+    if (wider := _pause_over(names, left, live)) is not None:
         sentence = f"{what} is still paused {_as_part_of(wider)}"
     return Accepted((ClearPauses(scopes),), sentence)
+
+
+def _pause_over(names: list[str], pauses: Mapping[str, Pause], live: LiveState) -> Pause | None:
+    """One that covers any of these load balancers and zones."""
+    for name in names:
+        zone = balancer.zone if (balancer := live.balancers.get(name)) else None
+        if pause := pause_on(pauses, zone, name, live.settings.provider_of(name).name):
+            return pause
+    return pauses.get(ANY_SCOPE)
 
 
 def _as_part_of(pause: Pause) -> str:
@@ -433,9 +473,8 @@ def _returns(subject: str, live: LiveState) -> list[Question]:
     """Addresses that wait to return: of a load balancer, a site or an endpoint."""
     waiting = [held for held in live.held.values() if held.kind == "return"]
     with contextlib.suppress(InvalidValue):
-        name = to_shown_name(subject)
-        if name in live.balancers:
-            return [held for held in waiting if held.lb == name]
+        if names := live.meant(to_shown_name(subject), live.balancers):
+            return [held for held in waiting if held.lb in names]
     called = read_called(subject)
     return [
         held
@@ -482,10 +521,17 @@ def _drop(command: Command, live: LiveState, now: Now) -> Accepted:
 
 def _release(command: Command, live: LiveState, now: Now) -> Accepted:
     name = to_shown_name(_only_subject(command, "the name of one released load balancer"))
+    owned = {key.name for key in live.owned}
+    if name not in owned:
+        # Records may be deleted, so a plain name does not stand for several providers here.
+        name, *others = live.meant(name, owned) or [name]
+        if others:
+            names = messages.listed([name, *others])
+            raise CommandRefused(f"several providers have {plain_name(name)}; say which: {names}")
     if name in live.balancers:
         raise CommandRefused(f"{name} is still configured; take it out of the configuration first")
-    if not any(key.name == name for key in live.owned):
-        if name not in live.given_up:
+    if name not in owned:
+        if not live.meant(name, live.given_up):
             raise CommandRefused(
                 f"dnslb keeps no records at {name}, so there is nothing to release"
             )

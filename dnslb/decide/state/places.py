@@ -40,12 +40,11 @@ class Relocation:
         self._journal = journal
         self._asked: set[str] = set()
         self._judged: dict[str, int] = {}
-        self._settings = Settings()
         self.left_behind: dict[str, str] = {}
 
-    def configure(self, settings: Settings, *, leads: bool) -> None:
-        self._settings = settings
-        self._store.decisions.settle_at(settings, leads=leads)
+    @property
+    def _settings(self) -> Settings:
+        return self._store.decisions.settings
 
     def requests(self, leads: bool, now: Now) -> list[ReadMarker]:
         """Markers to read now. Their zones are left alone until it is known what is ours there."""

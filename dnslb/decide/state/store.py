@@ -14,6 +14,7 @@ from dnslb.decide.events import Action, Commit
 from dnslb.decide.guard import APPROVAL_S_MAX, Guard, held_id
 from dnslb.decide.people.commands import Accepted
 from dnslb.decide.state.expiry import OrderEnds
+from dnslb.decide.state.newcomers import Newcomers
 from dnslb.decide.zones.quarantine import Backoff
 from dnslb.decide.zones.search import Zones
 from dnslb.model.checkpoint import (
@@ -29,12 +30,15 @@ from dnslb.model.checkpoint import (
     StoredState,
 )
 from dnslb.model.instant import Now
+from dnslb.model.names import of_closest_zone, plain_name
+from dnslb.model.naming import stored_naming, with_naming
 from dnslb.model.operator import (
     Approve,
     ClearOverrides,
     ClearPauses,
     OperatorState,
     RequestDeletion,
+    SetOverrides,
     Settle,
 )
 from dnslb.model.records import RRsetKey
@@ -75,7 +79,7 @@ class Decisions:
         self.guard = Guard()
         self._owned: dict[RRsetKey, Owned] = {}
         self._changed: dict[RRsetKey, Owned | None] = {}
-        self._settings = Settings()
+        self._configured = self._settings = Settings()
         self._places: dict[str, str] = {}
         self._places_changed: dict[str, str] = {}
         self._aside: dict[str, dict[RRsetKey, Owned]] = {}
@@ -89,8 +93,19 @@ class Decisions:
     def owned(self) -> Mapping[RRsetKey, Owned]:
         return self._owned
 
+    def names(self) -> set[str]:
+        """Those with records of ours, also with records that are set aside."""
+        return {key.name for keys in (self._owned, *self._aside.values()) for key in keys}
+
+    @property
+    def settings(self) -> Settings:
+        """Those of `settle_at`, with the names by which these decisions know each provider."""
+        return self._settings
+
     def load(self, checkpoint: Checkpoint, guard_age_s: float, now: Now, *, leads: bool) -> None:
         """Replaces everything by what is stored."""
+        if checkpoint.places != self._places:
+            self._settings = self._settings.named_by(checkpoint.places)
         self.loads += 1
         self._owned = dict(checkpoint.owned)
         self._places = dict(checkpoint.places)
@@ -104,7 +119,10 @@ class Decisions:
 
     def settle_at(self, settings: Settings, *, leads: bool) -> None:
         """Uses the places of these providers from now on."""
-        before, self._settings = self._settings, settings
+        if settings is self._configured:
+            return
+        self._configured = settings
+        before, self._settings = self._settings, settings.named_by(self._places)
         if settings.providers == before.providers:
             return
         for entries in self._aside.values():
@@ -127,16 +145,25 @@ class Decisions:
         usual = self._usual_place
         if not (leads or self._settings.dry_run):
             return
-        if not usual or not (self._owned or self._places):
+        naming = self._settings.naming
+        if not usual or not (self._owned or self._places or naming):
             return
-        if self._places == {PLACE_OF_ALL: usual} and len(self._settings.providers) == 1:
+        if self._places == {PLACE_OF_ALL: usual} and not self._settings.are_zones_shared_out:
             return
         before = self._places.get(PLACE_OF_ALL, "")
-        places = {PLACE_OF_ALL: usual}
+        places = with_naming({PLACE_OF_ALL: usual}, naming)
+        ended = {} if naming else stored_naming(self._places)
         for key, owned in list(self._owned.items()):
             here = self._place_of(owned.zone)
             # Older releases stored no places: their state belongs to the present one.
             place = self._places.get(owned.zone, before) or here
+            holder = of_closest_zone(plain_name(owned.zone), ended) if ended else None
+            if place != here and holder is not None and holder.is_final:
+                # A provider without a table follows several: the marker names us at each of them.
+                self._changed[key] = None
+                del self._owned[key]
+                self.names_revision += 1
+                continue
             if place not in ("", usual):
                 places[owned.zone] = place
             if place != here:
@@ -261,6 +288,7 @@ class Store:
     def __init__(self) -> None:
         self.decisions = Decisions()
         self.ends = OrderEnds()
+        self._newcomers = Newcomers()
         self.loaded = False
         self.error: str | None = None
         self._state = StoredState()
@@ -481,13 +509,19 @@ class Store:
             self._spent_names |= done
             self._set_state(self._state)
 
-    def upkeep(self, held: Collection[str], zones: Zones, now: Now) -> list[Action]:
-        """Commits the removal of orders that have expired or are done. ``held``: ids of the changes
-        that wait for a person."""
+    def upkeep(
+        self, held: Collection[str], zones: Zones, settings: Settings, now: Now
+    ) -> list[Action]:
+        """Commits the removal of orders that have expired or are done, and those that new names
+        begin with. ``held``: ids of the changes that wait for a person."""
+        decisions = self.decisions
+        self._newcomers.look(settings, decisions.loads, self._state.operator, decisions.names)
         if self._upkeep is not None or now.mono < self._backoff.until_mono:
             return []
         operator = self._state.operator
         changes: list[StateChange] = []
+        if orders := self._newcomers.lacking(operator):
+            changes.append(SetOverrides(orders))
         left_s = self.ends.left_s
         if keys := tuple(k for k, o in operator.overrides.items() if left_s(o, now) == 0):
             changes.append(ClearOverrides(keys))

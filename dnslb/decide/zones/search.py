@@ -14,6 +14,7 @@ from dnslb.decide.zones.schedule import NEVER, Backlog, Schedule
 from dnslb.decide.zones.zone import Zone
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
+from dnslb.model.names import plain_name
 from dnslb.model.records import (
     Failure,
     RRsetKey,
@@ -187,6 +188,7 @@ class Zones:
         if asked is owner:
             return result
         whose = f"provider {owner.name}" if owner.name else "no provider"
+        name, result = plain_name(name), plain_name(result)
         step = f"add {result} to the zones of {asked.name} if it is meant to write there"
         if owner.name:
             step = f"take {name} out of the zones of {asked.name}, or move {result} there"

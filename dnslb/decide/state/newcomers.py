@@ -1,0 +1,64 @@
+"""A provider that joins a zone must not publish a server that an operator has taken out.
+
+So a name of which nothing is ours yet begins with the drains and force-downs that the same
+endpoints have under this name at other providers, also at those that have left.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.names import plain_name
+from dnslb.model.operator import OperatorState, Override, plain_id
+from dnslb.model.settings import Settings
+from dnslb.model.sites import to_subject
+
+
+class Newcomers:
+    """The lease holder calls `look` in each pass, and stores what is `lacking`. That begins before
+    the zone of a new name is read, so it is stored before the first write there."""
+
+    def __init__(self) -> None:
+        self._settings: Settings | None = None
+        self._loads = 0
+        self._due: dict[tuple[str, str], Override] = {}
+
+    def look(
+        self,
+        settings: Settings,
+        loads: int,
+        operator: OperatorState,
+        owned_names: Callable[[], set[str]],
+    ) -> None:
+        """``loads``: how often the decisions were loaded from the store."""
+        if settings is self._settings and loads == self._loads:
+            return
+        self._settings, self._loads, self._due = settings, loads, {}
+        by_name: dict[str, list[Override]] = {}
+        for order in operator.overrides.values():
+            if order.kind != "force-up":
+                by_name.setdefault(plain_name(order.lb), []).append(order)
+        if not by_name:
+            return
+        owned = owned_names()
+        for lb in settings.loadbalancers:
+            if lb.name not in owned and (orders := by_name.get(plain_name(lb.name))):
+                subjects = _subjects(lb)
+                self._due |= {(lb.name, o.endpoint): o for o in orders if o.endpoint in subjects}
+
+    def lacking(self, operator: OperatorState) -> tuple[Override, ...]:
+        """Until they are in ``operator``, or the orders that they are copies of have ended."""
+        orders = operator.overrides
+        self._due = {k: o for k, o in self._due.items() if k not in orders and o.key in orders}
+        return tuple(replace(orders[o.key], lb=lb) for (lb, _), o in self._due.items())
+
+
+def _subjects(lb: LoadBalancer) -> set[str]:
+    """All that an order can be given on."""
+    return {
+        subject
+        for one in lb.endpoints
+        for subject in (one.id, plain_id(one.address), to_subject(one.site))
+    }

@@ -1,0 +1,248 @@
+"""One zone at several providers: what is stored stays with the provider that it was meant for,
+whichever comes or goes, and whatever the order of their tables (`safety.md` 3.8)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from tests.build.decide import LeaseChanged, SettingsChanged, StateLoaded
+from tests.build.model import PLACE_OF_ALL, Capabilities, ProviderSettings, Settings
+from tests.decide.world import World, balancer, settings
+
+ZONE, WWW = "example.org", "www.example.org"
+ALL = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
+FENCED = Capabilities(fenced=True, marked=True, shared=True)
+OUT, IN, NEW = (ProviderSettings("bind", n, (), FENCED, place=n * 2) for n in ("out", "in", "new"))
+
+
+def configured(*providers: ProviderSettings, only_at: str = "") -> Settings:
+    """As a file is read, without a look at the state."""
+    at = [f"{WWW}@{one.name}" for one in providers if only_at in ("", one.name)]
+    lbs = (balancer(name, *ALL, max_withdraw=0.25) for name in (at if providers[1:] else [WWW]))
+    return settings(*lbs, providers=providers, owner_id="owner")
+
+
+def started(*providers: ProviderSettings, only_at: str = "") -> World:
+    zones = (ZONE, *(f"{ZONE}@{name}" for name in ("out", "in", "new")))
+    return run(World(configured(*providers, only_at=only_at), zones=zones).start())
+
+
+def run(world: World, *down: str) -> World:
+    world.vote_all({address: "down" if address in down else "up" for address in ALL})
+    world.wait(5)
+    return world
+
+
+def reload(world: World, *providers: ProviderSettings) -> World:
+    world.settings = configured(*providers)
+    world.feed(SettingsChanged(world.settings))
+    return world
+
+
+def _other(world: World, *providers: ProviderSettings) -> World:
+    records, markers = dict(world.records), dict(world.markers)
+    return World(configured(*providers), world.zones, records, state=world.state, markers=markers)
+
+
+def restart(world: World, *providers: ProviderSettings) -> World:
+    again = _other(world, *providers).start(lease=False)
+    again.feed(LeaseChanged(again.lease(term=world.token.term + 1, nonce="n2")))
+    return again
+
+
+def hand_over(world: World, *providers: ProviderSettings) -> World:
+    """To a member that has followed from the beginning, and has keys of its own."""
+    member = _other(world, *(replace(one, place=f"{one.place}'") for one in providers))
+    member.feed(SettingsChanged(member.settings))
+    member.feed(StateLoaded(type(world.state)(), 0.0))
+    member.feed(StateLoaded(world.state, 0.0))
+    member.feed(LeaseChanged(member.lease(term=world.token.term + 1, nonce="n3", clean=False)))
+    return member
+
+
+Change = Callable[..., World]
+each_change = pytest.mark.parametrize("change", [reload, restart, hand_over])
+
+
+def names(world: World) -> dict[str, str]:
+    """What the name is called at each provider."""
+    zones = world.status.zones
+    return {zones[lb.zone or ""].provider: name for name, lb in world.status.loadbalancers.items()}
+
+
+def grown() -> World:
+    return run(reload(started(OUT), OUT, IN))
+
+
+def test_a_zone_that_begins_with_two_providers_has_no_plain_names() -> None:
+    assert names(started(OUT, IN)) == {"out": f"{WWW}@out", "in": f"{WWW}@in"}
+
+
+@each_change
+@pytest.mark.parametrize("tables", [(OUT, IN), (IN, OUT)], ids=["behind", "in front"])
+def test_a_provider_that_joins_takes_nothing_from_the_one_that_is_there(
+    change: Change, tables: tuple[ProviderSettings, ...]
+) -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.publish(f"{WWW}@in", "198.51.100.9")
+    world = run(change(world, *tables))
+    assert names(world) == {"out": WWW, "in": f"{WWW}@in"}
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], ("198.51.100.9",))
+    assert [c.key.name for c in world.status.changes if c.state == "held"] == [f"{WWW}@in"]
+
+
+@each_change
+@pytest.mark.parametrize("begin", [grown, lambda: started(OUT, IN)], ids=["grown", "both"])
+@pytest.mark.parametrize(
+    "tables",
+    [(IN, OUT), (IN,), (OUT,), (NEW, OUT, IN), (NEW, IN)],
+    ids=lambda tables: "+".join(one.name for one in tables),
+)
+def test_drains_and_held_changes_stay_with_their_provider(
+    change: Change, begin: Callable[[], World], tables: tuple[ProviderSettings, ...]
+) -> None:
+    world = begin()
+    called = names(world)
+    assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
+    assert world.command("drain", ALL[1], lb=f"{WWW}@in").ok
+    run(world, *ALL[2:])
+    before = {provider: world.dns(name) for provider, name in called.items()}
+    held = {c.key.name: c.id for c in world.status.changes if c.state == "held"}
+    assert (ALL[0] in before["out"], ALL[1] in before["in"], len(held)) == (False, False, 2)
+    world = run(change(world, *tables), *ALL[2:])
+    staying = {one.name: called[one.name] for one in tables if one is not NEW}
+    assert names(world).items() >= staying.items()
+    assert {provider: world.dns(name) for provider, name in called.items()} == before
+    assert sorted(world.held()) == sorted(held[name] for name in staying.values())
+    assert not world.status.released
+    run(world)
+    for provider, name in staying.items():
+        assert set(ALL) - set(world.dns(name)) == {ALL[0 if provider == "out" else 1]}
+
+
+@each_change
+def test_a_provider_that_returns_has_what_it_had(change: Change) -> None:
+    world = grown()
+    assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
+    world = run(change(world, IN), ALL[1])
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], (ALL[0], *ALL[2:]))
+    world = run(change(world, IN, OUT), ALL[1])
+    assert (world.dns(WWW), world.held()) == (ALL[2:], [])
+
+
+@each_change
+def test_a_pause_stays_with_its_provider(change: Change) -> None:
+    world = grown()
+    assert world.command("pause", f"{ZONE}@in").ok
+    world = run(change(world, IN, OUT), ALL[0])
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+    world = run(change(world, IN), ALL[0])
+    assert world.dns(f"{WWW}@in") == ALL
+
+
+@pytest.mark.parametrize("before", [OUT, replace(OUT, name="")], ids=["a table", "no table"])
+def test_state_that_names_no_provider_belongs_to_the_one_at_its_place(
+    before: ProviderSettings,
+) -> None:
+    """As release 0.2.0 stores it."""
+    world = started(before)
+    assert world.command("drain", ALL[0]).ok
+    checkpoint = replace(world.state.checkpoint, places={PLACE_OF_ALL: OUT.place})
+    world.state = replace(world.state, checkpoint=checkpoint)
+    world = run(restart(world, IN, OUT))
+    assert names(world) == {"out": WWW, "in": f"{WWW}@in"}
+    assert (world.dns(WWW), world.held()) == (ALL[1:], [])
+
+
+def test_nothing_more_is_stored_without_tables() -> None:
+    assert started(replace(OUT, name="")).state.checkpoint.places == {PLACE_OF_ALL: OUT.place}
+
+
+@each_change
+def test_a_zone_that_moves_from_one_provider_to_another_keeps_its_names(change: Change) -> None:
+    assert names(run(change(started(OUT), IN))) == {"in": WWW}
+
+
+@each_change
+def test_a_provider_that_joins_does_not_publish_a_drained_server(change: Change) -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.applied.clear()
+    world = run(change(world, IN, OUT))
+    assert [c.after and c.after.values for plan in world.applied for c in plan.changes] == [ALL[1:]]
+    assert world.command("clear", ALL[0], lb=f"{WWW}@in").ok
+    world = run(change(run(world), OUT, IN))
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+
+
+def test_it_gets_the_drain_also_if_that_cannot_be_stored_at_first() -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.fail_commit.extend(["the disk is full"] * 2)
+    assert run(reload(world, IN, OUT)).dns(f"{WWW}@in") == ALL[1:]
+
+
+def test_state_without_places_belongs_to_neither_of_two_but_its_drains_hold_at_both() -> None:
+    """As release 0.1.0 stores it."""
+    world = started(replace(OUT, name=""))
+    assert world.command("drain", ALL[0]).ok
+    world.state = replace(world.state, checkpoint=replace(world.state.checkpoint, places={}))
+    world.publish(f"{WWW}@out", *ALL[1:])
+    world.publish(f"{WWW}@in", "198.51.100.9")
+    world = run(restart(world, IN, OUT))
+    assert (world.dns(f"{WWW}@out"), world.dns(f"{WWW}@in")) == (ALL[1:], ("198.51.100.9",))
+
+
+@pytest.mark.parametrize("name", ["", "renamed"])
+def test_no_drained_server_returns_where_a_table_loses_its_name(name: str) -> None:
+    world = grown()
+    assert world.command("drain", ALL[0], lb=f"{WWW}@in").ok
+    now = f"@{name}" if name else ""
+    world.zones += (ZONE + now,)
+    world.publish(WWW + now, *world.dns(f"{WWW}@in"))
+    world.markers[ZONE + now] = world.markers[f"{ZONE}@in"]
+    world = run(restart(world, replace(IN, name=name)))
+    assert (world.dns(WWW + now), world.held()) == (ALL[1:], [])
+    assert not world.status.released
+
+
+@pytest.mark.parametrize("only_at", ["", "in"])
+def test_commands_take_a_plain_name_for_all_providers_that_have_it(only_at: str) -> None:
+    world = started(OUT, IN, only_at=only_at)
+    called = list(names(world).values())
+    assert world.command("drain", ALL[0], lb=WWW).ok
+    assert {world.dns(name) for name in called} == {ALL[1:]}
+    for scope in (WWW, ZONE):
+        assert world.command("pause", scope).ok
+        run(world, ALL[1])
+        assert {world.dns(name) for name in called} == {ALL[1:]}
+        assert f"dnslbctl resume {scope} " in world.command("resume", f"{WWW}@in").sentence
+        run(world)
+        assert world.command("resume", scope).ok
+        assert world.command("sync", scope).ok
+    assert world.command("clear", ALL[0], lb=WWW).ok
+    run(world)
+    assert {world.dns(name) for name in called} == {ALL}
+
+
+def test_the_provider_with_the_plain_names_can_be_named_alone() -> None:
+    world = grown()
+    assert world.command("drain", ALL[0], lb=WWW).ok
+    assert world.command("clear", ALL[0], lb=f"{WWW}@out").ok
+    run(world)
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL, ALL[1:])
+    assert world.command("pause", f"{ZONE}@out").ok
+    run(world, ALL[1])
+    assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL, ALL[2:])
+    assert world.command("resume", f"{ZONE}@out").ok
+    assert run(world, ALL[1]).dns(WWW) == (ALL[0], *ALL[2:])
+
+
+def test_a_provider_that_does_not_have_the_name_is_refused() -> None:
+    world = started(OUT, IN, only_at="in")
+    assert not world.command("pause", f"{WWW}@out").ok
+    assert not world.command("drain", ALL[0], lb=f"{WWW}@nowhere").ok
