@@ -26,6 +26,10 @@ from dnslb.net.files import read_file, to_text
 
 _TARGET_LENGTH_MAX = 2048
 _EXPECTED = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'
+_ONE_ADDRESS = (
+    "expected the label address to be a text; for an address in each view, give each provider a "
+    'file: endpoints-from = { inside = "/a.json", outside = "/b.json" }'
+)
 _PROTOCOLS = ("tcp", "http", "https")
 _JSON_BOOLEANS = ("true", "false")
 T = TypeVar("T")
@@ -78,6 +82,8 @@ def _targets(file: YamlFile) -> Iterator[ListedTarget]:
         if targets is None or targets.items is None:
             raise InvalidValue(f"{file.place(group.line)}: {_EXPECTED}")
         labels = {key.text: value for key, value in _entries(entries.get("labels"))}
+        if (node := labels.get("address")) is not None and node.entries is not None:
+            raise InvalidValue(f"{file.place(node.line)}: {_ONE_ADDRESS}")
         address = _label(file, labels, "address", read_address, "")
         priority = _label(file, labels, "priority", _read_priority, 0)
         site = _label(file, labels, "site", to_site, "")

@@ -1,7 +1,8 @@
 """Zones that several providers keep: the same name with an address of its own in each view.
 
-An endpoint says so by a table: ``address = { inside = "10.0.0.1", outside = "192.0.2.1" }``. Each
-provider gets a load balancer of its own (`dnslb.model.names`), whose table is made here.
+An endpoint says so by a table: ``address = { inside = "10.0.0.1", outside = "192.0.2.1" }``. So
+may ``fallback`` and ``endpoints-from``. Each provider gets a load balancer of its own
+(`dnslb.model.names`), whose table is made here.
 """
 
 from __future__ import annotations
@@ -10,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from dnslb.config.findings import found, similar
+from dnslb.config.keys import FROM
 
 NOT_THERE = object()
 """Stands for an endpoint that a provider does not publish."""
@@ -22,6 +24,12 @@ def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
         own["endpoints"] = [_endpoint_for(one, provider) for one in endpoints]
     if isinstance(fallback := table.get("fallback"), dict):
         own["fallback"] = fallback.get(provider, [])
+    if isinstance(places := table.get(FROM), dict):
+        del own[FROM]
+        if provider in places:
+            own[FROM] = places[provider]
+        elif own.get("endpoints", []) == []:
+            own["endpoints"] = [NOT_THERE]
     return own
 
 
@@ -36,19 +44,19 @@ def is_published(table: Mapping[str, Any]) -> bool:
     """Whether the provider of this table, which is from `table_for`, gets any endpoint."""
     endpoints = table.get("endpoints")
     is_empty = isinstance(endpoints, list) and all(one is NOT_THERE for one in endpoints)
-    return not (endpoints and is_empty)
+    return FROM in table or not (endpoints and is_empty)
 
 
 def mistakes(table: Mapping[str, Any], providers: Sequence[str]) -> Iterator[tuple[str | int, str]]:
     """What is wrong with the tables of addresses: where, and what."""
     endpoints = table.get("endpoints")
-    given: list[tuple[str | int, object]] = [("fallback", table.get("fallback"))]
+    given: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
     for i, item in enumerate(endpoints if isinstance(endpoints, list) else ()):
         given.append((i, item.get("address") if isinstance(item, dict) else None))
     for place, addresses in given:
         if not isinstance(addresses, dict):
             continue
-        what = "addresses by provider"
+        what = "places by provider" if place == FROM else "addresses by provider"
         if not any(providers):
             yield place, f"{what} need tables such as [provider.inside] whose zones have this name"
         elif not addresses:

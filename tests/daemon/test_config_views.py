@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.config import Config, load_config
+from dnslb.errors import InvalidValue
+from tests.build.config import Config, load_config, parse_targets
 from tests.build.model import Capabilities
 from tests.daemon.loading import MINIMAL, Loader
 
@@ -137,3 +138,49 @@ def test_a_login_is_one_check_however_many_providers_there_are(loader: Loader, t
     assert loader.load(tables + lb).to_settings().monitors.monitors == (
         alone.to_settings().monitors.monitors
     )
+
+
+def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> None:
+    config = loader.load(
+        f"""{tables}
+        [lb."www.example.org"]
+        endpoints-from = {{ inside = "/in.json", outside = ["/out.json"] }}
+        [lb."lan.example.org"]
+        endpoints-from = {{ inside = "/in.json" }}
+        [lb."api.example.org"]
+        endpoints = [{{ monitor = "tcp://10.0.0.2:80", address = {{ inside = "10.0.0.2" }} }}]
+        endpoints-from = "/out.json"
+        """
+    )
+    group = '[{"targets": ["10.0.0.1:80"], "labels": {"address": "%s"}}]'
+    found = {
+        file: tuple(one.target for one in parse_targets(file, group % address))
+        for file, address in (("/in.json", "10.0.0.1"), ("/out.json", "192.0.2.1"))
+    }
+    settings = config.to_settings().with_found(found, {})
+    assert {lb.name: lb.addresses for lb in settings.loadbalancers} == {
+        "www.example.org@inside": ("10.0.0.1",),
+        "www.example.org@outside": ("192.0.2.1",),
+        "lan.example.org@inside": ("10.0.0.1",),
+        "api.example.org@inside": ("10.0.0.2", "192.0.2.1"),
+        "api.example.org@outside": ("192.0.2.1",),
+    }
+    assert len(settings.monitors) == 2
+
+
+@pytest.mark.parametrize(
+    ("places", "told"),
+    [
+        ('{ insid = "/a.json" }', "did you mean inside?"),
+        ("{}", "expected places by provider (inside, outside), found none"),
+        ('{ outside = "a.json" }', "expected the absolute path of a file"),
+    ],
+)
+def test_a_wrong_file_is_told_once(loader: Loader, tables: str, places: str, told: str) -> None:
+    (problem,) = loader.problems(f'{tables}[lb."www.example.org"]\nendpoints-from = {places}\n')
+    assert told in problem
+
+
+def test_addresses_by_provider_in_one_file_are_refused_with_the_way_that_works() -> None:
+    with pytest.raises(InvalidValue, match="endpoints-from = {"):
+        parse_targets("/a", '[{"targets": ["10.0.0.1:80"], "labels": {"address": {"a": "::1"}}}]')
