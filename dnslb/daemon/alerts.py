@@ -100,6 +100,10 @@ class ProviderAlerts:
             self._told.remove(one)
             self._alerts.clear(kind, self._named(one[1]))
 
+    def clear_all(self) -> None:
+        for kind in {kind for kind, _ in self._told}:
+            self.clear(kind)
+
     def _named(self, subject: str) -> str:
         return f"{subject} ({self._provider})"
 

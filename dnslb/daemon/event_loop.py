@@ -79,7 +79,8 @@ class Dispatcher:
         self._nursery: trio.Nursery | None = None
 
     def add(self, provider: str, context: WorkerContext) -> None:
-        """Before anything is asked of this provider."""
+        """Before anything is asked of this provider. It may replace one that a reload removed."""
+        self._workers = {key: one for key, one in self._workers.items() if key[0] != provider}
         self._contexts[provider] = context
         finder = self._finders[provider] = ZoneFinder(context)
         if self._nursery is not None:

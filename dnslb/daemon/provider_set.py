@@ -1,4 +1,5 @@
-"""The DNS providers of an instance, by name; "" where there is only one. A reload may add some."""
+"""The DNS providers of an instance, by name; "" where there is only one. A reload may add and
+remove some."""
 
 from __future__ import annotations
 
@@ -16,16 +17,21 @@ from dnslb.model.settings import ProviderSettings
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence, Verifier
 
+CLOSE_S_MAX = 30.0
+
 
 class ProviderSet:
-    """``beside``: another daemon may be at work with the same ones. One that left the configuration
-    stays open, and has nothing to do."""
+    """``beside``: another daemon may be at work with the same ones. ``left``: is set when a
+    provider leaves the configuration; `close` it then."""
 
     def __init__(self, clock: Clock, *, beside: bool) -> None:
         self._clock = clock
         self._beside = beside
         self._opened: dict[str, Config] = {}
         self._looks = defaultdict[str, trio.Lock](trio.Lock)
+        self._is_separate = defaultdict[str, dict[str, bool]](dict)
+        self._unclosed: list[Publication] = []
+        self.left: dict[str, trio.Event] = {}
         self.publications: dict[str, Publication] = {}
         self.verifiers: dict[str, Verifier] = {}
 
@@ -37,6 +43,7 @@ class ProviderSet:
         for one, publication in zip(new, made, strict=True):
             name = one.provider_name
             self._opened[name], self.publications[name] = one, publication
+            self.left[name] = trio.Event()
             if (verifier := registry.make_verifier(one, publication, self._clock)) is not None:
                 self.verifiers[name] = verifier
         return [one.provider_name for one in new]
@@ -50,7 +57,8 @@ class ProviderSet:
         if publication.fence is not None:
             fence = guard(publication.fence)
             if name:
-                fence = SeparateZones(fence, self._looks, is_shared)
+                known = self._is_separate[self._opened[name].place]
+                fence = SeparateZones(fence, self._looks, is_shared, known)
             self.publications[name] = replace(publication, fence=fence)
 
     def settings(self, config: Config) -> tuple[ProviderSettings, ...]:
@@ -65,9 +73,26 @@ class ProviderSet:
         return tuple(found)
 
     def reload(self, config: Config) -> None:
-        """Lets each use what it can of its new settings."""
+        """Lets each use what it can of its new settings, and removes all others."""
+        for name in self._opened.keys() - {one.provider_name for one in config.by_provider}:
+            del self._opened[name]
+            self.verifiers.pop(name, None)
+            self._unclosed.append(self.publications.pop(name))
+            self.left.pop(name).set()
         for one in config.by_provider:
             self.publications[one.provider_name].reload(one)
+
+    async def close(self, publication: Publication) -> None:
+        """One that has left."""
+        with trio.move_on_after(CLOSE_S_MAX):
+            await publication.aclose()
+        self._unclosed = [one for one in self._unclosed if one is not publication]
+
+    async def aclose(self) -> None:
+        """Closes all."""
+        async with trio.open_nursery() as nursery:
+            for publication in (*self.publications.values(), *self._unclosed):
+                nursery.start_soon(publication.aclose)
 
     def in_force(self, running: Config) -> Config:
         """``running``, which the process began with, with all that are open now."""

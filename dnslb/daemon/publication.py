@@ -40,6 +40,7 @@ class Publication:
     the name servers refuse of it. ``reload``: uses what a running provider can change of a new
     configuration; it also tries again what was refused before. ``aclose``: called when nothing
     reads or writes any more. ``finds_at_once``: so many names may be asked for at the same time.
+    ``end_requests``: refuses new ones, and waits for those that run.
     """
 
     provider: Provider
@@ -58,3 +59,4 @@ class Publication:
     reload: Callable[[Config], None] = lambda config: None
     aclose: Callable[[], Awaitable[None]] = _nothing_to_close
     finds_at_once: int = 8
+    end_requests: Callable[[], Awaitable[None]] = _nothing_to_close

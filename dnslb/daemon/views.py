@@ -1,16 +1,18 @@
-"""Providers know plain names only. In front of one that keeps a zone as a further provider, this
-changes the names of requests and answers (`dnslb.model.names`)."""
+"""What stands in front of a provider that has a table. Providers know plain names only, so this
+changes the names of requests and answers (`dnslb.model.names`). It also ends all requests before
+the provider is closed, since a reload can remove it."""
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 
 import trio
 
 from dnslb.daemon.publication import Publication
-from dnslb.errors import ProviderRefusal
+from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.names import at_provider, known_as, plain_name, provider_in
 from dnslb.model.records import (
@@ -30,13 +32,45 @@ from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Standing, Verifi
 Rename = Callable[[str], str]
 
 
-def with_views(publication: Publication) -> Publication:
-    """For one of several providers."""
+class _Requests:
+    """Those that one provider is working on."""
+
+    def __init__(self, provider: str) -> None:
+        self._provider = provider
+        self._running = 0
+        self._has_left = False
+        self._ended = trio.Event()
+
+    @contextmanager
+    def one(self, *, is_new: bool = True) -> Iterator[None]:
+        """A new one raises `ProviderTemporary` once the provider has left. Otherwise it goes on
+        with one that has just ended."""
+        if self._has_left and is_new:
+            raise ProviderTemporary(f"provider {self._provider} has left the configuration")
+        self._running += 1
+        try:
+            yield
+        finally:
+            self._running -= 1
+            if not self._running:
+                self._ended.set()
+
+    async def end(self) -> None:
+        self._has_left = True
+        while self._running:
+            self._ended = trio.Event()
+            await self._ended.wait()
+
+
+def with_views(publication: Publication, provider: str) -> Publication:
+    """For the provider with this name."""
+    requests = _Requests(provider)
     fence, review, rehearse = publication.fence, publication.review, publication.rehearse
 
     async def review_plan(plan: Plan) -> TakeBack | None:
         assert review is not None
-        found = await review(_plan(plan, plain_name))
+        with requests.one(is_new=False):
+            found = await review(_plan(plan, plain_name))
         return found and replace(found, undo=_plan(found.undo, _back(plan.zone)))
 
     async def rehearse_plainly(zone: str, names: Collection[str]) -> str:
@@ -45,10 +79,11 @@ def with_views(publication: Publication) -> Publication:
 
     return replace(
         publication,
-        provider=_Provider(publication.provider),
-        fence=fence and _Fence(fence),
+        provider=_Provider(publication.provider, requests),
+        fence=fence and _Fence(fence, requests),
         review=review and review_plan,
         rehearse=rehearse and rehearse_plainly,
+        end_requests=requests.end,
     )
 
 
@@ -79,22 +114,25 @@ def _plan(plan: Plan, rename: Rename) -> Plan:
 class _Provider:
     """Implements `dnslb.ports.Provider`."""
 
-    def __init__(self, provider: Provider) -> None:
+    def __init__(self, provider: Provider, requests: _Requests) -> None:
         self._provider = provider
+        self._requests = requests
 
     @property
     def capabilities(self) -> Capabilities:
         return self._provider.capabilities
 
     async def find_zone(self, name: str) -> str | None:
-        zone = await self._provider.find_zone(plain_name(name))
+        with self._requests.one():
+            zone = await self._provider.find_zone(plain_name(name))
         return zone and _back(name)(zone)
 
     async def read(self, zone: str, names: frozenset[str], *, scan: bool = False) -> ZoneReading:
-        if not provider_in(zone):
-            return await self._provider.read(zone, names, scan=scan)
-        asked, back = frozenset(map(plain_name, names)), _back(zone)
-        found = await self._provider.read(plain_name(zone), asked, scan=scan)
+        with self._requests.one():
+            if not provider_in(zone):
+                return await self._provider.read(zone, names, scan=scan)
+            asked, back = frozenset(map(plain_name, names)), _back(zone)
+            found = await self._provider.read(plain_name(zone), asked, scan=scan)
         return replace(
             found,
             zone=zone,
@@ -105,17 +143,19 @@ class _Provider:
         )
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
-        if not provider_in(plan.zone):
-            return await self._provider.prepare(plan, token)
-        write = await self._provider.prepare(_plan(plan, plain_name), token)
-        return _Write(write, _back(plan.zone))
+        plain = _plan(plan, plain_name) if provider_in(plan.zone) else plan
+        with ExitStack() as request:
+            request.enter_context(self._requests.one())
+            write = await self._provider.prepare(plain, token)
+            return _Write(write, _back(plan.zone), request.pop_all())
 
 
 class _Write:
     """Implements `dnslb.ports.PreparedWrite`."""
 
-    def __init__(self, write: PreparedWrite, back: Rename) -> None:
+    def __init__(self, write: PreparedWrite, back: Rename, request: ExitStack) -> None:
         self._write = write
+        self._request = request
         self._back = back
 
     async def send(self) -> Receipt:
@@ -123,26 +163,31 @@ class _Write:
         return replace(receipt, rrsets=tuple(_rrset(one, self._back) for one in receipt.rrsets))
 
     async def aclose(self) -> None:
-        await self._write.aclose()
+        with self._request:
+            await self._write.aclose()
 
 
 class _Fence:
     """Implements `dnslb.ports.Fence`."""
 
-    def __init__(self, fence: Fence) -> None:
+    def __init__(self, fence: Fence, requests: _Requests) -> None:
         self._fence = fence
+        self._requests = requests
 
     async def read(self, zone: str) -> FencingToken | None:
-        return await self._fence.read(plain_name(zone))
+        with self._requests.one():
+            return await self._fence.read(plain_name(zone))
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
         plain = replace(how, names=tuple(map(plain_name, how.names)))
-        return tuple(map(_back(zone), await self._fence.take(plain_name(zone), token, plain)))
+        with self._requests.one():
+            return tuple(map(_back(zone), await self._fence.take(plain_name(zone), token, plain)))
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
-        await self._fence.reset(plain_name(zone), only=only)
+        with self._requests.one():
+            await self._fence.reset(plain_name(zone), only=only)
 
 
 class SeparateZones:
@@ -150,18 +195,20 @@ class SeparateZones:
     lead to the same zone, such as two addresses of a server whose views depend on the key. They
     would undo each other's changes for ever. So a provider that meets our own marker in its first
     look leaves the zone alone. ``looks``: one at a time for each plain name, over all providers.
-    ``is_shared``: whether several of them keep a zone."""
+    ``is_shared``: whether several of them keep a zone. ``is_separate``: what the first looks at
+    this place found, by plain name; it is kept when a reload removes the provider."""
 
     def __init__(
         self,
         fence: Fence,
         looks: defaultdict[str, trio.Lock],
         is_shared: Callable[[str], bool],
+        is_separate: dict[str, bool],
     ) -> None:
         self._fence = fence
         self._looks = looks
         self._is_shared = is_shared
-        self._is_separate: dict[str, bool] = {}
+        self._is_separate = is_separate
 
     async def read(self, zone: str) -> FencingToken | None:
         return await self._fence.read(zone)
@@ -169,14 +216,16 @@ class SeparateZones:
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
-        if self._is_separate.get(zone) or not self._is_shared(zone):
+        plain = plain_name(zone)
+        if self._is_separate.get(plain) or not self._is_shared(zone):
+            self._is_separate.setdefault(plain, True)
             return await self._fence.take(zone, token, how)
-        async with self._looks[plain_name(zone)]:
-            if zone not in self._is_separate:
-                self._is_separate[zone] = await self._fence.read(zone) != token
-            if not self._is_separate[zone]:
+        async with self._looks[plain]:
+            if plain not in self._is_separate:
+                self._is_separate[plain] = await self._fence.read(zone) != token
+            if not self._is_separate[plain]:
                 raise ProviderRefusal(
-                    f"The marker of {plain_name(zone)} is already the one of this dnslb, so this "
+                    f"The marker of {plain} is already the one of this dnslb, so this "
                     "seems to be the zone that another provider writes, or a copy of it: nothing "
                     "is written here. Of two views of one server, give each provider the address "
                     "or the key that selects its view. Then restart dnslb."

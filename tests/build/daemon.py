@@ -45,7 +45,7 @@ from dnslb.daemon.reload import (
 )
 from dnslb.daemon.sources import DOUBTS_MAX, Doubts, Sources
 from dnslb.daemon.standing import StandingRecords
-from dnslb.daemon.views import SeparateZones
+from dnslb.daemon.views import SeparateZones, with_views
 from dnslb.daemon.waiting import since_wall, why_in_vain, why_too_late
 from dnslb.daemon.zone_worker import (
     CUT_OFF_S_MAX,

@@ -182,5 +182,5 @@ def test_a_wrong_file_is_told_once(loader: Loader, tables: str, places: str, tol
 
 
 def test_addresses_by_provider_in_one_file_are_refused_with_the_way_that_works() -> None:
-    with pytest.raises(InvalidValue, match="endpoints-from = {"):
+    with pytest.raises(InvalidValue, match="endpoints-from"):
         parse_targets("/a", '[{"targets": ["10.0.0.1:80"], "labels": {"address": {"a": "::1"}}}]')

@@ -6,18 +6,20 @@ from collections import defaultdict
 
 import pytest
 import trio
+import trio.testing
 
-from dnslb.errors import ProviderRefusal
-from tests.build.daemon import SeparateZones
-from tests.build.model import FencingToken, Takeover
+from dnslb.errors import ProviderRefusal, ProviderTemporary
+from tests.build.daemon import Publication, SeparateZones, with_views
+from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey, Takeover
 from tests.daemon.test_known_markers import OURS, Marker
+from tests.doubles.memory_provider import MemoryProvider
 
 NEXT = FencingToken("owner", 100, 4, "n1")
 
 
 def fences(*markers: Marker) -> list[SeparateZones]:
     looks = defaultdict[str, trio.Lock](trio.Lock)
-    return [SeparateZones(marker, looks, lambda zone: True) for marker in markers]
+    return [SeparateZones(marker, looks, lambda zone: True, {}) for marker in markers]
 
 
 async def test_of_two_providers_that_lead_to_one_zone_only_one_writes() -> None:
@@ -56,3 +58,25 @@ async def test_two_zones_of_one_name_are_both_taken_also_after_a_lost_answer() -
         await other.take("z@b", OURS)
     await other.take("z@b", OURS)
     assert [marker.held for marker in markers] == [OURS, OURS]
+
+
+async def test_our_own_marker_from_before_a_reload_is_no_sign_of_another_provider() -> None:
+    marker, looks, known = Marker(None), defaultdict[str, trio.Lock](trio.Lock), dict[str, bool]()
+    await SeparateZones(marker, looks, lambda zone: False, known).take("z", OURS)
+    await SeparateZones(marker, looks, lambda zone: True, known).take("z@a", OURS)
+    assert len(marker.told) == 2
+
+
+async def test_a_provider_that_leaves_ends_its_write_and_begins_nothing() -> None:
+    publication = with_views(Publication(MemoryProvider({"example.org": ()})), "a")
+    key = RRsetKey("www.example.org@a", "A")
+    change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")
+    write = await publication.provider.prepare(Plan("example.org@a", (change,), 4), OURS)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(publication.end_requests)
+        await trio.testing.wait_all_tasks_blocked()
+        with pytest.raises(ProviderTemporary):
+            await publication.provider.find_zone(key.name)
+        await write.send()
+        assert nursery.child_tasks
+        await write.aclose()

@@ -5,8 +5,22 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
+import dns.message
+import dns.query
+
+from tests.patience import PATIENCE_S
 from tests.system.daemons import run
-from tests.system.named import KEY, Named, NamedZone, StartNamed, key_statement, named
+from tests.system.named import (
+    ADMIN,
+    HEAD,
+    KEY,
+    Named,
+    NamedZone,
+    StartNamed,
+    dns_key,
+    key_statement,
+    named,
+)
 from tests.system.stage import Stage
 
 __all__ = ["named"]
@@ -89,5 +103,86 @@ def test_both_views_follow_one_health_while_one_of_them_is_down(
         stage.config.write_text(whole)
         found = run("check", "provider", "-cfg", str(stage.config))
         assert found.returncode == 0, found
+    finally:
+        stage.close()
+
+
+VIEWS = {"outside": KEY, "inside": ADMIN}
+
+
+def serve_views(server: Named) -> None:
+    """The key chooses the view."""
+    conf = server.directory / "named.conf"
+    for view, key in VIEWS.items():
+        (file := server.directory / f"{view}.db").write_text(HEAD)
+        (secret := server.directory / f"{view}.key").write_text(key_statement(key))
+        secret.chmod(0o600)
+        allowed = f'{{ key "{key.name}."; }};'
+        zone = f'type primary; file "{file}"; allow-update {allowed} allow-transfer {allowed}'
+        with conf.open("a") as out:
+            print(f'view "{view}" {{ match-clients {allowed}', file=out)
+            print(f'zone "example.org" {{ {zone} }}; }};', file=out)
+    server.rndc("reconfig")
+
+
+def answered(server: Named, view: str) -> set[str]:
+    """The last octets of www."""
+    query = dns.message.make_query("www.example.org", "A")
+    query.use_tsig(dns_key(VIEWS[view]))
+    answer = dns.query.tcp(query, server.address[0], port=server.port, timeout=PATIENCE_S)
+    return {one.to_text().rpartition(".")[2] for rrset in answer.answer for one in rrset}
+
+
+def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
+    tmp_path: Path, named: StartNamed
+) -> None:
+    server = named()
+    serve_views(server)
+    stage = Stage(tmp_path, endpoints=4, publisher='owner-id = "tests"\n')
+
+    def configure(*views: str) -> None:
+        stage.more = "".join(
+            f'[provider.{view}]\ntype = "bind"\nbind-server = "127.0.0.1:{server.port}"\n'
+            f'bind-key-file = "{server.directory}/{view}.key"\nverify-servers = "off"\n'
+            for view in views
+        )
+        stage.configure()
+
+    def ctl(*arguments: str) -> None:
+        reply = stage.ctl(*arguments)
+        assert reply.returncode == 0, reply
+
+    def wait(outside: str, inside: str) -> None:
+        stage.wait(lambda: [answered(server, view) for view in VIEWS] == [{*outside}, {*inside}])
+
+    try:
+        configure("outside")
+        stage.start()
+        wait("1234", "")
+        configure("inside", "outside")
+        ctl("reload")
+        wait("1234", "1234")
+        ctl("drain", "192.0.2.1", "--lb", "www.example.org@outside", "--reason", "x")
+        ctl("drain", "192.0.2.2", "--lb", "www.example.org@inside", "--reason", "x")
+        wait("234", "134")
+        configure("inside")
+        ctl("reload")
+        stage.wait(lambda: "provider outside has left" in stage.log)
+        stage.endpoints[2].down()
+        wait("234", "14")
+        configure("outside", "inside")
+        ctl("reload")
+        wait("24", "14")
+        stage.stop()
+        configure("inside")
+        stage.start()
+        stage.endpoints[2].up()
+        wait("24", "134")
+        ctl("clear", "192.0.2.2", "--lb", "www.example.org")
+        wait("24", "1234")
+        assert stage.json("why/www.example.org")["name"] == "www.example.org@inside"
+        configure("outside", "inside")
+        refused = run("fence", "reset", "example.org", "--yes", "-cfg", str(stage.config))
+        assert "example.org@outside, example.org@inside" in refused.stderr
     finally:
         stage.close()
