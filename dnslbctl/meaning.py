@@ -18,11 +18,13 @@ def is_endpoint(text: str) -> bool:
 
 def name_meant(text: str, names: Iterable[str]) -> str | None:
     """The only name that begins with the label ``text``, or else that has it anywhere; None if
-    there is none. Raises `Refused` if there are several."""
+    there is none. Raises `Refused` if there are several; one name at several providers is one."""
     text = text.casefold().rstrip(".")
     every = sorted(set(names))
     found = [name for name in every if name.startswith(f"{text}.")]
     found = found or [name for name in every if text in name]
+    if len(found) > 1 and len(plain := {name.partition("@")[0] for name in found}) == 1:
+        return plain.pop()
     if len(found) > 1:
         raise Refused(f"{text} can be {listed(found)}")
     return found[0] if found else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
@@ -11,6 +12,7 @@ from dnslb.control.merging import CLOCKS_APART_S_MAX, is_elsewhere
 from dnslb.model.availability import Availability, Timelines, Turn
 from dnslb.model.health import VerdictState
 from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.names import plain_name
 
 
 def available(
@@ -18,7 +20,7 @@ def available(
 ) -> Iterator[Availability]:
     """Names in their order, each before its endpoints. ``seen``: by each member, our own first."""
     withdrawn = _withdrawals(changes)
-    for lb in _in_order(seen):
+    for lb in _without_strays(seen):
         of_lb = [one[lb] for one in seen if lb in one]
         for id_ in _in_order(of_lb):
             lines = [one[id_] for one in of_lb if id_ in one]
@@ -27,6 +29,19 @@ def available(
             if id_ and lb in withdrawn:
                 walls = withdrawn[lb].get(Endpoint.from_id(id_).address, ())
             yield _added_up(lb, id_, turns, sorted(walls), until_wall)
+
+
+def _without_strays(seen: Sequence[Timelines]) -> list[str]:
+    """Until an instance has loaded its state, it may call a name of a shared zone otherwise. Of
+    such a name no state was ever known."""
+    names = _in_order(seen)
+    spellings = Counter(map(plain_name, names))
+
+    def was_known(lb: str) -> bool:
+        turns = (turn for one in seen for line in one.get(lb, {}).values() for turn in line)
+        return any(state in ("up", "down") for _, state in turns)
+
+    return [lb for lb in names if spellings[plain_name(lb)] == 1 or was_known(lb)]
 
 
 def _in_order(known: Iterable[Mapping[str, object]]) -> list[str]:

@@ -116,6 +116,11 @@ def test_a_part_of_a_name_means_the_only_one_that_has_it(text: str, name: str | 
     assert name_meant(text, [*NAMES, *NAMES]) == name
 
 
+def test_a_name_at_several_providers_is_one_name() -> None:
+    names = ["www.example.org@inside", "www.example.org@outside"]
+    assert [name_meant(text, names) for text in ("www", "inside")] == ["www.example.org", names[0]]
+
+
 def test_a_part_of_several_names_lists_them() -> None:
     with pytest.raises(Refused) as refused:
         name_meant("www", NAMES)

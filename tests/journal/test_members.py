@@ -16,6 +16,7 @@ from tests.build.control import (
     KnownChanges,
     PastAnswers,
     Recollection,
+    available,
     change_message,
     combined,
     merged_changes,
@@ -227,3 +228,9 @@ def test_what_another_member_was_told_by_a_leader_is_known(cluster) -> None:
     ids = {one["id"] for one in told.value}
     assert "done" in ids
     assert "waits" not in ids
+
+
+def test_what_a_name_was_called_before_the_state_was_loaded_has_no_availability() -> None:
+    known, unknown = {"": [(0.0, "unknown"), (1.0, "up")]}, {"": [(0.0, "unknown")]}
+    seen = {"a.org@out": unknown, "a.org": known, "a.org@in": known, "b.org": unknown}
+    assert [one.lb for one in available([seen], [], 9.0)] == ["a.org", "a.org@in", "b.org"]
