@@ -393,8 +393,11 @@ class Controller:
     def _on_write_ended(self, event: WriteEnded, now: Now) -> None:
         plan, result = event.outcome.plan, event.outcome.result
         self._zones.news.add(plan.zone)
-        self._writer.record_outcome(event.outcome, now)
         names = {change.key.name for change in plan.changes}
+        if not isinstance(result, Failure):
+            # Before the zone has the new addresses: a first publication makes nothing urgent.
+            self._evaluate_soon(names)
+        self._writer.record_outcome(event.outcome, now)
         if isinstance(result, Failure):
             if result.kind == "gated":
                 return
@@ -411,7 +414,6 @@ class Controller:
         for notice in result.notices:
             self._journal.count("write_notices", plan.zone)
             self._journal.log("notice", f"zone {plan.zone}: {notice}", now, plan=plan.id)
-        self._evaluate_soon(names)
 
     # ------------------------------------------------------------------- operators' commands
 

@@ -191,7 +191,8 @@ class Writer:
         drafts: list[Draft] = []
         for zone, balancers in self._next_zones(context.balancers, unevaluated):
             drafts.append((yield from self._planner.draft(zone, balancers, inputs)))
-        is_whole = not self._may_withdraw_more(unevaluated)
+        # Names without an address in DNS withdraw none, however many of them wait.
+        is_whole = not (unevaluated.has_urgent or self._to_plan.has_urgent)
         drafts, kept = yield from self._judge(drafts, inputs, is_whole=is_whole)
         actions: list[Action] = []
         planned: list[tuple[Zone, ZonePlan, list[Change]]] = []
@@ -232,15 +233,6 @@ class Writer:
             actions += self._send(ready, context, lease)
             yield
         return actions
-
-    def _may_withdraw_more(self, unevaluated: Backlog) -> bool:
-        """Whether withdrawals may follow from what is known already. Names without an address in
-        DNS have none, however many of them wait."""
-        return (
-            unevaluated.has_urgent
-            or self._to_plan.has_urgent
-            or not self._incomplete.isdisjoint(self._withdrawing)
-        )
 
     def _look_at_configuration(self, lease: Lease | None, now: Now) -> None:
         waited = self.active_configuration.due

@@ -56,7 +56,8 @@ class Schedule:
 class Backlog:
     """Names that wait for their turn. Urgent ones come first, and among equals the newest, so that
     a new failure does not wait behind thousands of others. Of those that came together, the names
-    of a zone follow one another. ``is_urgent`` is asked when a name is added. ``zone_of``: by
+    of a zone follow one another. ``is_urgent`` is asked when a name is added, and holds until it is taken.
+    ``zone_of``: by
     name."""
 
     def __init__(
@@ -84,8 +85,9 @@ class Backlog:
 
     def add(self, names: Iterable[str]) -> None:
         for name in sorted(names, key=lambda n: (self._zone_of.get(n, n), n), reverse=True):
+            is_urgent = name in self._urgent or self._is_urgent(name)
             self.discard(name)
-            (self._urgent if self._is_urgent(name) else self._others)[name] = None
+            (self._urgent if is_urgent else self._others)[name] = None
 
     def hurry(self, names: AbstractSet[str]) -> None:
         """Those of them that wait are urgent now."""
