@@ -9,9 +9,10 @@ that one; any other error ends the process (`safety.md` 4.8).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Generator, Iterable
+from collections.abc import Collection, Generator, Iterable, Iterator
 from dataclasses import replace
 from itertools import islice
+from typing import TypeVar
 
 from dnslb.decide.endpoint import Balancer
 from dnslb.decide.events import (
@@ -83,14 +84,17 @@ _ENDPOINTS_A_PASS = 300
 """Endpoints that are evaluated in one pass, since other events wait for it."""
 
 
-def run(work: Generator[None, None, list[Action]]) -> list[Action]:
+T = TypeVar("T")
+
+
+def run(work: Generator[None, None, T]) -> T:
     """Does all of it, while everybody else waits."""
     while True:
         try:
             next(work)
         except StopIteration as ended:
-            actions: list[Action] = ended.value
-            return actions
+            result: T = ended.value
+            return result
 
 
 class Controller:
@@ -143,9 +147,14 @@ class Controller:
         self._actions = []
         self._look_at_clock(now)
         self._note_lateness(now)
-        self._handle(event, now)
+        if isinstance(event, SettingsChanged):
+            yield from self._configure(event.settings, now)
+        else:
+            self._handle(event, now)
         self._log_marked(now)
+        yield
         self._count_votes(now)
+        yield
         self._zones.look(now.mono)
         evaluated = yield from self._evaluate(now)
         self._learn(evaluated, now)
@@ -159,7 +168,7 @@ class Controller:
             self._zones.on_lease_lost()
         self._actions += yield from self._writer.verify(leads, now)
         self._actions += self._journal.drain()
-        self._publish_status(evaluated, now)
+        yield from self._publish_status(evaluated, now)
         self._zones.end_pass(now.mono)
         self._last_deadline = now.mono if is_behind else self._next_deadline(now)
         return self._actions
@@ -222,8 +231,6 @@ class Controller:
                 self._store.load(state, guard_age_s, now, force=self._lease is None)
                 self._on_state_replaced(now)
                 self._use_stored(state.checkpoint.found, state.checkpoint.ways, now)
-            case SettingsChanged(settings):
-                self._configure(settings, now)
             case EndpointsFound(found):
                 if self._settings.dry_run:
                     found = {**self._found.in_force, **found}
@@ -478,7 +485,7 @@ class Controller:
             self._actions.append(UseEndpoints(found, ways))
             lbs = self._configured.loadbalancers
             if any((lb.places and are_found) or lb.visits.servers for lb in lbs):
-                self._configure(self._configured, now)
+                run(self._configure(self._configured, now))
 
     def _learn(self, evaluated: Collection[str], now: Now) -> None:
         """How visitors use names with plain addresses."""
@@ -486,7 +493,7 @@ class Controller:
         if self._settings.dry_run:
             self._use_stored(self._found.in_force, self._learning.take(), now)
 
-    def _configure(self, settings: Settings, now: Now) -> None:
+    def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
         self._configured, before = settings, self._settings
         self._store.decisions.settle_at(settings, leads=self._lease is not None)
         named = self._store.decisions.settings
@@ -497,18 +504,23 @@ class Controller:
         self._gate.start(now)
         self._agents.configure(settings)
         self._learning.configure(settings)
-        self._renew_balancers(is_alike=_without_names(settings) == _without_names(before))
+        yield from self._renew_balancers(
+            is_alike=_without_names(settings) == _without_names(before)
+        )
         self._votes = None
         self._writer.configure(settings, leads=self._lease is not None)
         self._restore_flaps(now)
+        yield
         self._want_zones()
+        yield
         self._zones.retry()
+        yield
         if self._lease is not None:
             self._keep_monitor_list()
             if moved:
                 self._zones.read_anew(moved, self._lease.clean_start, now.mono)
 
-    def _renew_balancers(self, *, is_alike: bool) -> None:
+    def _renew_balancers(self, *, is_alike: bool) -> Iterator[None]:
         """By the present settings. ``is_alike``: only load balancers have changed, so those that
         are the same and at rest need no evaluation."""
         old, self._balancers = self._balancers, {}
@@ -520,15 +532,20 @@ class Controller:
             if balancer is None:
                 balancer = Balancer(lb, indexes)
                 changed.append(lb.name)
-            elif not (is_alike and balancer.stays_at_rest(lb, indexes)):
+            elif (
                 balancer.reconfigure(lb, indexes)
-                changed.append(lb.name)
-            elif lb.name in self._to_evaluate:
+                or not (is_alike and balancer.is_at_rest)
+                or lb.name in self._to_evaluate
+                # What is learned and told of these also depends on other names.
+                or lb.visits.servers
+                or lb.sources
+            ):
                 changed.append(lb.name)
             balancer.zone = self._zones.of_owner.get(lb.name)
             self._balancers[lb.name] = balancer
             for index in set(indexes):
                 self._by_monitor[index].append(lb.name)
+            yield
         self._flapped = {name: None for name in self._flapped if name in self._balancers}
         self._due.clear()
         self._to_evaluate.clear()
@@ -559,7 +576,7 @@ class Controller:
     def _on_state_replaced(self, now: Now) -> None:
         """The stored state was loaded or taken over, so everything is evaluated again."""
         if self._store.decisions.settings.naming != self._settings.naming:
-            self._configure(self._configured, now)
+            run(self._configure(self._configured, now))
         self._restore_flaps(now)
         self._want_zones()
         self._to_evaluate.add(self._balancers)
@@ -684,6 +701,7 @@ class Controller:
             self._actions += self._relocation.requests(leads, now)
             token = None if self._lease is None else self._lease.token
             self._actions += self._zones.requests(token, now)
+            yield
             context = self._context(now)
             self._actions += yield from self._writer.plan(evaluated, self._to_evaluate, context)
             is_behind |= self._writer.is_behind or bool(self._zones.to_ask)
@@ -699,8 +717,8 @@ class Controller:
             self._settings, self._balancers, self._flapped, self._lease, self._gate, now
         )
 
-    def _publish_status(self, evaluated: list[str], now: Now) -> None:
-        status = self._status.build(
+    def _publish_status(self, evaluated: list[str], now: Now) -> Iterator[None]:
+        status = yield from self._status.build(
             self._context(now),
             evaluated,
             self._vote_count,

@@ -425,13 +425,15 @@ class Balancer:
         is_healthy = self.view is not None and self.view.state == "healthy"
         return is_healthy and self.due_mono is None and not self.flaps
 
-    def stays_at_rest(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> bool:
-        """Whether `reconfigure` and another evaluation would change nothing."""
-        is_same = (lb, indexes) == (self.lb, self.indexes)
-        return is_same and self.is_at_rest and not lb.visits.servers
-
-    def reconfigure(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
-        """A reload: addresses that stay keep their dampers, and endpoints their verdicts."""
+    def reconfigure(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> bool:
+        """A reload: addresses that stay keep their dampers, and endpoints their verdicts. Returns
+        whether anything has changed."""
+        if self.frozen is None and (lb is self.lb or lb == self.lb):
+            if has_moved := indexes != self.indexes:
+                states = self._states
+                self._place(indexes)
+                self._states = states
+            return has_moved
         if self._since_wall:
             self._known_since = dict(zip(self.lb.endpoints, self._since_wall, strict=True))
         states = dict(zip(self.lb.endpoints, self._states, strict=True))
@@ -442,6 +444,7 @@ class Balancer:
         self._place(indexes)
         self._states = bytes([states.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
         self._since_wall = []
+        return True
 
     def stand_still(self, seconds: float, now: Now) -> None:
         """Our event loop stood still, which is no time for which a verdict stood."""

@@ -180,6 +180,7 @@ class Writer:
         lease, now, decisions = context.lease, context.now, self._store.decisions
         self._look_at_configuration(lease, now)
         self._note_news(evaluated, context)
+        yield
         inputs = PlanningInputs(
             decisions,
             self._store.operator,

@@ -1,17 +1,20 @@
-"""What one step of deciding costs with 100, 1,000 and 10,000 zones: it follows what changed.
+"""What one pass of deciding costs with 100, 1,000 and 10,000 zones: it follows what changed.
 
 Run: ``python tests/bench/bench_zones.py [ZONES...]``. Reported, not asserted. Each zone has one
 name with an address of its own and one that all share. The baseline of the same run is the same
-step with 100 zones: a ratio of 1 says that the others cost nothing. Goal: no step above 20 ms.
+pass with 100 zones: a ratio of 1 says that the others cost nothing. Other events wait for a pass;
+checks and other tasks run between its steps. Goal: no step above 50 ms.
 """
 
 from __future__ import annotations
 
 import gc
+import math
 import sys
 import time
 from collections import deque
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 
 from tests.build.cli import main as command_line
@@ -93,21 +96,37 @@ class Bench:
         self.started = self.run(LeaseChanged(lease))
         self.shared = self.world.settings.monitors.index_of[shared.monitor]
 
-    def run(self, event: Event) -> list[float]:
+    def step(self, event: Event) -> tuple[list[Action], list[float]]:
+        """Also the seconds of all its steps but the longest, and of the longest."""
+        work, turns_s = self.world.controller.work(event, self.world.now), [0.0, 0.0]
+        while True:
+            began = time.thread_time()
+            try:
+                next(work)
+            except StopIteration as ended:
+                return ended.value, turns_s
+            finally:
+                took_s = time.thread_time() - began
+                turns_s[0] += min(took_s, turns_s[1])
+                turns_s[1] = max(took_s, turns_s[1])
+
+    def run(self, event: Event) -> list[list[float]]:
         """Steps until nothing is left to do, answers together as the daemon takes them; how long
-        each step took."""
+        each pass took, as `step` says it."""
         world, taken = self.world, []
         waiting: deque[Event] = deque([event])
-        while waiting or world.controller.deadline() == world.now.mono:
+        while waiting or (world.controller.deadline() or math.inf) <= world.now.mono + 0.2:
+            if not waiting:
+                world.now = world.now.later(max(0.0, world.controller.deadline() - world.now.mono))
             event = waiting.popleft() if waiting else Woke()
             if isinstance(event, ZoneAnswer):
                 answers = [event]
                 while waiting and len(answers) < TOGETHER and isinstance(waiting[0], ZoneAnswer):
                     answers.append(waiting.popleft())  # type: ignore[arg-type]
                 event = ZonesAnswered(tuple(answers))
-            began = time.thread_time()
-            intents = world.controller.step(event, world.now)
-            taken.append(time.thread_time() - began)
+            intents, turns_s = self.step(event)
+            taken.append(turns_s)
+            world.now = world.now.later(sum(turns_s))
             for intent in intents:
                 if not isinstance(intent, PublishStatus):
                     waiting.extend(world._carry_out(intent))
@@ -124,12 +143,12 @@ class Bench:
         )
 
 
-def measure(zones: int) -> dict[str, list[float]]:
+def measure(zones: int) -> dict[str, list[list[float]]]:
+    gc.set_threshold(*command_line.GC_THRESHOLDS)
     bench = Bench(zones)
     found = {"a start": bench.started, "the first report": bench.run(bench.report(up=True))}
     gc.collect()
     gc.freeze()
-    gc.set_threshold(*command_line.GC_THRESHOLDS)
     found["an unchanged report"] = [
         taken for _ in range(20) for taken in bench.run(bench.report(up=True))
     ]
@@ -137,6 +156,11 @@ def measure(zones: int) -> dict[str, list[float]]:
     found["the shared address dies"] = bench.run(bench.report(up=False))
     left = sum(SHARED in values for _, values in bench.world.records.values())
     assert not left, f"{left} zones still have it"
+    world, lbs = bench.world, bench.world.settings.loadbalancers
+    changed = balancer(lbs[0].name, "none://10.9.9.9:80", lbs[0].endpoints[1])
+    world.settings = replace(world.settings, loadbalancers=(changed, *lbs[1:]))
+    assert world.settings.monitors  # The daemon makes the list before it tells the controller.
+    found["a reload"] = bench.run(SettingsChanged(world.settings))
     gc.unfreeze()
     return found
 
@@ -146,12 +170,14 @@ def main() -> None:
     base: dict[str, float] = {}
     for zones in sizes:
         print(f"{zones} zones")
-        for label, taken in measure(zones).items():
+        for label, passes in measure(zones).items():
+            taken, step_ms = [sum(one) for one in passes], max(one[1] for one in passes) * 1e3
             mean, most = sum(taken) / len(taken) * 1e3, max(taken) * 1e3
             ratio = mean / base.setdefault(label, mean)
             print(
-                f"  {label:24} {len(taken):6} steps, mean {mean:7.2f} ms ({ratio:5.2f} times), "
-                f"longest {most:7.1f} ms, sum {sum(taken):7.2f} s"
+                f"  {label:24} {len(taken):6} passes, mean {mean:7.2f} ms ({ratio:5.2f} times), "
+                f"longest {most:7.1f} ms, sum {sum(taken):7.2f} s, "
+                f"longest step {step_ms:5.1f} ms"
             )
 
 

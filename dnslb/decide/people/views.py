@@ -6,7 +6,7 @@ Decides nothing. What did not change since the last status is the same object in
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from dnslb.decide.endpoint import Balancer
@@ -92,7 +92,7 @@ class StatusBuilder:
         counters: Mapping[str, float],
         *,
         is_awaited: bool,
-    ) -> Status | None:
+    ) -> Generator[None, None, Status | None]:
         """None: it is put off until `next_due`. ``evaluated``: the load balancers that may have
         changed in this pass. ``is_awaited``: a command was answered."""
         settings, operator, now = context.settings, self._store.operator, context.now
@@ -100,8 +100,8 @@ class StatusBuilder:
         self._zone_news |= self._zones.news
         if self._puts_off(context, is_awaited=is_awaited):
             return None
-        self._update_balancers(context.balancers, settings)
-        self._update_zones(settings, now)
+        yield from self._update_balancers(context.balancers, settings)
+        yield from self._update_zones(settings, now)
         self._update_changes()
         self._update_released(context.balancers)
         for name in sorted(self._learning.renoted):
@@ -181,7 +181,9 @@ class StatusBuilder:
         rows += attention.of_operator(operator, now)
         return rows
 
-    def _update_balancers(self, balancers: Mapping[str, Balancer], settings: Settings) -> None:
+    def _update_balancers(
+        self, balancers: Mapping[str, Balancer], settings: Settings
+    ) -> Iterator[None]:
         evaluated, self._evaluated = self._evaluated, {}
         if not evaluated and balancers is self._balancers:
             return
@@ -197,9 +199,10 @@ class StatusBuilder:
                 views[name] = view
                 self._sites.put(name, view.sites)
                 self._attention.put_name(name, view, settings)
+                yield
         self._balancer_views = views
 
-    def _update_zones(self, settings: Settings, now: Now) -> None:
+    def _update_zones(self, settings: Settings, now: Now) -> Iterator[None]:
         """Of the zones that changed, and of those whose trouble gets more severe with time."""
         news, self._zone_news = self._zone_news, set()
         news.update(self._attention.zones_due.pop_due(now.mono))
@@ -214,6 +217,7 @@ class StatusBuilder:
                 views[name] = zone.to_view(settings.provider_of(name))
             planned = () if plan is None else plan.troubles
             self._attention.put_zone(name, zone, planned, settings, now)
+            yield
         self._zone_views = views
 
     def _update_changes(self) -> None:

@@ -56,9 +56,8 @@ class Schedule:
 class Backlog:
     """Names that wait for their turn. Urgent ones come first, and among equals the newest, so that
     a new failure does not wait behind thousands of others. Of those that came together, the names
-    of a zone follow one another. ``is_urgent`` is asked when a name is added, and holds until it is taken.
-    ``zone_of``: by
-    name."""
+    of a zone follow one another. ``is_urgent`` is asked when a name is added, and holds until it is
+    taken. ``zone_of``: by name."""
 
     def __init__(
         self,
