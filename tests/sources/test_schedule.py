@@ -931,6 +931,14 @@ def test_a_silent_host_is_soon_known_to_be_back() -> None:
     assert sum(waits) / len(waits) < 0.35
 
 
+@pytest.mark.parametrize("back_at", [130.0, 130.25, 130.5, 130.75])
+def test_so_are_silent_hosts_whose_checks_begin_together(back_at: float) -> None:
+    monitors = monitor_list(*map(tcp, range(1, 21)))
+    world = World(monitors, lambda m, at: None if 100.0 <= at < back_at else (SUCCESS, 0.001))
+    world.run_until(back_at + 0.6)
+    assert world.schedule.votes == bytes([UP]) * 20
+
+
 def test_silent_hosts_are_asked_no_more_than_a_hundred_times_a_second_more() -> None:
     monitors = [tcp(n, interval_s=10.0) for n in range(1, 1001)]
     world = World(monitor_list(*monitors), lambda m, at: (SUCCESS, 0.001) if at < 20 else None)
