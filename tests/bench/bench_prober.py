@@ -260,7 +260,7 @@ async def probed(monitors: MonitorList, seconds: float) -> tuple[Cost, str]:
     note = (
         f"gap p50 {gaps[len(gaps) // 2]:.3f}  p99 {gaps[len(gaps) * 99 // 100]:.3f}  "
         f"max {gaps[-1]:.3f}  skipped {prober.counts.skipped - skipped}  "
-        f"not good {prober.counts.started - prober.counts.good - prober.in_flight}  "
+        f"not good {prober.counts.bad + prober.counts.local}  "
         f"in flight at most {prober.counts.in_flight_peak}  held {held}"
     )
     return cost, note
