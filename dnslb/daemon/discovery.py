@@ -36,6 +36,19 @@ LOOKUPS_MAX = 20
 T = TypeVar("T")
 
 
+class _Index:
+    """Of what was found, so that each of thousands of places need not go through all of it.
+    ``hosts``: by name."""
+
+    def __init__(self, found: Found) -> None:
+        self.found = found
+        self.count = sum(map(len, found.values()))
+        self.hosts: dict[str, list[str]] = {}
+        for there in found.values():
+            for target in there:
+                self.hosts.setdefault(target.name, []).append(target.host)
+
+
 class Discovery:
     """Runs in the background. ``tell`` gets each new answer until it is in force. ``resolver`` is
     called for each name that is followed. ``dead``: which addresses of a load balancer are dead."""
@@ -64,6 +77,7 @@ class Discovery:
         self._answered: set[str] = set()
         self._all_answered = trio.Event()
         self.in_force: Found = {}
+        self._indexed = _Index(self.in_force)
 
     async def wait_answered(self) -> None:
         """Returns when every place has been looked at, with or without success."""
@@ -152,7 +166,7 @@ class Discovery:
         hosts = {row: found[row.name] if row.name else (row.target.host,) for row in rows}
         # Counted before they are made: there may be very many.
         here = sum(map(len, hosts.values()))
-        others = sum(len(there) for other, there in self.in_force.items() if other != place)
+        others = self._index().count - len(self.in_force.get(place, ()))
         for count, most in ((here, ADDRESSES_MAX), (here + others, ENDPOINTS_MAX)):
             if count > most:
                 return (), [f"with {place} there are {count} endpoints, more than {most}"]
@@ -187,10 +201,14 @@ class Discovery:
 
     def _lookup(self, place: str, name: str) -> Lookup[str]:
         """Begins with what is in force."""
-        bare = name.removesuffix(".")
-        known = [t.host for there in self.in_force.values() for t in there if t.name == bare]
+        known = list(self._index().hosts.get(name.removesuffix("."), ()))
         ask = partial(self._resolver().find_addresses, name)
         return Lookup(ask, known, self._clock, partial(self._is_dead, place))
+
+    def _index(self) -> _Index:
+        if self._indexed.found is not self.in_force:
+            self._indexed = _Index(self.in_force)
+        return self._indexed
 
     def _is_dead(self, place: str, address: str) -> bool:
         """For all load balancers that use this place."""
