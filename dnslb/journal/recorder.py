@@ -33,6 +33,8 @@ log = logging.getLogger(__name__)
 WAITING_MAX = 20_000
 """Steps that wait to be written. If there are more, all of them are dropped."""
 WRITE_EVERY_S = 0.2
+_IDLE_S = 1.0
+"""While nothing happens: between two looks at the clock, and at whether a sync is due."""
 SYNC_EVERY_S = 5.0
 """More would slow down the disk for the state of dnslb, which decisions wait for."""
 TURN_S = 0.001
@@ -92,6 +94,7 @@ class Recorder:
         self._alerts = alerts
         self._run_id = ""
         self._waiting: deque[_Step | LogEntry] = deque()
+        self._filled = trio.Event()
         self._has_gap = False
         self._offset_s = 0.0
         self._transcript = Transcript()
@@ -110,6 +113,7 @@ class Recorder:
 
     def _put(self, item: _Step | LogEntry) -> None:
         self._waiting.append(item)
+        self._filled.set()
         if len(self._waiting) >= WAITING_MAX:
             self._drop_waiting()
 
@@ -187,6 +191,10 @@ class Recorder:
                 if now.mono >= self._synced_mono + SYNC_EVERY_S:
                     self._synced_mono = now.mono
                     await trio.to_thread.run_sync(self._files.sync, abandon_on_cancel=True)
+                if not self._waiting:
+                    self._filled = trio.Event()
+                    with trio.move_on_after(_IDLE_S):
+                        await self._filled.wait()
         except trio.Cancelled:
             with trio.move_on_after(LAST_S_MAX, shield=True):
                 await self._append(await self._encoded(self._lines()))
