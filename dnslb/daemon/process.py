@@ -25,7 +25,7 @@ from dnslb.daemon.reload import Reloader, described
 from dnslb.decide.people import messages
 from dnslb.errors import DnslbError, LocalError, leaves_of
 from dnslb.net.files import Attempt
-from dnslb.net.limits import raise_descriptor_limit
+from dnslb.net.limits import raise_descriptor_limit, return_freed_memory
 from dnslb.net.sdnotify import Notifier
 
 log = logging.getLogger(__name__)
@@ -43,6 +43,7 @@ def run_process(config: Config, load: Load) -> int:
     if not config.loadbalancers and not config.by_provider:
         log.warning("there is nothing to publish: neither -lb nor -provider was given")
     raise_descriptor_limit()
+    return_freed_memory()
     try:
         trio.run(partial(_main, config, load))
     except DnslbError as error:

@@ -176,7 +176,7 @@ def _read_file(path: Path, target: Path, what: str) -> tuple[Snapshot, bytes]:
                 raise ProviderRefusal(f"The {what} {path} is no plain file.")
             if status.st_size > BYTES_MAX:
                 raise ProviderRefusal(f"The {what} {path} is larger than {BYTES_MAX} bytes.")
-            data = b"".join(iter(lambda: os.read(descriptor, 1 << 20), b""))
+            data = b"".join(iter(lambda: os.read(descriptor, status.st_size + 1), b""))
         finally:
             os.close(descriptor)
     if len(data) != status.st_size:
