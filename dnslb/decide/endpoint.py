@@ -394,6 +394,7 @@ class Balancer:
         self._history: tuple[Decision, ...] = ()
         self._since_wall: list[float] = []
         self._known_since: dict[Endpoint, float] = {}
+        self._states = bytes(len(lb.endpoints))
         self._place(indexes)
 
     def _place(self, indexes: tuple[int, ...]) -> None:
@@ -417,7 +418,6 @@ class Balancer:
             for address, positions in speakers.items()
         ]
         self._is_mixed = len({rtype_of(address) for address in self.lb.addresses}) > 1
-        self._states = bytes(len(endpoints))
 
     @property
     def is_at_rest(self) -> bool:
@@ -430,9 +430,7 @@ class Balancer:
         whether anything has changed."""
         if self.frozen is None and (lb is self.lb or lb == self.lb):
             if has_moved := indexes != self.indexes:
-                states = self._states
                 self._place(indexes)
-                self._states = states
             return has_moved
         if self._since_wall:
             self._known_since = dict(zip(self.lb.endpoints, self._since_wall, strict=True))

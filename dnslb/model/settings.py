@@ -183,6 +183,8 @@ class Settings:
     def provider_of(self, name: str) -> ProviderSettings:
         """The provider of a zone or of any other name; `NO_PROVIDER` if it belongs to none. No
         provider has to be asked about the others. The same records never have two names."""
+        if not self.are_zones_shared_out and "@" not in name:
+            return self.providers[0]
         plain = plain_name(name)
         holder = of_closest_zone(plain, self._holders) or NO_PROVIDER
         if not (said := provider_in(name)):

@@ -103,7 +103,9 @@ class Installation:
             path.write_text(f"{HEAD}www 60 IN A 192.0.2.1\nwww 60 IN A 192.0.2.2\n")
             self.mortal[path] = endpoint
             monitor = f'{{ monitor = "tcp://127.0.0.1:{endpoint.port}", address = "192.0.2.2" }}'
-            lines.append(f'"www.old{i}.example" = ["none://192.0.2.1:80", {monitor}]')
+            # Checked often, so that the figure is not the wait for the next check.
+            table = f'{{ interval = 0.1, endpoints = ["none://192.0.2.1:80", {monitor}] }}'
+            lines.append(f'"www.old{i}.example" = {table}')
         # Their endpoints count for the limit, too.
         for name in list(self.wanted)[: math.ceil(2 * DEATHS_MAX / SHAPES[shape][2])]:
             del self.wanted[name], lines[0]
@@ -193,20 +195,21 @@ def publish(installation: Installation) -> None:
     show("reload, CPU", reload_s, "s", cpu_s(lambda: tomllib.loads(text)), "parsing it")
 
 
-def verb_cpu_s(directory: Path, *words: str | Path, code: int) -> float:
-    """As installed: compiled before."""
+def verb_cpu_s(directory: Path, *words: str | Path, code: int) -> tuple[float, bytes]:
+    """Also what it prints. As installed: compiled before."""
     environment = {**os.environ, "PYTHONPYCACHEPREFIX": str(directory / "compiled")}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
     subprocess.run([*CLI, words[0], "--help"], env=environment, capture_output=True, check=True)
     before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
     done = subprocess.run([*CLI, *words], env=environment, capture_output=True, check=False)
     assert done.returncode == code, (done.stdout[-1000:], done.stderr[-1000:])
-    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before
+    return sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before, done.stdout
 
 
 def plan(installation: Installation) -> None:
     config = installation.config
-    used_s = verb_cpu_s(config.parent, "plan", "-cfg", config, code=2)
+    used_s, told = verb_cpu_s(config.parent, "plan", "-cfg", config, code=2)
+    assert told.count(b"  + 198.18.") == sum(map(len, installation.wanted.values()))
     bare_s = cpu_s(lambda: tomllib.loads(config.read_text()))
     bare_s += cpu_s(lambda: [path.read_bytes() for path in installation.files.paths])
     show("dnslb plan, CPU", used_s, "s", bare_s, "reading the files")
@@ -284,7 +287,7 @@ def record_a_day(directory: Path) -> None:
 def replay(directory: Path) -> None:
     journal = directory / "journal"
     record_a_day(journal)
-    used_s = verb_cpu_s(directory, "replay", "--journal", journal, code=0)
+    used_s, _ = verb_cpu_s(directory, "replay", "--journal", journal, code=0)
 
     def read() -> None:
         for path in files_in(journal):
