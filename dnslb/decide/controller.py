@@ -724,7 +724,7 @@ class Controller:
             self._vote_count,
             self._resigned,
             self._journal.counters,
-            is_awaited=any(isinstance(action, Answer) for action in self._actions),
+            self._actions,
         )
         if status is not None:
             self._actions.append(PublishStatus(status))

@@ -137,6 +137,15 @@ def test_statuses_are_a_moment_apart_unless_a_person_waits() -> None:
     assert world.status.loadbalancers["n0.example.org"].state == "down"
 
 
+def test_a_single_write_is_shown_while_it_is_under_way() -> None:
+    world = started(*others())
+    world.vote_all({A: "down"})
+    world.wait(1)
+    world.slow = True
+    world.vote_all({A: "up"})
+    assert [c.key.name for c in world.status.changes if c.state == "applying"] == [OLD]
+
+
 def test_each_change_of_a_large_write_is_listed_as_applied_once() -> None:
     """The journal knows changes from the status."""
     world = started()

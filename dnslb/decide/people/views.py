@@ -10,6 +10,7 @@ from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from dnslb.decide.endpoint import Balancer
+from dnslb.decide.events import Action, Answer, Apply
 from dnslb.decide.people import attention
 from dnslb.decide.people.attention_list import AttentionList
 from dnslb.decide.state.learning import Learning
@@ -37,6 +38,9 @@ from dnslb.model.status import (
 _APART_S = 0.2
 """Between two statuses of more than `FEW_NAMES`, unless a person gave a command, or the
 configuration, the lease or the gate changed."""
+_FEW_CHANGES = 250
+"""With no more in the list, each write is shown as it begins: a replay knows from that which names
+a server refused."""
 _AGENTS_START_S = 15.0
 """How long agents may take to report for the first time before that is worth a row."""
 _AGENTS_RESTART_S = 60.0
@@ -90,15 +94,14 @@ class StatusBuilder:
         votes: VoteCount,
         resigned: Resigned | None,
         counters: Mapping[str, float],
-        *,
-        is_awaited: bool,
+        actions: Iterable[Action],
     ) -> Generator[None, None, Status | None]:
         """None: it is put off until `next_due`. ``evaluated``: the load balancers that may have
-        changed in this pass. ``is_awaited``: a command was answered."""
+        changed in this pass. ``actions``: of this pass."""
         settings, operator, now = context.settings, self._store.operator, context.now
         self._evaluated.update(dict.fromkeys(evaluated))
         self._zone_news |= self._zones.news
-        if self._puts_off(context, is_awaited=is_awaited):
+        if self._puts_off(context, actions):
             return None
         yield from self._update_balancers(context.balancers, settings)
         yield from self._update_zones(settings, now)
@@ -141,11 +144,14 @@ class StatusBuilder:
         )
         return self.newest
 
-    def _puts_off(self, context: StepContext, *, is_awaited: bool) -> bool:
+    def _puts_off(self, context: StepContext, actions: Iterable[Action]) -> bool:
         before = self._basis
         self._basis = (context.settings, context.lease, context.gate.closed, self._store.operator)
         self._put_off_until_mono = None
-        if self.newest is None or is_awaited or len(context.balancers) <= FEW_NAMES:
+        if self.newest is None or len(context.balancers) <= FEW_NAMES:
+            return False
+        awaited = Answer | Apply if len(self._changes) <= _FEW_CHANGES else Answer
+        if any(isinstance(action, awaited) for action in actions):
             return False
         until_mono = self.newest.at.mono + _APART_S
         if context.now.mono < until_mono and self._basis == before:
