@@ -10,7 +10,7 @@ import pytest
 
 from tests.build.decide import LeaseChanged, SettingsChanged, StateLoaded
 from tests.build.model import PLACE_OF_ALL, Capabilities, ProviderSettings, Settings
-from tests.decide.world import World, balancer, settings
+from tests.decide.world import World, balancer, endpoint, settings
 
 ZONE, WWW = "example.org", "www.example.org"
 ALL = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
@@ -177,6 +177,59 @@ def test_a_provider_that_joins_does_not_publish_a_drained_server(change: Change)
     assert world.command("clear", ALL[0], lb=f"{WWW}@in").ok
     world = run(change(run(world), OUT, IN))
     assert (world.dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+
+
+def viewed(*providers: ProviderSettings) -> Settings:
+    """Each server has another address inside, and one of each family there."""
+    lbs = list(configured(*providers).loadbalancers)
+    inside = [
+        replace(endpoint(f"tcp://{address}:80"), address=f"{net}{address[-1]}")
+        for address in ALL
+        for net in ("10.0.0.", "fd00::")
+    ]
+    lbs = [balancer(lb.name, *inside) if lb.name.endswith("@in") else lb for lb in lbs]
+    return settings(*lbs, providers=providers, owner_id="owner")
+
+
+@pytest.mark.parametrize("kind", ["drain", "force-down"])
+def test_a_view_that_joins_does_not_publish_its_own_addresses_of_a_drained_server(
+    kind: str,
+) -> None:
+    world = started(OUT)
+    assert world.command(kind, ALL[0]).ok
+    world.settings = viewed(IN, OUT)
+    world.feed(SettingsChanged(world.settings))
+    run(world)
+    written = {a for p in world.applied for c in p.changes if c.after for a in c.after.values}
+    assert written >= {"10.0.0.2", "fd00::2"}
+    assert not written & {"10.0.0.1", "fd00::1"}
+    assert world.command("clear", f"tcp://{ALL[0]}:80").ok
+    assert "10.0.0.1" in run(world).dns(f"{WWW}@in")
+
+
+def test_an_address_that_was_not_drained_with_its_server_is_published_where_it_joins() -> None:
+    world = started(OUT, IN)
+    world.settings = viewed(OUT, IN)
+    world.feed(SettingsChanged(world.settings))
+    assert run(world).command("drain", "fd00::1").ok
+    inside = world.settings.by_name[f"{WWW}@in"]
+    lbs = (*world.settings.loadbalancers, replace(inside, name=f"{WWW}@new"))
+    world.settings = settings(*lbs, providers=(OUT, IN, NEW), owner_id="owner")
+    world.feed(SettingsChanged(world.settings))
+    run(world)
+    drained = {
+        (o.lb, o.endpoint.rpartition("=")[2]) for o in world.state.operator.overrides.values()
+    }
+    assert drained == {(f"{WWW}@in", "fd00::1"), (f"{WWW}@new", "fd00::1")}
+
+
+def test_a_dry_run_shows_no_drained_server_at_a_provider_that_joins() -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    dry = _other(world, IN, OUT)
+    dry.settings = replace(dry.settings, dry_run=True)
+    run(dry.start(lease=False))
+    assert [(c.key.name, c.after) for c in dry.status.changes] == [(f"{WWW}@in", ALL[1:])]
 
 
 def test_it_gets_the_drain_also_if_that_cannot_be_stored_at_first() -> None:

@@ -1,15 +1,18 @@
 """A provider that joins a zone must not publish a server that an operator has taken out.
 
 So a name of which nothing is ours yet begins with the drains and force-downs that the same
-endpoints have under this name at other providers, also at those that have left.
+servers have under this name at other providers, also at those that have left. In another view, a
+server has the same check and may have another address.
 """
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 from dataclasses import replace
 
-from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.errors import InvalidValue
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.names import plain_name
 from dnslb.model.operator import OperatorState, Override, plain_id
 from dnslb.model.settings import Settings
@@ -45,6 +48,7 @@ class Newcomers:
         owned = owned_names()
         for lb in settings.loadbalancers:
             if lb.name not in owned and (orders := by_name.get(plain_name(lb.name))):
+                self._due |= _at_other_addresses(lb, orders, settings)
                 subjects = _subjects(lb)
                 self._due |= {(lb.name, o.endpoint): o for o in orders if o.endpoint in subjects}
 
@@ -52,7 +56,33 @@ class Newcomers:
         """Until they are in ``operator``, or the orders that they are copies of have ended."""
         orders = operator.overrides
         self._due = {k: o for k, o in self._due.items() if k not in orders and o.key in orders}
-        return tuple(replace(orders[o.key], lb=lb) for (lb, _), o in self._due.items())
+        return tuple(
+            replace(orders[o.key], lb=lb, endpoint=subject)
+            for (lb, subject), o in self._due.items()
+        )
+
+
+def _at_other_addresses(
+    lb: LoadBalancer, orders: list[Override], settings: Settings
+) -> dict[tuple[str, str], Override]:
+    """The orders for endpoints of ``lb`` whose check has another address where the order is."""
+    ours: dict[str, list[str]] = {}
+    for one in lb.endpoints:
+        ours.setdefault(one.label, []).append(one.id)
+    subjects = _subjects(lb)
+    theirs = {
+        name: _subjects(settings.by_name[name])
+        for name in {order.lb for order in orders} & settings.by_name.keys()
+    }
+    due: dict[tuple[str, str], Override] = {}
+    for order in orders:
+        there = theirs.get(order.lb, {order.endpoint})
+        if order.lb == lb.name or order.endpoint in subjects or order.endpoint not in there:
+            continue
+        with contextlib.suppress(InvalidValue):  # An order on a site or a plain address.
+            alike = ours.get(Endpoint.from_id(order.endpoint).label, ())
+            due |= {(lb.name, id_): order for id_ in alike if id_ not in there}
+    return due
 
 
 def _subjects(lb: LoadBalancer) -> set[str]:

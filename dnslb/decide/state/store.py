@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping, Set as AbstractSet
+from dataclasses import replace
 from typing import NamedTuple
 
 from dnslb.decide.endpoint import Balancer
@@ -343,6 +344,15 @@ class Store:
             self.decisions.load(state.checkpoint, guard_age_s, now, leads=not force)
             self._taking_over = False
         self.loaded = True
+        if self.decisions.settings.dry_run:
+            self._assume_first_orders()
+
+    def _assume_first_orders(self) -> None:
+        """A dry run stores nothing, so it takes the orders that new names begin with as given."""
+        decisions, operator = self.decisions, self._state.operator
+        self._newcomers.look(decisions.settings, decisions.loads, operator, decisions.names)
+        if orders := self._newcomers.lacking(operator):
+            self._set_state(replace(self._state, operator=SetOverrides(orders).apply(operator)))
 
     def guard_age_s(self, now: Now) -> float:
         """How long ago the guard memory of the stored state was composed."""
