@@ -346,7 +346,8 @@ class Why(TypedDict):
     """``at``: the moment it speaks of. Without a journal, ``endpoints`` is empty for one in the
     past, and ``published`` is what the changes still in memory say. ``provider``: as in `Zone`.
     ``sources``: where endpoints are found that the configuration does not list. ``answered``: what
-    all name servers together answer, where that differs from ``published``."""
+    all name servers together answer, where that differs from ``published``. ``alone``: what to call
+    it in a command, where ``name`` would mean other providers, too."""
 
     name: str
     published: list[str] | None
@@ -367,6 +368,7 @@ class Why(TypedDict):
     provider: NotRequired[str]
     sources: NotRequired[list[str]]
     answered: NotRequired[list[str]]
+    alone: NotRequired[str]
 
 
 class CommandRequest(TypedDict):

@@ -20,6 +20,7 @@ from dnslb.control.views import (
 )
 from dnslb.errors import NotKept
 from dnslb.model.instant import Now
+from dnslb.model.names import at_provider
 from dnslb.model.status import ChangeView, LoadBalancerView, Status
 
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
@@ -58,6 +59,8 @@ def why_message(
     }
     if view.published is not None and given != sorted(view.published):
         message["answered"] = given
+    if message["provider"] and status.meant(view.name, status.loadbalancers)[1:]:
+        message["alone"] = at_provider(view.name, message["provider"])
     return message
 
 

@@ -67,7 +67,7 @@ def why_page(
         if urgency(endpoint) == WELL and not in_past:
             well.append(endpoint)
         else:
-            lines += ["", *_endpoint(endpoint, why["at"], answered, terminal, in_past=in_past)]
+            lines += ["", *_endpoint(endpoint, why, terminal, in_past=in_past)]
     if well:
         lines += ["", *table(("",) * 6, _well_rows(well, why["at"], answered, terminal), terminal)]
     if past:
@@ -165,12 +165,12 @@ def _well_rows(
 
 def _endpoint(
     endpoint: messages.Endpoint,
-    at: str,
-    answered: list[str] | None,
+    why: messages.Why,
     terminal: Terminal,
     *,
     in_past: bool,
 ) -> list[str]:
+    at, answered = why["at"], why.get("answered")
     mark, tone = STATES[endpoint["state"]]
     name = plain(named(endpoint, terminal))
     verdict = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
@@ -179,7 +179,7 @@ def _endpoint(
     lines = [f"{terminal.paint(name, 'bold')}  {verdict} for {held}"]
     lines += paragraph(_capital(endpoint["reason"]), terminal, 2)
     if override := endpoint["override"]:
-        ends = f"--lb {endpoint['lb']} clear {endpoint['endpoint']}"
+        ends = f"--lb {why.get('alone', endpoint['lb'])} clear {endpoint['endpoint']}"
         if site := override.get("site"):
             ends = f"clear site:{site}"
         said = (

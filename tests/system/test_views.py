@@ -165,6 +165,9 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
         ctl("drain", "192.0.2.1", "--lb", "www.example.org@outside", "--reason", "x")
         ctl("drain", "192.0.2.2", "--lb", "www.example.org@inside", "--reason", "x")
         wait("234", "134")
+        for view in VIEWS:
+            name = f"www.example.org@{view}"
+            assert f"--lb {name} clear " in " ".join(stage.ctl("why", name).stdout.split())
         configure("inside")
         ctl("reload")
         stage.wait(lambda: "provider outside has left" in stage.log)
