@@ -509,6 +509,7 @@ class Controller:
         )
         self._votes = None
         self._writer.configure(settings, leads=self._lease is not None)
+        self._store.assume_first_orders(settings, now)
         self._restore_flaps(now)
         yield
         self._want_zones()
@@ -577,6 +578,7 @@ class Controller:
         """The stored state was loaded or taken over, so everything is evaluated again."""
         if self._store.decisions.settings.naming != self._settings.naming:
             run(self._configure(self._configured, now))
+        self._store.assume_first_orders(self._settings, now)
         self._restore_flaps(now)
         self._want_zones()
         self._to_evaluate.add(self._balancers)

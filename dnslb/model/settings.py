@@ -192,6 +192,12 @@ class Settings:
         keepers = of_closest_zone(plain, self._keepers) or ()
         return next((one for one in keepers if one.name == said != holder.name), NO_PROVIDER)
 
+    def alone(self, name: str) -> str:
+        """What to call a name in a command, so that it means no other provider."""
+        provider = self.provider_of(name).name
+        is_shared = provider and self.has_several_keepers(name)
+        return at_provider(plain_name(name), provider) if is_shared else name
+
     def has_several_keepers(self, zone: str) -> bool:
         """Whether more than one provider keeps this zone."""
         return len(of_closest_zone(plain_name(zone), self._keepers) or ()) > 1

@@ -10,6 +10,7 @@ import pytest
 
 from tests.build.decide import LeaseChanged, SettingsChanged, StateLoaded
 from tests.build.model import PLACE_OF_ALL, Capabilities, ProviderSettings, Settings
+from tests.decide.test_found_endpoints import find, following
 from tests.decide.world import World, balancer, endpoint, settings
 
 ZONE, WWW = "example.org", "www.example.org"
@@ -223,11 +224,50 @@ def test_an_address_that_was_not_drained_with_its_server_is_published_where_it_j
     assert drained == {(f"{WWW}@in", "fd00::1"), (f"{WWW}@new", "fd00::1")}
 
 
+@pytest.mark.parametrize("leave", [reload, restart, hand_over])
+def test_a_provider_that_returns_gets_the_drains_given_while_it_was_away(leave: Change) -> None:
+    world = run(started(OUT, IN), ALL[0])
+    world = run(leave(world, OUT), ALL[0])
+    assert world.command("drain", ALL[0]).ok
+    world = run(reload(run(world), OUT, IN))
+    assert (world.dns(f"{WWW}@out"), world.dns(f"{WWW}@in")) == (ALL[1:], ALL[1:])
+
+
+def test_a_provider_that_returns_does_not_get_drains_that_left_it_out() -> None:
+    world = started(OUT, IN)
+    assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
+    world = run(reload(run(reload(run(world), OUT)), OUT, IN))
+    assert (world.dns(f"{WWW}@out"), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+
+
+def test_the_step_for_a_forgotten_order_ends_it_at_one_provider() -> None:
+    world = grown()
+    assert world.command("force-down", ALL[0], lb=f"{WWW}@out").ok
+    world.wait(3601)
+    (row,) = [row for row in world.status.attention if row.kind == "endless-force-down"]
+    assert f"--lb {WWW}@out clear" in row.next
+
+
 def test_a_dry_run_shows_no_drained_server_at_a_provider_that_joins() -> None:
     world = started(OUT)
     assert world.command("drain", ALL[0]).ok
     dry = _other(world, IN, OUT)
     dry.settings = replace(dry.settings, dry_run=True)
+    run(dry.start(lease=False))
+    assert [(c.key.name, c.after) for c in dry.status.changes] == [(f"{WWW}@in", ALL[1:])]
+
+
+def test_a_dry_run_knows_that_also_of_servers_that_are_found() -> None:
+    def finding(*providers: ProviderSettings) -> Settings:
+        listed = configured(*providers)
+        lbs = tuple(replace(following(), name=lb.name) for lb in listed.loadbalancers)
+        return replace(listed, loadbalancers=lbs)
+
+    world = World(finding(OUT), (ZONE, f"{ZONE}@in")).start()
+    find(world, *ALL)
+    assert run(world).command("drain", ALL[0]).ok
+    dry = _other(world, IN, OUT)
+    dry.settings = replace(finding(IN, OUT), dry_run=True)
     run(dry.start(lease=False))
     assert [(c.key.name, c.after) for c in dry.status.changes] == [(f"{WWW}@in", ALL[1:])]
 

@@ -389,7 +389,7 @@ def of_restored(restored: Iterable[ChangeView], now: Now) -> list[Attention]:
     return list(rows.values())
 
 
-def of_operator(operator: OperatorState, now: Now) -> list[Attention]:
+def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[Attention]:
     """Pauses at once; overrides when `_told_wall` says so."""
     rows = []
     for pause in operator.pauses.values():
@@ -404,7 +404,7 @@ def of_operator(operator: OperatorState, now: Now) -> list[Attention]:
             continue
         where = f" in {override.lb}" if override.lb else ""
         text = f"{override.subject}{where} is {messages.spoken(override)}"
-        only = f" --lb {override.lb}" if override.lb else ""
+        only = f" --lb {settings.alone(override.lb)}" if override.lb else ""
         subject = shlex.quote(override.subject)
         if override.expires_wall is None:
             kind, text = f"endless-{override.kind}", f"{text}, without an end"

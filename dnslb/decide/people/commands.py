@@ -70,10 +70,6 @@ class LiveState:
         alike = (name for name in names if plain_name(name) == plain)
         return sorted(name for name in alike if said in self._ways_to_say(name))
 
-    def alone(self, lb: str) -> str:
-        """How to name this load balancer and no other."""
-        return self._ways_to_say(lb)[-1] if self.meant(lb, self.balancers)[1:] else lb
-
     def _ways_to_say(self, name: str) -> tuple[str, ...]:
         return ways_to_say(name, self.settings.provider_of(name).name)
 
@@ -258,9 +254,9 @@ def _check_drains(found: list[Target], insist: bool, live: LiveState) -> None:
         return
     why = refusals[0]
     if len(possible) == 1:
-        why += f"; --lb {live.alone(possible[0])} drains it there alone"
+        why += f"; --lb {live.settings.alone(possible[0])} drains it there alone"
     elif possible:
-        names = [*map(live.alone, possible[:3]), *possible[3:]]
+        names = [*map(live.settings.alone, possible[:3]), *possible[3:]]
         why += f"; --lb NAME drains it in one name alone: {messages.listed(names, 3)}"
     raise CommandRefused(why)
 
@@ -331,7 +327,7 @@ def _already_clear(command: Command, live: LiveState) -> Accepted:
     for balancer, endpoint in found:
         order = override_of(live.operator, balancer.lb.name, endpoint)
         if order is not None and order.site is not None:
-            only = f" --lb {live.alone(order.lb)}" if order.lb else ""
+            only = f" --lb {live.settings.alone(order.lb)}" if order.lb else ""
             raise CommandRefused(
                 f"nothing overrides {labels}{where}, but {order.endpoint} is "
                 f"{messages.spoken(order)}; dnslbctl{only} clear {order.endpoint} ends that"

@@ -184,7 +184,7 @@ class StatusBuilder:
             rows.append(attention.of_resigned(resigned.why))
         rows += attention.of_released(self._released, operator, self._zones)
         rows += attention.of_restored(self._restored, now)
-        rows += attention.of_operator(operator, now)
+        rows += attention.of_operator(operator, settings, now)
         return rows
 
     def _update_balancers(

@@ -2,12 +2,14 @@
 
 So a name of which nothing is ours yet begins with the drains and force-downs that the same
 servers have under this name at other providers, also at those that have left. In another view, a
-server has the same check and may have another address.
+server has the same check and may have another address. A name that returns by a reload gets those
+that were given while it was away.
 """
 
 from __future__ import annotations
 
 import contextlib
+import math
 from collections.abc import Callable
 from dataclasses import replace
 
@@ -26,6 +28,8 @@ class Newcomers:
     def __init__(self) -> None:
         self._settings: Settings | None = None
         self._loads = 0
+        self._left_wall: dict[str, float] = {}
+        """Our names that are not configured, and since when that is known."""
         self._due: dict[tuple[str, str], Override] = {}
 
     def look(
@@ -34,20 +38,30 @@ class Newcomers:
         loads: int,
         operator: OperatorState,
         owned_names: Callable[[], set[str]],
+        wall: float,
     ) -> None:
         """``loads``: how often the decisions were loaded from the store."""
         if settings is self._settings and loads == self._loads:
             return
-        self._settings, self._loads, self._due = settings, loads, {}
+        owned, left_wall = owned_names(), self._left_wall
+        known = {} if self._settings is None else self._settings.by_name
+        self._left_wall = {
+            name: left_wall.get(name, wall if name in known else -math.inf)
+            for name in owned - settings.by_name.keys()
+        }
+        # What a name that has returned still lacks is not found a second time.
+        self._due = {key: order for key, order in self._due.items() if key[0] in settings.by_name}
+        self._settings, self._loads = settings, loads
         by_name: dict[str, list[Override]] = {}
         for order in operator.overrides.values():
             if order.kind != "force-up":
                 by_name.setdefault(plain_name(order.lb), []).append(order)
         if not by_name:
             return
-        owned = owned_names()
         for lb in settings.loadbalancers:
-            if lb.name not in owned and (orders := by_name.get(plain_name(lb.name))):
+            since_wall = left_wall.get(lb.name, math.inf) if lb.name in owned else -math.inf
+            given = by_name.get(plain_name(lb.name), ())
+            if orders := [order for order in given if order.created_wall >= since_wall]:
                 self._due |= _at_other_addresses(lb, orders, settings)
                 subjects = _subjects(lb)
                 self._due |= {(lb.name, o.endpoint): o for o in orders if o.endpoint in subjects}

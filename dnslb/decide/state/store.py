@@ -344,13 +344,13 @@ class Store:
             self.decisions.load(state.checkpoint, guard_age_s, now, leads=not force)
             self._taking_over = False
         self.loaded = True
-        if self.decisions.settings.dry_run:
-            self._assume_first_orders()
 
-    def _assume_first_orders(self) -> None:
+    def assume_first_orders(self, settings: Settings, now: Now) -> None:
         """A dry run stores nothing, so it takes the orders that new names begin with as given."""
+        if not (settings.dry_run and self.loaded):
+            return
         decisions, operator = self.decisions, self._state.operator
-        self._newcomers.look(decisions.settings, decisions.loads, operator, decisions.names)
+        self._newcomers.look(settings, decisions.loads, operator, decisions.names, now.wall)
         if orders := self._newcomers.lacking(operator):
             self._set_state(replace(self._state, operator=SetOverrides(orders).apply(operator)))
 
@@ -524,11 +524,10 @@ class Store:
     ) -> list[Action]:
         """Commits the removal of orders that have expired or are done, and those that new names
         begin with. ``held``: ids of the changes that wait for a person."""
-        decisions = self.decisions
-        self._newcomers.look(settings, decisions.loads, self._state.operator, decisions.names)
+        decisions, operator = self.decisions, self._state.operator
+        self._newcomers.look(settings, decisions.loads, operator, decisions.names, now.wall)
         if self._upkeep is not None or now.mono < self._backoff.until_mono:
             return []
-        operator = self._state.operator
         changes: list[StateChange] = []
         if orders := self._newcomers.lacking(operator):
             changes.append(SetOverrides(orders))
