@@ -57,7 +57,7 @@ from dnslb.model.records import Expected, RRsetKey
 from dnslb.model.settings import Settings
 from dnslb.model.status import Status
 from dnslb.model.visits import Ways
-from dnslb.net.clock import Clock
+from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import Elector, StateStore, Verifier
 
 
@@ -415,16 +415,16 @@ class Reconciler:
 
     async def _decide(self, event: Event, now: Now) -> list[Action]:
         work = self._controller.work(event, now)
-        turn_ends_mono = now.mono + TURN_S
+        turn_ends_mono = mono_s() + TURN_S
         while True:
             try:
                 next(work)
             except StopIteration as ended:
                 actions: list[Action] = ended.value
                 return actions
-            if self._clock.now().mono >= turn_ends_mono:
+            if mono_s() >= turn_ends_mono:
                 await trio.lowlevel.checkpoint()
-                turn_ends_mono = self._clock.now().mono + TURN_S
+                turn_ends_mono = mono_s() + TURN_S
 
     def _rest_s(self, took_s: float) -> float:
         """How long events that can wait are collected after a pass that took so long."""

@@ -127,13 +127,15 @@ _owned_rows = msgspec.json.Decoder(list[_OwnedRow])
 _formats = msgspec.json.Decoder(_Format)
 
 
-def to_bytes(saved: Saved) -> bytes:
-    """Raises `StoreError` for a value that could not be read back."""
+def to_bytes(saved: Saved, *, was_stored: bool = False) -> bytes:
+    """Raises `StoreError` for a value that could not be read back. ``was_stored``: so that has been
+    tried, which is half of the work."""
     try:
         stored = _to_content(saved)
         content = _encoder.encode(stored)
         # Each row of what is ours was read back when it was first written.
-        if _from_content(_contents.decode(content), saved.state.checkpoint.owned) != saved:
+        owned = saved.state.checkpoint.owned
+        if not was_stored and _from_content(_contents.decode(content), owned) != saved:
             raise StoreError("The state cannot be written: it would not be read back the same.")
     except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as e:
         raise StoreError(f"The state cannot be written as JSON: {e}.") from e

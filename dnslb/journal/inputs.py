@@ -412,7 +412,7 @@ class EventWriter:
         if same := self._has_precedent and after.precedent is before.precedent:
             news = replace(news, precedent=Precedent())
         self._has_precedent = True
-        raw = msgspec.Raw(to_bytes(Saved(replace(state, checkpoint=news))).strip())
+        raw = msgspec.Raw(to_bytes(Saved(replace(state, checkpoint=news)), was_stored=True).strip())
         return Stored(now, raw, gone, not same, ticket, guard_age_s)
 
 

@@ -25,7 +25,7 @@ from dnslb.journal.past import Past
 from dnslb.journal.transcript import Transcript
 from dnslb.model.instant import Now
 from dnslb.model.status import LogEntry, Status
-from dnslb.net.clock import Clock
+from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import Alerts
 
 log = logging.getLogger(__name__)
@@ -216,12 +216,12 @@ class Recorder:
         step belong together."""
         parts: list[bytes] = []
         with trio.CancelScope(shield=True):
-            turn_ends = self._clock.now().mono + TURN_S
+            turn_ends = mono_s() + TURN_S
             for line in lines:
                 parts += (to_bytes(line), b"\n")
-                if self._clock.now().mono >= turn_ends:
+                if mono_s() >= turn_ends:
                     await trio.lowlevel.checkpoint()
-                    turn_ends = self._clock.now().mono + TURN_S
+                    turn_ends = mono_s() + TURN_S
         return b"".join(parts)
 
     def _lines(self) -> Iterator[Line]:

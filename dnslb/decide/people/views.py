@@ -38,6 +38,7 @@ from dnslb.model.status import (
 _APART_S = 0.2
 """Between two statuses of more than `FEW_NAMES`, unless a person gave a command, or the
 configuration, the lease or the gate changed."""
+_MANY_CHANGES, _LONG_APART_S = 2000, 0.5
 _FEW_CHANGES = 250
 """With no more in the list, each write is shown as it begins: a replay knows from that which names
 a server refused."""
@@ -153,7 +154,8 @@ class StatusBuilder:
         awaited = Answer | Apply if len(self._changes) <= _FEW_CHANGES else Answer
         if any(isinstance(action, awaited) for action in actions):
             return False
-        until_mono = self.newest.at.mono + _APART_S
+        is_long = len(self._changes) > _MANY_CHANGES
+        until_mono = self.newest.at.mono + (_LONG_APART_S if is_long else _APART_S)
         if context.now.mono < until_mono and self._basis == before:
             self._put_off_until_mono = until_mono
         return self._put_off_until_mono is not None

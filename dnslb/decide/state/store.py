@@ -58,7 +58,7 @@ _NOT_AWAITED_REST_S_MAX = 10.0
 # While more writes are expected, records take a fifth of the time at most.
 _APART_S = 0.05
 _APART_REST = 5.0
-_APART_S_MAX = 1.0
+_APART_S_MAX = 2.0
 
 
 class Decisions:

@@ -22,7 +22,7 @@ from dnslb.model.records import (
 )
 from dnslb.model.settings import Settings
 
-_UNVERIFIED_S_MAX = 5.0
+_UNVERIFIED_S_MAX = 20.0
 """While many writes wait, nothing new is verified, for so long at most: both need the same
 processor and the same name server."""
 _ZONES_AT_ONCE = 50

@@ -120,6 +120,7 @@ class ZoneCheck:
     def __init__(self) -> None:
         self._limiter = trio.CapacityLimiter(AT_ONCE_MAX)
         self._bunches: dict[Path, _Bunch] = {}
+        self._one_bunch = trio.Lock()
 
     @cached_property
     def _program(self) -> str | None:
@@ -149,7 +150,7 @@ class ZoneCheck:
             return zone in waiting.loaded
         bunch = self._bunches[directory] = _Bunch({zone: file})
         try:
-            async with self._limiter:
+            async with self._one_bunch, self._limiter:
                 self._close(directory, bunch)
                 if len(bunch.files) > 1 and (program := _find("named-checkconf")) is not None:
                     command, text = (
