@@ -504,9 +504,9 @@ class Controller:
         self._gate.start(now)
         self._agents.configure(settings)
         self._learning.configure(settings)
-        yield from self._renew_balancers(
-            is_alike=_without_names(settings) == _without_names(before)
-        )
+        if not (is_alike := _without_names(settings) == _without_names(before)):
+            self._zones.news.update(self._zones.by_name)
+        yield from self._renew_balancers(is_alike=is_alike)
         self._votes = None
         self._writer.configure(settings, leads=self._lease is not None)
         self._store.assume_first_orders(settings, now)

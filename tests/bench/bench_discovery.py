@@ -29,7 +29,8 @@ import trio
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
 from tests.bench.side_by_side.observer import make_query
-from tests.build.daemon import GC_THRESHOLDS, ActiveAlerts, Discovery
+from tests.build.cli import main as command_line
+from tests.build.daemon import ActiveAlerts, Discovery
 from tests.build.model import ANY_ADDRESS, EndpointSource, Found, LoadBalancer, Settings
 from tests.build.net import Clock, ResolvConf, SystemResolver
 from tests.decide.world import World, endpoint, settings
@@ -146,7 +147,7 @@ def main() -> None:
     parser.add_argument("--seconds", type=float, default=14.0, help="for each shape")
     seconds = min(parser.parse_args().seconds, SECONDS_MAX)
     gc.freeze()  # as the daemon does
-    gc.set_threshold(*GC_THRESHOLDS)
+    gc.set_threshold(*command_line.GC_THRESHOLDS)
     for shape in SHAPES:
         print(f"{shape.targets} targets with {shape.ipv4} IPv4 and {shape.ipv6} IPv6 addresses")
         port, alerts = free_port(), ActiveAlerts(lambda: 0.0, lambda: None)

@@ -370,10 +370,11 @@ class Zones:
 
     def retry(self) -> None:
         """The cause of the failures may be gone: ends all back-off."""
-        self.news.update(self.by_name)
         for zone in self.by_name.values():
-            zone.not_before_mono = float("-inf")
-            zone.quarantine.retry()
+            if zone.stale or zone.not_before_mono > float("-inf") or zone.trouble is not None:
+                zone.not_before_mono = float("-inf")
+                zone.quarantine.retry()
+                self.news.add(zone.name)
         self.search_again(self.of_owner)
         for search in self._searches.values():
             search.not_before_mono = float("-inf")

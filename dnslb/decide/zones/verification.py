@@ -22,9 +22,9 @@ from dnslb.model.records import (
 )
 from dnslb.model.settings import Settings
 
-_UNVERIFIED_S_MAX = 20.0
-"""While many writes wait, nothing new is verified, for so long at most: both need the same
-processor and the same name server."""
+_STUCK_S_MAX, _UNVERIFIED_S_MAX = 5.0, 20.0
+"""While many writes wait, nothing new is verified: both need the same processor and the same name
+server. That ends so long after the last write that succeeded, and after so long in any case."""
 _ZONES_AT_ONCE = 50
 _ZONES_APART_S = 0.05
 """At this pace the verifier is told of new zones."""
@@ -47,6 +47,7 @@ class Verification:
         self._changed: set[str] = set()
         self._watched: set[str] = set()
         self._crowded_until_mono = float("-inf")
+        self._written_mono = float("-inf")
         self.due_mono = float("inf")
         self._leads = False
         self._taken_up: set[str] = set()
@@ -65,6 +66,7 @@ class Verification:
         if (why := self._settings.provider_of(zone.name).unverified) is not None:
             zone.unverified = why
             return
+        self._written_mono = now.mono
         expected = self._expected.setdefault(zone.name, {})
         for key, plan_id in plans.items():
             expected[key] = Expected(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
@@ -119,8 +121,9 @@ class Verification:
         elif self._crowded_until_mono == float("-inf"):
             self._crowded_until_mono = now.mono + _UNVERIFIED_S_MAX
         self.due_mono = float("inf")
-        if now.mono < self._crowded_until_mono:
-            self.due_mono = self._crowded_until_mono
+        moved_mono = max(self._written_mono, self._crowded_until_mono - _UNVERIFIED_S_MAX)
+        if now.mono < (until_mono := min(self._crowded_until_mono, moved_mono + _STUCK_S_MAX)):
+            self.due_mono = until_mono
             return set()
         if len(waiting) > _ZONES_AT_ONCE:
             self.due_mono = now.mono + _ZONES_APART_S
