@@ -16,7 +16,7 @@ from tests.build.decide import (
     TakeFence,
     ZonesTouched,
 )
-from tests.build.model import Capabilities, Failure, FencingToken, ZoneReading
+from tests.build.model import Capabilities, Failure, FencingToken, ProviderSettings, ZoneReading
 from tests.decide.test_rules import NAME, THREE, started
 from tests.decide.world import World, balancer, settings
 
@@ -304,3 +304,11 @@ def test_rule_3_1_nothing_is_written_while_the_marker_is_being_taken_again() -> 
     world.markers["example.org"] = world.token
     world.feed(FenceTaken("example.org", world.token, None))
     assert world.dns(NAME) == THREE[1:]
+
+
+def test_the_marker_lists_all_names_also_if_their_zone_is_found_one_by_one() -> None:
+    names = ("old.example.org", "www.example.org")
+    marked = ProviderSettings("bind", capabilities=Capabilities(fenced=True, marked=True))
+    lbs = [balancer(name, "192.0.2.1") for name in names]
+    world = World(settings(*lbs, providers=(marked,))).start()
+    assert world.listed["example.org"] == names

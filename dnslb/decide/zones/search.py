@@ -23,8 +23,9 @@ from dnslb.model.settings import NO_PROVIDER, Settings
 
 _UNSERVED_RETRY_S = 30.0
 _SEARCH_S_MAX = 1.0
-"""How long a reading waits for searches, so that a zone is read once for all of its names. If the
-search takes longer, the zone is read at this interval for the names found meanwhile."""
+"""How long a reading waits for searches, so that a zone is marked and read once for all of its
+names. If the search takes longer, the zone is read at this interval for the names found
+meanwhile."""
 
 
 @dataclass(slots=True)
@@ -307,14 +308,14 @@ class Zones:
             if zone is None or zone.in_doubt or not members:
                 continue
             marked = settings.provider_of(name).capabilities.marked
-            if marked and token is not None and zone.fence != token:
+            if (wait_until_mono := self._waits_for_names(zone)) > now.mono:
+                self._contact(name).waiting.put(name, wait_until_mono)
+            elif marked and token is not None and zone.fence != token:
                 if zone.needs_fence(token, now.mono):
                     zone.taking = token
                     # The marker may not have room for all: names without a configuration go first.
                     names = sorted(members, key=lambda one: (one in settings.by_name, one))
                     actions.append(TakeFence(name, token, tuple(names)))
-            elif (wait_until_mono := self._waits_for_names(zone)) > now.mono:
-                self._contact(name).waiting.put(name, wait_until_mono)
             elif zone.needs_reading(members, settings.download_interval_s, now.mono):
                 scan = not (zone.touched or zone.is_unread(members))
                 zone.begin_reading()
@@ -323,7 +324,7 @@ class Zones:
         return actions
 
     def _waits_for_names(self, zone: Zone) -> float:
-        """Until when more of its names may be found, so that it is not read yet."""
+        """Until when more of its names may be found, so that it is not marked or read yet."""
         contact = self._contact(zone.name)
         if not contact.searches or (zone.stale and zone.read_mono is not None):
             return float("-inf")

@@ -13,7 +13,7 @@ from dnslb.net.clock import mono_s
 
 CALLS_PER_S = 2.5
 LAPSE_S = 2.0
-"""A permit that was not given back for so long binds nobody any more."""
+"""After this time, other calls do not wait for a permit that was not given back."""
 
 
 class Urgency(Enum):
