@@ -29,6 +29,7 @@ SOURCE = "/opt/source"
 PYTHON, PACKAGES = Path("/opt/python"), "/opt/packages"
 PATH = "/stand-ins:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 _ON = re.compile(r"# on ([\w, -]+)\n")
+_BOOTS_MAX = 3
 _BOOT = """
 set -eu
 if [ -d /sys/fs/cgroup/systemd ]; then
@@ -140,17 +141,21 @@ class Host:
         options.append("--tmpfs=/usr/lib/systemd/system-generators")
         self._supervisor = Supervisor(directory, f"{name}.notify")
         self._log = directory / f"{name}.log"
-        self._machine = f"{name}-{uuid.uuid4().hex[:8]}"
+        self._options = options
+        self._boot()
+
+    def _boot(self) -> None:
+        self._machine = f"{self.name}-{uuid.uuid4().hex[:8]}"
         with self._log.open("w") as log:
             self._holder = subprocess.Popen(
                 [
                     *(*WITH_US, "unshare", "--net", "sh", "-c", _BOOT, "boot"),
-                    *(f"--directory={self.files}", f"--hostname={name}", *options),
+                    *(f"--directory={self.files}", f"--hostname={self.name}", *self._options),
                 ],
                 env={
                     "PATH": os.environ["PATH"] + ":/usr/sbin:/sbin",
                     "NAME": self._machine,
-                    "NOTIFY_SOCKET": str(directory / f"{name}.notify"),
+                    "NOTIFY_SOCKET": str(self._log.with_name(f"{self.name}.notify")),
                 },
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -187,11 +192,17 @@ class Host:
         return str(self._holder.pid)
 
     def wait(self) -> None:
-        """Until it has booted."""
+        """Until it has booted. While other hosts come and go, systemd may fail to make its control
+        group ("No such device"), so it gets more than one try."""
+        tries = 1
         for in_time in looks():
             if self._supervisor.heard("READY"):
                 return
-            if not in_time or self._holder.poll() is not None:
+            if in_time and self._holder.poll() is not None and tries < _BOOTS_MAX:
+                tries += 1
+                wait(self._is_gone)
+                self._boot()
+            elif not in_time or self._holder.poll() is not None:
                 raise CannotBoot(self._log.read_text()[-2000:])
 
     def _children(self) -> list[int]:
