@@ -140,6 +140,7 @@ class _Provider:
             rrsets={_key(key, back): _rrset(one, back) for key, one in found.rrsets.items()},
             cnames={back(name): target for name, target in found.cnames.items()},
             hidden=frozenset(map(back, found.hidden)),
+            blockers={_key(key, back): one for key, one in found.blockers.items()},
         )
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:

@@ -59,6 +59,7 @@ from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.readiness import Blocker
 from dnslb.model.records import (
     Expected,
     Failure,
@@ -97,6 +98,7 @@ class _Read(msgspec.Struct, omit_defaults=True):
     marker: FencingToken | None = None
     serial_fell: bool = False
     failure: Failure | None = None
+    blockers: list[tuple[Blocker, list[RRsetKey]]] = []
 
 
 class _Written(msgspec.Struct, omit_defaults=True):
@@ -156,6 +158,14 @@ def _rrsets(rows: Rows) -> tuple[RRset, ...]:
     return tuple(RRset(RRsetKey(name, rtype), ttl, values) for name, rtype, ttl, values in rows)
 
 
+def _grouped(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[RRsetKey]]]:
+    """Group RRsets by blocker, since thousands of them may share one."""
+    groups: dict[Blocker, list[RRsetKey]] = {}
+    for key in sorted(blockers):
+        groups.setdefault(blockers[key], []).append(key)
+    return list(groups.items())
+
+
 def _told(event: Event) -> tuple[str, object]:
     match event:
         case ZoneRead(ReadOutcome(zone, Failure() as failure)):
@@ -170,6 +180,7 @@ def _told(event: Event) -> tuple[str, object]:
                 reading.shows_marker,
                 reading.marker,
                 reading.serial_fell,
+                blockers=_grouped(reading.blockers),
             )
         case WriteEnded(WriteOutcome(plan, Failure() as failure, took_s)):
             return "written", _Written(plan.zone, plan.id, took_s, failure=failure)
@@ -218,6 +229,7 @@ def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Eve
             shows_marker=read.shows_marker,
             marker=read.marker,
             serial_fell=read.serial_fell,
+            blockers={key: blocker for blocker, keys in read.blockers for key in keys},
         )
         return ZoneRead(ReadOutcome(read.zone, reading))
     if name == "written":

@@ -13,6 +13,7 @@ from dnslb.errors import InvalidValue, PlanRefused
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.names import is_within
+from dnslb.model.readiness import Blocker
 
 
 class RRsetKey(NamedTuple):
@@ -57,6 +58,8 @@ class ZoneReading:
     shows_marker: bool = False
     marker: FencingToken | None = None
     serial_fell: bool = False
+    blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
+    """The result of the readiness check: the RRsets at ``names`` that could not fail over."""
 
 
 _HALF = 1 << 31

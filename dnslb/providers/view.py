@@ -6,15 +6,17 @@ refused, never empty.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal
+from dnslb.errors import OutcomeUnknown, ProviderConflict
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import ancestors, is_within, marker_name
+from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import Change, Receipt, RRset, RRsetKey
 from dnslb.providers import marker
+from dnslb.providers.readiness import at_names, refused_changes, trial_withdrawal
 
 VALUE_SHOWN_MAX = 60
 _ADDRESSES = ("A", "AAAA")
@@ -37,13 +39,15 @@ class Record:
 @dataclass(frozen=True, slots=True)
 class Contents:
     """``records``: all that stand at the names asked for. ``total``: how many the whole zone has.
-    ``refused``: names that cannot be written for a reason that only the service knows, each with a
-    sentence. ``basis``: the service's own memory of this reading, handed back with a change."""
+    ``refused``: names that cannot be written for a reason that only the service knows.
+    ``basis``: the service's own memory of this reading, handed back with a change."""
 
     records: Sequence[Record]
     total: int
-    refused: Mapping[str, str] = field(default_factory=dict)
+    refused: Mapping[str, Blocker] = field(default_factory=dict)
     basis: object = field(default=None, compare=False, repr=False)
+    unready: Blocker | None = None
+    """Why no name of the zone could fail over, although a write does no harm and is still tried."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,8 +69,8 @@ def names_to_read(zone: str, names: Iterable[str]) -> frozenset[str]:
 class View:
     """The zone as it concerns us: at ``names``, and in its marker.
 
-    ``who``: the service, in sentences. ``refused``: names that cannot be written, each with a
-    sentence. ``cnames``: name → target, also for records of the service's own that lead elsewhere.
+    ``who``: the service, in sentences. ``refused``: names that cannot be written, and why.
+    ``cnames``: name → target, also for records of the service's own that lead elsewhere.
     """
 
     def __init__(self, who: str, zone: str, names: frozenset[str], contents: Contents) -> None:
@@ -74,7 +78,7 @@ class View:
         self.names = names
         self.contents = contents
         self.marker = RRsetKey(marker_name(zone), "TXT")
-        self.refused: dict[str, str] = {}
+        self.refused: dict[str, Blocker] = {}
         self.cnames: dict[str, str] = {}
         self._who = who
         self._records: dict[RRsetKey, list[Record]] = {}
@@ -100,22 +104,27 @@ class View:
         elif rtype in _ALIASES or "/" in rtype:  # octoDNS writes Route53Provider/ALIAS
             self.cnames[name] = record.value.removesuffix(".") if rtype == "CNAME" else record.value
             if rtype != "CNAME":
-                self.refused[name] = (
+                self.refused[name] = Blocker(
                     f"{name} has the {self._who} record {rtype}, beside which no address may be "
-                    "written; remove it by hand, or take the name out of the configuration"
+                    "written",
+                    "remove it by hand, or take the name out of the configuration",
                 )
 
     def _refuse_below(self, cut: str, why: str, but: str = "") -> None:
         for name in self.names - {but}:
             if is_within(name, cut):
-                self.refused[name] = f"{name} {why}, so {self.zone} does not answer for it"
+                self.refused[name] = Blocker(
+                    f"{name} {why}, so {self.zone} does not answer for it",
+                    f"remove that record of {cut}, or take the name out of the configuration",
+                )
 
     def _add_address(self, key: RRsetKey, record: Record) -> None:
         address = address_of(record.value, key.rtype)
         if address is None:
-            self.refused[key.name] = (
+            self.refused[key.name] = Blocker(
                 f"{key} holds {record.value[:VALUE_SHOWN_MAX]!r} at {self._who}, which is no "
-                "address; put it right by hand"
+                "address",
+                "put it right by hand",
             )
             address = record.value
         self._keep(record, address)
@@ -143,13 +152,31 @@ class View:
         for change in changes:
             name, after = change.key.name, change.after
             if (why := self.refused.get(name)) is not None:
-                raise ProviderRefusal(f"Nothing was written to {self.zone}: {why}.")
+                raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
             if self.rrsets.get(change.key) != change.before:
                 raise ProviderConflict(f"{change.key} in {self.zone} is not as it was read.")
             if after is not None and name in self.cnames:
                 raise ProviderConflict(f"{name} in {self.zone} has become a CNAME.")
             edits.append(self.edit(change.key, *((after.ttl, after.values) if after else (0, ()))))
         return edits
+
+    def trial_withdrawals(self, names: Collection[str]) -> list[Change]:
+        """Return one withdrawal for each RRset at ``names``. A CNAME is reported as such."""
+        return [
+            trial_withdrawal(rrset)
+            for key, rrset in self.rrsets.items()
+            if key.name in names and key.name not in self.cnames
+        ]
+
+    def blockers(self, names: Collection[str]) -> dict[RRsetKey, Blocker]:
+        """Return the RRsets at ``names`` that could not fail over, as far as this view shows."""
+        unready = self.contents.unready
+        found = {} if unready is None else at_names(names, unready)
+        for name, blocker in self.refused.items():
+            if name in names:  # Also where there are no addresses to withdraw yet.
+                found |= at_names([name], blocker)
+        trials = self.trial_withdrawals(names)
+        return found | refused_changes(trials, lambda change: self.edits([change]))
 
     def receipt(self, changes: Sequence[Change], *, keeps_ttls: bool) -> Receipt:
         """What stands after a write, if that is what was wanted. Without ``keeps_ttls`` the service

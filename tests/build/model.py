@@ -83,6 +83,7 @@ from dnslb.model.operator import (
     SetPause,
     Settle,
 )
+from dnslb.model.readiness import Blocker
 from dnslb.model.recent_votes import MINUTES, RecentVotes
 from dnslb.model.records import (
     Capabilities,

@@ -174,6 +174,21 @@ class ProviderSuite:
         assert dict(after.rrsets) == {**reading.rrsets, **{r.key: r for r in wanted}}
         assert await bench.foreign() == foreign
 
+    async def test_first_withdrawal_succeeds_if_the_readiness_check_passes(
+        self, bench: ProviderBench
+    ) -> None:
+        provider, foreign = bench.provider, await bench.foreign()
+        reading = await provider.read(ZONE, NAMES)
+        assert reading.blockers == {}
+        assert dict(reading.rrsets) == {r.key: r for r in RECORDS}
+        # One address of two leaves; a standby replaces an only address.
+        wanted = [rrset(WWW, "192.0.2.1"), rrset(WWW, "2001:db8::2")]
+        await carry_out(provider, plan_for(reading, {r.key: r for r in wanted}))
+        after = await provider.read(ZONE, NAMES)
+        assert dict(after.rrsets) == {r.key: r for r in (*RECORDS, *wanted)}
+        assert after.blockers == {}
+        assert await bench.foreign() == foreign
+
     async def test_rrset_can_be_removed_and_return(self, bench: ProviderBench) -> None:
         provider, foreign = bench.provider, await bench.foreign()
         key = RRsetKey(API, "A")

@@ -12,6 +12,7 @@ from tests.build.journal import EventReader, EventWriter, from_bytes, to_bytes
 from tests.build.model import (
     DOWN,
     UP,
+    Blocker,
     Change,
     Command,
     Expected,
@@ -87,6 +88,11 @@ EVENTS = (
             ZoneReading(ZONE, frozenset({NAME}), {KEY: RRSET}, {"a": "b"}, None, frozenset({"c"})),
         )
     ),
+    events.ZoneRead(
+        ReadOutcome(
+            ZONE, ZoneReading(ZONE, frozenset({NAME}), {}, blockers={KEY: Blocker("why", "fix")})
+        )
+    ),
     events.ZonesTouched((ZONE,)),
     events.WriteEnded(WriteOutcome(PLAN, Receipt((RRSET,), None, ("reload failed",)), 0.25)),
     events.WriteEnded(WriteOutcome(PLAN, FAILURE)),
@@ -131,7 +137,10 @@ def test_none_is_forgotten() -> None:
                 "stored via expiring cut_off"
             ),
         ),
-        (ZoneReading, "zone names rrsets cnames basis hidden shows_marker marker serial_fell"),
+        (
+            ZoneReading,
+            "zone names rrsets cnames basis hidden shows_marker marker serial_fell blockers",
+        ),
         (RRset, "key ttl values basis"),
         (Receipt, "rrsets basis notices"),
         (WriteOutcome, "plan result took_s"),

@@ -16,6 +16,7 @@ from email.utils import parsedate_to_datetime
 from dnslb.errors import InvalidValue, ProviderRefusal, ProviderTemporary
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import is_within, marker_name, to_name
+from dnslb.model.readiness import Blocker
 from dnslb.providers.autodns.answer import Answer
 from dnslb.providers.view import Contents, Edit, Record
 
@@ -166,7 +167,7 @@ class _Reader:
     """``refused``: names that are served by something else than records."""
 
     def __init__(self, zone: str, names: Collection[str], whole: Raw) -> None:
-        self.refused: dict[str, str] = {}
+        self.refused: dict[str, Blocker] = {}
         self._zone = zone
         self._names = names
         self._whole = whole
@@ -206,10 +207,11 @@ class _Reader:
         for name in (self._zone, *([f"www.{self._zone}"] if is_www else [])):
             if name in self._names:
                 yield Record(name, rtype, self._ttl(main.get("ttl")), address)
-                self.refused[name] = (
+                self.refused[name] = Blocker(
                     f"{name} is served by the legacy main address {address} of {self._zone} at "
-                    "AutoDNS, which no record can change; move that address into a record and "
-                    "empty 'main' (and set wwwInclude to false) in the AutoDNS interface"
+                    "AutoDNS, which no record can change",
+                    "move that address into a record and empty 'main' (and set wwwInclude to "
+                    "false) in the AutoDNS interface",
                 )
 
     def refuse_free_text(self) -> None:
@@ -237,9 +239,10 @@ class _Reader:
                     or (name == owner and not _AT_NAME.isdisjoint(types))
                     or (is_below and not _BELOW_NAME.isdisjoint(types))
                 ):
-                    self.refused[name] = (
+                    self.refused[name] = Blocker(
                         f"{name} depends on the free text of {self._zone} at AutoDNS, which dnslb "
-                        f"does not change ({line.strip()[:60]!r}): make a record of that line"
+                        f"does not change ({line.strip()[:60]!r})",
+                        "make a record of that line",
                     )
 
     def _owner(self, name: object) -> str:

@@ -6,21 +6,23 @@ from collections.abc import Collection
 from typing import Any
 
 from dnslb.model.loadbalancer import address_of
+from dnslb.model.readiness import Blocker
 from dnslb.providers.view import Contents, Record
 
 
 def to_contents(populated: Any, zone: str, names: Collection[str]) -> Contents:
     """The records at ``names``. ``populated``: an octodns.zone.Zone."""
     records: list[Record] = []
-    refused: dict[str, str] = {}
+    refused: dict[str, Blocker] = {}
     for record in populated.records:
         name, rtype = absolute(record.name, zone), str(record._type)
         if name not in names:
             continue
         if getattr(record, "dynamic", None) or getattr(record, "geo", None):
-            refused[name] = (
+            refused[name] = Blocker(
                 f"{name} {rtype} is a dynamic record, whose pools or regions no plain addresses "
-                "may replace; remove it by hand, or take the name out of the configuration"
+                "may replace",
+                "remove it by hand, or take the name out of the configuration",
             )
         records += [Record(name, rtype, int(record.ttl), value) for value in values_of(record)]
     return Contents(records, len(populated.records), refused)

@@ -1,0 +1,35 @@
+"""Failover readiness: why a withdrawal could not be written, found before one is needed."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dnslb.errors import ProviderRefusal
+
+
+@dataclass(frozen=True, slots=True)
+class Blocker:
+    """What would keep a provider from changing an RRset."""
+
+    cause: str
+    """A clause without a final period. RRsets with equal blockers are reported together."""
+    fix: str = ""
+    """What the operator has to do, in the imperative; empty if ``cause`` says that already."""
+
+    def __str__(self) -> str:
+        return f"{self.cause}; {self.fix}" if self.fix else self.cause
+
+
+class WriteBlocked(ProviderRefusal):
+    """A refused write whose cause and fix are known separately."""
+
+    def __init__(self, blocker: Blocker, message: str | None = None) -> None:
+        super().__init__(message or str(blocker))
+        self.blocker = blocker
+
+
+def blocker_of(refusal: ProviderRefusal) -> Blocker:
+    """Return the blocker behind any refusal of the code that writes."""
+    if isinstance(refusal, WriteBlocked):
+        return refusal.blocker
+    return Blocker(str(refusal).removesuffix("."))

@@ -1,0 +1,47 @@
+"""The providers' side of the readiness check: trial withdrawals that are planned but never sent.
+
+A provider passes these changes through the code that prepares its real writes, and returns what
+that code refuses as `ZoneReading.blockers`. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from dnslb.errors import ProviderRefusal
+from dnslb.model.readiness import Blocker, blocker_of
+from dnslb.model.records import Change, RRset, RRsetKey
+
+ADDRESS_TYPES = ("A", "AAAA")
+_STAND_INS = {
+    "A": ("192.0.2.254", "192.0.2.253"),
+    "AAAA": ("2001:db8::fffe", "2001:db8::fffd"),
+}
+"""Documentation addresses (RFC 5737, RFC 3849), in place of a standby's."""
+_REASON = "readiness check"
+
+
+def trial_withdrawal(rrset: RRset) -> Change:
+    """Return a change that withdraws the first address. An only address is replaced by another."""
+    others = (value for value in _STAND_INS[rrset.key.rtype] if value not in rrset.values)
+    values = rrset.values[1:] or (next(others),)
+    return Change(rrset.key, rrset, replace(rrset, values=values), _REASON, "health")
+
+
+def refused_changes(
+    changes: Iterable[Change], plan: Callable[[Change], object]
+) -> dict[RRsetKey, Blocker]:
+    """Plan each change separately, and return the blockers of those that ``plan`` refuses."""
+    blockers = {}
+    for change in changes:
+        try:
+            plan(change)
+        except ProviderRefusal as refusal:
+            blockers[change.key] = blocker_of(refusal)
+    return blockers
+
+
+def at_names(names: Iterable[str], blocker: Blocker) -> dict[RRsetKey, Blocker]:
+    """Return ``blocker`` for the A and AAAA RRsets of each name, whether they exist or not."""
+    return {RRsetKey(name, rtype): blocker for name in names for rtype in ADDRESS_TYPES}
