@@ -1,6 +1,7 @@
 """What holds for every test: how hypothesis searches, signals, and no resolver.
 
-Not a place for fixtures of a package: those stand in the conftest.py beside its tests.
+Fixtures of one package belong in the conftest.py beside its tests. The Kubernetes API server is
+here because several directories share it.
 """
 
 from __future__ import annotations
@@ -17,6 +18,10 @@ import pytest
 
 from tests import skip_ledger, workers
 from tests.build.net import resolver as resolver_module, tls
+from tests.system.kube_apiserver import kube_apiserver, start_if_needed
+from tests.system.kube_namespace import kube
+
+__all__ = ["kube", "kube_apiserver"]
 
 pytest_addoption = workers.pytest_addoption
 
@@ -70,6 +75,7 @@ def _no_resolver() -> Iterator[None]:
 @pytest.hookimpl
 def pytest_collection_finish(session: pytest.Session) -> None:
     """What was collected stays: the garbage collector need not look at it again and again."""
+    start_if_needed(session)
     if session.config.getoption("--workers") != "0":
         # Takes seconds, which each worker would need again.
         hypothesis.strategies.text().validate()

@@ -1,12 +1,7 @@
-"""A real API server: it answers as the record says, and dnslb gets on with it."""
+"""The client, the state store and the elector against a real API server."""
 
 from __future__ import annotations
 
-import json
-from collections.abc import Iterator
-from pathlib import Path
-
-import httpx
 import pytest
 import trio
 
@@ -21,36 +16,17 @@ from tests.build.kubernetes import (
 )
 from tests.build.net import Clock
 from tests.conformance.state_store import CHANGES, applied, running
-from tests.doubles.kubernetes_api.conversation import hold
 from tests.election.kubernetes_ground import Ground, Holder
-from tests.election.kubernetes_real import BINARY, TOKENS, RealServer, is_here, real_server
 from tests.election.kubernetes_stage import Member, wait_holder
 from tests.election.kubernetes_twin import MemoryServer
 from tests.election.test_kubernetes_client import SPEC
-from tests.election.test_kubernetes_double import RECORD
+from tests.system.kube_namespace import Namespace
 
-pytestmark = [
-    pytest.mark.long,
-    pytest.mark.skipif(not is_here(), reason=f"there is no {BINARY} on the path"),
-]
-NAME, NAMESPACE = "dnslb", "dns"
+NAME = "dnslb"
 
 
-@pytest.fixture
-def server(tmp_path: Path) -> Iterator[RealServer]:
-    with real_server(tmp_path) as server:
-        yield server
-
-
-async def test_it_answers_as_the_record_says(server: RealServer) -> None:
-    with httpx.Client(base_url=server.url, verify=False) as client:
-        answers = await trio.to_thread.run_sync(hold, client, TOKENS)
-    assert answers == json.loads(RECORD.read_text())["answers"]
-
-
-async def test_leases_are_kept_and_watched(server: RealServer) -> None:
-    path = "/apis/coordination.k8s.io/v1/namespaces/dns/leases/dnslb"
-    client = KubernetesClient(NAMESPACE, connector(server.kubeconfig()))
+async def test_leases_are_kept_and_watched(kube: Namespace) -> None:
+    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
     assert await client.read(Kind.LEASE, NAME) is None
     with trio.fail_after(60):
         async with client.watch(Kind.LEASE, NAME) as changes:
@@ -62,7 +38,7 @@ async def test_leases_are_kept_and_watched(server: RealServer) -> None:
             assert await anext(changes) == renewed
             with pytest.raises(KubernetesConflict):
                 await client.replace(made, SPEC)
-            (await trio.to_thread.run_sync(server.admin.delete, path)).raise_for_status()
+            kube.delete("Lease", NAME)
             assert await anext(changes) is None
             with pytest.raises(KubernetesConflict):
                 await client.replace(renewed, SPEC)
@@ -71,15 +47,15 @@ async def test_leases_are_kept_and_watched(server: RealServer) -> None:
     await client.aclose()
 
 
-async def test_the_state_goes_from_one_holder_to_the_next(server: RealServer) -> None:
+async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> None:
     ground = Ground()
-    client = KubernetesClient(NAMESPACE, connector(server.kubeconfig()))
+    client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
 
     def holder(name: str) -> Holder:
         made = ground.holder(name)
         made.store = KubernetesStateStore(
             client,
-            NAMESPACE,
+            kube.name,
             NAME,
             Clock(),
             made.alerts,
@@ -100,11 +76,11 @@ async def test_the_state_goes_from_one_holder_to_the_next(server: RealServer) ->
     await client.aclose()
 
 
-async def test_two_electors_hand_a_lease_on_and_its_words_are_kept(server: RealServer) -> None:
+async def test_two_electors_hand_a_lease_on_and_its_words_are_kept(kube: Namespace) -> None:
     """Made for nobody, taken, released, taken at once; as this server writes what it was given."""
     timing = Timing(2, 1.5, 0.3)
     members = [Member(MemoryServer(), name, timing=timing, clock=Clock()) for name in "ab"]
-    clients = [KubernetesClient(NAMESPACE, connector(server.kubeconfig())) for _ in members]
+    clients = [KubernetesClient(kube.name, connector(kube.kubeconfig())) for _ in members]
     for member, client in zip(members, clients, strict=True):
         member.use(client)
     with trio.fail_after(60):

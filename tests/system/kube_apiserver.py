@@ -1,0 +1,174 @@
+"""A real kube-apiserver and etcd on loopback, shared by all test processes of a run.
+
+The main pytest process starts them after collection if a selected test needs them, and stops them
+after the last such test. Authentication, RBAC, admission and validation are real. There is no
+controller manager and no kubelet: pods never start, and deleted namespaces are never purged.
+Tests use the `kube` fixture of `kube_namespace.py`.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import secrets
+import shutil
+import ssl
+import subprocess
+from collections.abc import Mapping
+from pathlib import Path
+
+import httpx
+import pytest
+
+from tests.doubles.pki import Authority
+from tests.patience import PATIENCE_S, looks
+from tests.system.ports import HOST, free_port
+
+# Also ends the servers when pytest is killed.
+_EXIT_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
+_SERVER = pytest.StashKey["KubeApiServer"]()
+
+
+class KubeApiServer:
+    """The two server processes. The constructor starts them and does not wait."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.port = free_port()
+        self.url = f"https://{HOST}:{self.port}"
+        self.admin_token = secrets.token_hex(16)
+        authority = Authority(directory / "pki")
+        self.ca_file = authority.ca_file
+        etcd_url, peer_url = (f"http://{HOST}:{free_port()}" for _ in range(2))
+        etcd_flags = {
+            "data-dir": directory / "etcd",
+            "listen-client-urls": etcd_url,
+            "advertise-client-urls": etcd_url,
+            "listen-peer-urls": peer_url,
+            "initial-advertise-peer-urls": peer_url,
+            "initial-cluster": f"default={peer_url}",
+            "unsafe-no-fsync": "true",
+        }
+        self._processes = [
+            self._start("etcd", etcd_flags),
+            self._start("kube-apiserver", self._flags(authority, etcd_url)),
+        ]
+
+    def _flags(self, authority: Authority, etcd_url: str) -> dict[str, object]:
+        serving = authority.issue(HOST, name="server")
+        signing_key = authority.issue(name="service-accounts").key
+        users = self.directory / "users.csv"
+        users.write_text(f"{self.admin_token},admin,1,system:masters\n")
+        return {
+            "etcd-servers": etcd_url,
+            "bind-address": HOST,
+            "advertise-address": HOST,
+            "secure-port": self.port,
+            "tls-cert-file": serving.cert,
+            "tls-private-key-file": serving.key,
+            "token-auth-file": users,
+            "authorization-mode": "RBAC",
+            "service-account-issuer": "https://kubernetes.default.svc",
+            "service-account-key-file": signing_key,
+            "service-account-signing-key-file": signing_key,
+            "service-cluster-ip-range": "10.96.0.0/16",
+            # The default reconciler refuses to advertise a loopback address.
+            "endpoint-reconciler-type": "none",
+        }
+
+    def _start(self, program: str, flags: Mapping[str, object]) -> subprocess.Popen[bytes]:
+        arguments = [f"--{name}={value}" for name, value in flags.items()]
+        with (self.directory / f"{program}.log").open("wb") as log:
+            return subprocess.Popen(
+                [*_EXIT_WITH_PARENT, program, *arguments],
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+
+    def client(self, token: str) -> httpx.Client:
+        """Return an HTTP client that authenticates with ``token``. The caller closes it."""
+        return httpx.Client(
+            base_url=self.url,
+            verify=ssl.create_default_context(cafile=self.ca_file),
+            headers={"Authorization": f"Bearer {token}"},
+            trust_env=False,
+            timeout=PATIENCE_S,
+        )
+
+    def write_kubeconfig(self, path: Path, token: str, namespace: str) -> Path:
+        cluster = {"server": self.url, "certificate-authority": str(self.ca_file)}
+        context = {"cluster": "test", "user": "test", "namespace": namespace}
+        config = {
+            "apiVersion": "v1",
+            "kind": "Config",
+            "current-context": "test",
+            "contexts": [{"name": "test", "context": context}],
+            "clusters": [{"name": "test", "cluster": cluster}],
+            "users": [{"name": "test", "user": {"token": token}}],
+        }
+        path.write_text(json.dumps(config))
+        path.chmod(0o600)
+        return path
+
+    def wait_ready(self) -> None:
+        with self.client(self.admin_token) as admin:
+            for _ in looks():
+                try:
+                    if admin.get("/readyz").status_code == 200:
+                        return
+                except httpx.TransportError:
+                    continue  # not listening yet
+        logs = (f"{log.name}:\n{log.read_text()[-2000:]}" for log in self.directory.glob("*.log"))
+        pytest.fail("kube-apiserver did not become ready.\n" + "\n".join(logs))
+
+    def stop(self) -> None:
+        while self._processes:
+            process = self._processes.pop()
+            process.kill()
+            process.wait()
+
+
+class _Shutdown:
+    """A pytest plugin that stops the server after its last test: an idle one still uses CPU."""
+
+    def __init__(self, server: KubeApiServer, nodeids: set[str]) -> None:
+        self._server = server
+        self._remaining = nodeids
+        self._owner = os.getpid()
+
+    def pytest_runtest_logfinish(self, nodeid: str) -> None:
+        self._remaining.discard(nodeid)
+        # Forked workers inherit this plugin, but not the server processes.
+        if not self._remaining and os.getpid() == self._owner:
+            self._server.stop()
+
+
+def start_if_needed(session: pytest.Session) -> None:
+    """Start the server if a selected test uses it. Call this before the workers are forked."""
+    config = session.config
+    users = {
+        item.nodeid
+        for item in session.items
+        if "kube_apiserver" in getattr(item, "fixturenames", ())
+    }
+    if not users or config.option.collectonly or _missing_programs():
+        return
+    server = KubeApiServer(config._tmp_path_factory.mktemp("kube-apiserver"))
+    config.stash[_SERVER] = server
+    config.add_cleanup(server.stop)
+    config.pluginmanager.register(_Shutdown(server, users))
+
+
+def _missing_programs() -> list[str]:
+    return [name for name in ("kube-apiserver", "etcd") if shutil.which(name) is None]
+
+
+@pytest.fixture(scope="session")
+def kube_apiserver(pytestconfig: pytest.Config) -> KubeApiServer:
+    """The ready server. It is shared: do not stop it or change cluster-wide objects."""
+    if missing := _missing_programs():
+        pytest.skip(f"{' and '.join(missing)} not found on PATH; see tests/run --help")
+    server = pytestconfig.stash[_SERVER]
+    server.wait_ready()
+    return server
