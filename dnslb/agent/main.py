@@ -18,6 +18,7 @@ from functools import partial
 
 import trio
 
+from dnslb import __version__
 from dnslb.agent.agent import Agent, Link, ResolvedUpstream
 from dnslb.agent.options import HELP, Options, read_options
 from dnslb.agent.upstream import Upstream
@@ -53,6 +54,7 @@ def run(argv: Sequence[str]) -> int:
     if context is None or findings.are_fatal:
         return _refuse(list(map(str, findings.problems)))
     _set_up_logging(options)
+    log.info("dnslb %s starting as an agent", __version__)
     raise_descriptor_limit()
     for warning in findings.warnings:
         log.warning("%s", warning)

@@ -214,6 +214,9 @@ def _run_daemon(argv: Sequence[str]) -> int:
 
     config = load_config(argv, os.environ, at_start=True)
     set_up_logging(debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
+    logging.getLogger(__name__).info(
+        "dnslb %s starting", __version__, extra={"fields": {"version": __version__}}
+    )
     for fault in config.faults:
         logging.getLogger(__name__).error("%s", fault)
     for warning in config.warnings:

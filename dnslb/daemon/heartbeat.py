@@ -112,8 +112,6 @@ class Heartbeat:
         delay_s = max(_AGAIN.delay_s(self._failures, random.random()), refused.retry_after_s)
         self._due_mono = self._clock.now().mono + delay_s
         sentence = f"{self._receiver} {refused.why}"
-        if self._failures == 1:
-            log.warning("%s", sentence)
         self._alert(sentence, "correct [notify], and try it with: dnslb notify test -cfg FILE")
 
     def _alert(self, error: str, next_step: str) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import ssl
 from collections.abc import Awaitable, Callable
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -248,11 +249,10 @@ class RaftListener:
         config = self._config
         if config.tls is not None:
             files = TlsFiles(config.tls.ca, config.tls.crt, config.tls.key)
-            self._as_server = ReloadingContext(files, self._server_context)
-            # It has the same files, so its problems were reported already.
-            self._as_client = ReloadingContext(
-                files, self._client_context, on_problem=lambda error: log.debug("%s", error)
-            )
+            # `look` reports unusable files as an alert.
+            quietly = partial(log.debug, "%s")
+            self._as_server = ReloadingContext(files, self._server_context, on_problem=quietly)
+            self._as_client = ReloadingContext(files, self._client_context, on_problem=quietly)
 
     # ----------------------------------------------------------------------- our own certificate
 

@@ -22,6 +22,7 @@ import trio
 
 from dnslb.api.text import JOINERS
 from dnslb.config.values import HIDDEN, Secret
+from dnslb.daemon.alert_log import REPLACED_EVENTS
 from dnslb.model.status import LogEntry
 from dnslb.net.files import SecretFile
 from dnslb.net.journal import JournalFormatter, is_journal
@@ -175,19 +176,12 @@ def _at(record: logging.LogRecord) -> str:
 
 
 ENTRIES_MAX = 1000
-# Events that an operator should find among the warnings.
-WARNINGS = frozenset(
-    {
-        "config-refused",
-        "frozen",
-        "held",
-        "notice",
-        "stall",
-        "state-store",
-        "write-failed",
-        "zone-error",
-    }
-)
+_EVENT_LEVELS = {
+    **dict.fromkeys(REPLACED_EVENTS, logging.DEBUG),
+    # No alert covers these. All other events are logged as info.
+    "notice": logging.WARNING,
+    "stall": logging.WARNING,
+}
 
 log = logging.getLogger("dnslb.events")
 
@@ -222,7 +216,7 @@ class EventLog:
         self._written += 1
         changed, self._changed = self._changed, trio.Event()
         changed.set()
-        level = logging.WARNING if entry.kind in WARNINGS else logging.INFO
+        level = _EVENT_LEVELS.get(entry.kind, logging.INFO)
         fields = {"event": entry.kind, **entry.fields}
         log.log(level, "%s", entry.message, extra={"fields": fields})
 

@@ -157,4 +157,3 @@ class MonitorListWorker:
         )
         step = "see the sentence; dnslb goes on trying"
         self._alerts.put("warning", FAILED, "monitors", sentence, step)
-        log.warning("%s", sentence)

@@ -163,7 +163,6 @@ class Notifier:
         incidents.failed(message)
         delay_s = max(_AGAIN.delay_s(self._failures, random.random()), refused.retry_after_s)
         self._not_before_mono = self._clock.now().mono + delay_s
-        log.warning("a message was not delivered: %s", refused.why)
         self._alert(refused.why, "correct [notify], and try it with: dnslb notify test -cfg FILE")
 
     def _alert(self, error: str, next_step: str) -> None:

@@ -184,6 +184,7 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     try:
         instance.reconfigure(config)
     except DnslbError as error:
+        log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
         sentence = f"the changed configuration is not in force, the older one is: {error}"
         _tell_refused(instance, sentence, "correct it, then reload again")
         return CommandReply(False, (sentence,))
@@ -193,7 +194,6 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
         log.warning("%s", warning)
     waiting = differences_needing_restart(running, config)
     for sentence in waiting:
-        log.warning("%s", sentence)
         instance.alerts.put(
             "info",
             RESTART,

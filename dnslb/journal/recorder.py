@@ -145,9 +145,9 @@ class Recorder:
             first = False
 
     def _tell(self, error: Exception) -> None:
-        is_defect = not isinstance(error, OSError)
         why = (error.strerror if isinstance(error, OSError) else None) or str(error)
-        log.warning("the journal cannot be written: %s", why, exc_info=is_defect)
+        if not isinstance(error, OSError):
+            log.error("writing the journal failed because of a bug in dnslb", exc_info=error)
         self._alerts.put(
             "warning",
             "journal",

@@ -188,8 +188,8 @@ async def test_renewed_certificates_are_shown_from_then_on(
         tls.crt.write_text("half a f")
         async with trio.open_nursery() as nursery:
             nursery.start_soon(knock, house)
-        assert "not a PEM file; the certificate in force stays" in caplog.text
-        assert house.door.tls_problem is not None
+        assert "not a PEM file" in str(house.door.tls_problem)
+        assert caplog.records == [], "the alert is logged instead"
         tls.crt.unlink()
         os.unlink(str(tls.key))
         paths(tmp_path, "fra-1")

@@ -43,9 +43,10 @@ async def test_nobody_speaks_for_another(stage: Stage, caplog: pytest.LogCapture
             assert answer.text == "The certificate is not for agent fra-1.\n"
     assert stage.reports == []
     assert stage.receiver.counters["refused_wrong_name"] == 2
-    (record,) = caplog.records
-    said = "calls itself agent fra-1, but its certificate is for ams-1.example.org: refused"
-    assert said in record.getMessage()
+    (alert,) = stage.alerts._rows.values()
+    said = "calls itself agent fra-1, but its certificate is for ams-1.example.org"
+    assert said in alert.sentence
+    assert caplog.records == [], "the alert is logged instead"
 
 
 async def test_status_says_who_is_refused_and_why(
@@ -90,17 +91,15 @@ async def test_two_names_are_no_name(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("name", ["monitors", "fra-2"])
-async def test_only_configured_agents_are_heard(
-    stage: Stage, caplog: pytest.LogCaptureFixture, name: str
-) -> None:
+async def test_only_configured_agents_are_heard(stage: Stage, name: str) -> None:
     """Not even the name under which healthd keeps its monitor list."""
     async with stage.client(stage.authority.issue(common_name=name), name) as client:
         for _ in range(3):
             answer = await client.post("", json=[status(HTTP, False)])
             assert answer.status_code == 403
             assert answer.text == f"Agent {name} is not configured here.\n"
-        (record,) = caplog.records
-        assert f"reports as agent {name}, which `agents` does not name" in record.getMessage()
+        (alert,) = stage.alerts._rows.values()
+        assert f"reports as agent {name}, which `agents` does not name" in alert.sentence
         stage.agents = stage.agents | {name}
         assert (await client.post("", json=[status(HTTP, False)])).status_code == 200
         stage.agents = stage.agents - {name}
@@ -110,9 +109,7 @@ async def test_only_configured_agents_are_heard(
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator", "member"])
-async def test_only_agents_vote_with_certificates_of_our_own_ca(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, role: Role
-) -> None:
+async def test_only_agents_vote_with_certificates_of_our_own_ca(tmp_path: Path, role: Role) -> None:
     """Each role has an owner who is called like a configured agent."""
     stage = Stage(tmp_path, HTTP)
     make_authority(tmp_path / "pki", 30, time.time())
@@ -128,11 +125,9 @@ async def test_only_agents_vote_with_certificates_of_our_own_ca(
                 assert answer.text == "The certificate is not that of an agent.\n"
         assert stage.reports == []
         assert stage.receiver.counters["refused_wrong_role"] == 2
-        (record,) = caplog.records
-        assert record.getMessage().endswith(
-            f"the certificate of 'fra-1' has role {role}, not agent: refused; issue one for the "
-            "agent (dnslb pki issue fra-1 -role agent)"
-        )
+        (alert,) = stage.alerts._rows.values()
+        assert f"the certificate of 'fra-1' has role {role}, not agent" in alert.sentence
+        assert alert.next == "issue one for the agent (dnslb pki issue fra-1 -role agent)"
         files = TlsFiles(trusted, agent.cert, agent.key)
         async with stage.client(files, "ams-1.example.org") as client:
             assert (await client.post("", json=[])).status_code == 200

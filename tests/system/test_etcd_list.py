@@ -90,7 +90,7 @@ async def test_what_old_agents_cannot_parse_is_left_out_and_named(
         assert server.get("monitors") == f'["http://{A}"]'
         row = b.rows["etcd-left-out"]
         assert "http://[2001:db8::1]:80, http://192.0.2.2:80/ready" in row
-        assert row in caplog.text
+        assert row not in caplog.text, "the alert log writes it"
         Store(server, "v2").report("ams", {A: True})
         await b.wait_votes("ams", "up unknown unknown")
         report = b.last("ams")

@@ -411,8 +411,7 @@ class HealthdReceiver:
         names = certificate.names if certificate else frozenset()
         if name not in names:
             called = ", ".join(sorted(names)) or "nobody"
-            self._warn_of_agent(
-                ("wrong name", name, request.peer.account),
+            self._alert_refused(
                 name,
                 request.peer,
                 f"calls itself agent {shown}, but its certificate is for {bounded_message(called)}",
@@ -423,8 +422,7 @@ class HealthdReceiver:
                 "wrong_name", 403, f"The certificate is not for agent {_ascii(shown)}."
             )
         if certificate is not None and (why := certificate.why_not_agent()) is not None:
-            self._warn_of_agent(
-                ("wrong role", name, request.peer.account),
+            self._alert_refused(
                 name,
                 request.peer,
                 f"calls itself agent {shown}: {bounded_message(why)}",
@@ -433,8 +431,7 @@ class HealthdReceiver:
             raise self._refusal("wrong_role", 403, "The certificate is not that of an agent.")
         if name not in self._agents():
             self._posts_of.pop(name, None)
-            self._warn_of_agent(
-                ("not configured", name),
+            self._alert_refused(
                 name,
                 request.peer,
                 f"reports as agent {shown}, which `agents` does not name",
@@ -502,11 +499,8 @@ class HealthdReceiver:
         if self._notices.is_news(key, self._clock.now().mono):
             log.warning(sentence, *values)
 
-    def _warn_of_agent(
-        self, key: tuple[object, ...], name: str, peer: Peer, what: str, step: str
-    ) -> None:
-        """``what`` a peer does that is refused, and what to do."""
-        self._warn(key, "%s %s: refused; %s", bounded_message(str(peer)), what, step)
+    def _alert_refused(self, name: str, peer: Peer, what: str, step: str) -> None:
+        """Raise an alert about a refused agent. ``what`` describes what the peer did."""
         severity: Severity = "warning" if name in self._agents() else "info"
         host = peer.address[0] if peer.address else "an unknown address"
         sentence = f"a process at {host} {what}, so its reports are refused"

@@ -1,0 +1,74 @@
+"""Finds the load balancer and the addresses that an alert is about, for its log fields."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import cached_property
+from ipaddress import ip_address
+
+from dnslb.model.status import OUTAGE, Attention, ChangeView, Status
+
+ADDRESSES_MAX = 10
+_OF_FAILED_ADDRESSES = frozenset({"all-down", "degraded", "family-down"})
+_OF_NAMES = _OF_FAILED_ADDRESSES | {
+    *("awaited", "cname", "disagreement", "drift", "drift-restored", "frozen", "held-return"),
+    *("rival-writer", "unknown", "visitors", "would-empty"),
+}
+"""Kinds whose subject is a load balancer even if a zone has the same name."""
+
+
+class AlertSubjects:
+    """Resolves the subjects of the alerts in one status."""
+
+    def __init__(self, status: Status) -> None:
+        self._status = status
+
+    def fields(self, alert: Attention) -> dict[str, str]:
+        """Return ``lb`` and ``address``, as far as they apply. Addresses are comma-separated."""
+        lb, addresses = self._about(alert)
+        found = {"lb": lb, "address": ",".join(sorted(set(addresses))[:ADDRESSES_MAX])}
+        return {name: value for name, value in found.items() if value}
+
+    def _about(self, alert: Attention) -> tuple[str, Iterable[str]]:
+        status, first_word = self._status, alert.subject.partition(" ")[0]
+        if alert.kind.startswith(("held-", "dropped")) and alert.subject in self._changes:
+            change = self._changes[alert.subject]
+            return change.key.name, set(change.before) ^ set(change.after)
+        if alert.kind.startswith(("ending-", "endless-")):
+            return self._of_override(alert.subject)
+        if alert.kind == OUTAGE:
+            return self._of_outage(alert.subject, first_word)
+        view = status.loadbalancers.get(first_word)
+        if view is None or (first_word in status.zones and alert.kind not in _OF_NAMES):
+            return "", ()
+        deaths = view.deaths if alert.kind in _OF_FAILED_ADDRESSES else ()
+        return view.name, (death.address for death in deaths)
+
+    def _of_outage(self, subject: str, first_address: str) -> tuple[str, Iterable[str]]:
+        """An outage is named after the address that failed first, and may span many names."""
+        effects = (row for row in self._status.attention if row.part_of == subject)
+        names = {row.subject for row in effects if row.kind in _OF_FAILED_ADDRESSES}
+        is_one = len(names) == 1 and names <= self._status.loadbalancers.keys()
+        return (names.pop() if is_one else ""), [first_address]
+
+    def _of_override(self, subject: str) -> tuple[str, Iterable[str]]:
+        overrides = [o for o in self._status.operator.overrides.values() if o.subject == subject]
+        view = self._status.loadbalancers.get(overrides[0].lb) if overrides else None
+        if view is None:
+            return "", ()
+        lb = view.name if len(overrides) == 1 else ""
+        if _is_address(subject):
+            return lb, [subject]
+        return lb, (one.endpoint.address for one in view.endpoints if one.override == overrides[0])
+
+    @cached_property
+    def _changes(self) -> dict[str, ChangeView]:
+        return {change.id: change for change in self._status.changes if change.state == "held"}
+
+
+def _is_address(text: str) -> bool:
+    try:
+        ip_address(text)
+    except ValueError:
+        return False
+    return True

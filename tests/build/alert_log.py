@@ -1,0 +1,4 @@
+"""What tests use of the alert log."""
+
+from dnslb.daemon.alert_changes import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
+from dnslb.daemon.alert_log import AlertLog

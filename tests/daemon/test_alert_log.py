@@ -1,0 +1,188 @@
+"""Every alert is logged when it fires and when it resolves, within the rate limits."""
+
+from __future__ import annotations
+
+import io
+import json
+import random
+from dataclasses import replace
+from typing import Any
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from tests.build.alert_log import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges, AlertLog
+from tests.build.daemon import EventLog, set_up_logging
+from tests.build.decide import Controller, SettingsChanged
+from tests.build.model import (
+    Attention,
+    ChangeView,
+    LogEntry,
+    Now,
+    RRsetKey,
+    Settings,
+    Severity,
+    ZoneView,
+)
+from tests.doubles.operations import ep, lb
+
+pytestmark = pytest.mark.usefixtures("log_settings")
+WWW = "www.example.org"
+
+
+def alert(severity: Severity, kind: str, subject: str = WWW, text: str = "it failed") -> Attention:
+    return Attention(severity, kind, subject, 0.0, text, "fix it")
+
+
+class Bench:
+    """An alert log whose JSON lines can be read back."""
+
+    def __init__(self, **status: Any) -> None:
+        controller = Controller()
+        controller.step(SettingsChanged(Settings()), Now(0, 0, 0))
+        assert controller.status is not None
+        self._status = replace(controller.status, **status)
+        self._stream = io.StringIO()
+        set_up_logging(as_json=True, stream=self._stream)
+        self.mono = 0.0
+        self.log = AlertLog(lambda: self.mono)
+
+    def show(self, *alerts: Attention, after_s: float = 0.0) -> list[dict[str, Any]]:
+        """Publish a status with these alerts, and return the new lines."""
+        self.mono += after_s
+        self.log.observe(replace(self._status, attention=alerts))
+        return self.lines()
+
+    def lines(self) -> list[dict[str, Any]]:
+        lines = self._stream.getvalue().splitlines()
+        self._stream.seek(0)
+        self._stream.truncate()
+        return [json.loads(line) for line in lines]
+
+
+def brief(lines: list[dict[str, Any]]) -> list[str]:
+    return [f"{line['level']} {line['msg']}" for line in lines]
+
+
+@pytest.mark.parametrize(("severity", "level"), [("critical", "error"), ("warning", "warning")])
+def test_alert_is_logged_once_at_its_severity_and_when_it_resolves(
+    severity: Severity, level: str
+) -> None:
+    bench, one = Bench(), alert(severity, "raft-no-leader", "m1")
+    (fired,) = bench.show(one)
+    assert brief([fired]) == [f"{level} alert firing: it failed"]
+    identity = {"kind": "raft-no-leader", "subject": "m1", "severity": severity}
+    assert fired["fields"] == {**identity, "state": "firing", "next": "fix it"}
+    assert bench.show(one, after_s=86400) == []
+    (resolved,) = bench.show()
+    assert brief([resolved]) == ["info alert resolved: raft-no-leader (m1)"]
+    assert resolved["fields"] == {**identity, "state": "resolved"}
+
+
+def test_brief_info_alert_is_not_logged_unless_it_escalates() -> None:
+    bench = Bench()
+    assert bench.show(alert("info", "unknown")) + bench.show(after_s=1) == []
+    assert bench.show(alert("info", "unknown"), after_s=INFO_S) == []
+    assert brief(bench.show(alert("warning", "unknown"))) == ["warning alert firing: it failed"]
+
+
+async def test_delayed_line_is_written_without_a_new_status(autojump_clock: MockClock) -> None:
+    bench = Bench()
+    bench.show(alert("info", "paused"))
+    bench.mono += INFO_S
+    with trio.move_on_after(5):
+        await bench.log.run()
+    assert brief(bench.lines()) == ["info alert firing: it failed"]
+
+
+def test_changed_text_is_logged_at_growing_intervals() -> None:
+    bench = Bench()
+    logged_at = [
+        second
+        for second in range(1500)
+        if bench.show(alert("warning", "zone-error", text=f"failed {second} times"), after_s=1)
+    ]
+    assert logged_at == [0, 10, 70, 370, 1270]
+
+
+def test_flapping_alert_stays_firing_until_it_is_stable() -> None:
+    bench, one = Bench(), alert("warning", "agent-silent")
+    lines = []
+    for _ in range(500):
+        lines += bench.show(one, after_s=2) + bench.show(after_s=2)
+    assert [line["fields"]["state"] for line in lines] == ["firing", "resolved"] * 2 + ["firing"]
+    assert "flapping" in lines[-1]["msg"]
+    assert [line["level"] for line in bench.show(one._replace(severity="critical"))] == ["error"]
+    other = alert("info", "paused")
+    assert bench.show(other) == []
+    assert "info alert resolved: agent-silent (www.example.org)" in brief(
+        bench.show(other, after_s=STABLE_S)
+    )
+
+
+def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> None:
+    bench = Bench()
+    flood = [alert("warning", "zone-error", f"zone{n}") for n in range(100)]
+    lines = bench.show(*flood, alert("warning", "zone-error", "more"))
+    assert [line["fields"].get("subject") for line in lines[BURST:]] == ["more", None]
+    assert (lines[-1]["level"], lines[-1]["fields"]["delayed"]) == ("warning", 100 - BURST)
+    flood += [alert("warning", "zone-error", "more")]
+    flood += [alert("critical", "zone-error", "late"), alert("warning", "raft-silent", "m2")]
+    assert [line["fields"]["subject"] for line in bench.show(*flood)] == ["late", "m2"]
+    later = [bench.show(*flood, after_s=1) for _ in range(100 - BURST)]
+    subjects = [line["fields"].get("subject") for lines in later for line in lines]
+    assert [one for one in subjects if one] == [f"zone{n}" for n in range(BURST, 100)]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_log_converges_on_the_active_alerts_and_never_understates_one(seed: int) -> None:
+    chance, changes = random.Random(seed), AlertChanges()
+    severities: list[Severity] = ["info", "warning", "critical"]
+    active: dict[str, Attention] = {}
+    logged: dict[str, Attention] = {}
+    for second in range(400):
+        subject = f"name{chance.randrange(6)}"
+        if second < 300 and active.pop(subject, None) is None:
+            active[subject] = alert("info", "kind", subject)
+        if second < 300 and subject in active:
+            active[subject] = alert(chance.choice(severities), "kind", subject)
+        for line in changes.advance(active.values(), second):
+            assert isinstance(line, AlertChange)
+            if line.transition == "resolved":
+                del logged[line.alert.subject]
+            else:
+                logged[line.alert.subject] = line.alert
+        critical = {name for name, one in active.items() if one.severity == "critical"}
+        assert all(logged[name].severity == "critical" for name in critical)
+    assert logged == active
+
+
+def test_held_change_has_the_fields_of_its_event_also_when_it_resolves() -> None:
+    before, after = ("192.0.2.1", "192.0.2.2"), ("192.0.2.1",)
+    held = ChangeView(
+        "c1", "example.org", RRsetKey(WWW, "A"), before, after, 60, "", "health", "held", 0.0
+    )
+    bench = Bench(changes=(held,))
+    (fired,) = bench.show(alert("critical", "held-withdrawal", "c1"))
+    about = {"lb": WWW, "address": "192.0.2.2"}
+    event = {"event": "held", "id": "c1", "addresses": "192.0.2.2"}
+    assert fired["fields"].items() >= (about | event).items()
+    EventLog().append(LogEntry(0.0, "held", "held c1: it failed", {}))
+    (resolved,) = bench.show()
+    assert resolved["fields"].items() >= about.items()
+
+
+def test_zone_is_not_mistaken_for_the_load_balancer_at_its_apex() -> None:
+    apex = "example.org"
+    bench = Bench(
+        loadbalancers={apex: lb(apex, ep("http://192.0.2.1:80"))},
+        zones={apex: ZoneView(apex, None, None, False, 0, None, None)},
+    )
+    zone, name = bench.show(
+        alert("warning", "not-published", f"{apex} at 192.0.2.53"),
+        alert("warning", "drift", f"{apex} A"),
+    )
+    assert not {"lb", "address"} & zone["fields"].keys()
+    assert (zone["fields"]["event"], zone["fields"]["server"]) == ("not-published", "192.0.2.53")
+    assert name["fields"]["lb"] == apex
