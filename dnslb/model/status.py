@@ -31,6 +31,8 @@ DRIFT_RESTORED = "drift-restored"
 """The kind of the attention row about a foreign edit that the leader put right."""
 NO_PROVIDER = "no-provider"
 """The kind of the attention row that says that nothing is published."""
+NOT_READY = "not-ready"
+"""The kind of the alert about names that could not fail over."""
 MORE = "more"
 """The subject of the attention row that stands for those of its kind that are not listed."""
 LoadBalancerState = Literal["healthy", "degraded", "down", "unknown"]

@@ -278,7 +278,7 @@ def of_zone(zone: Zone, provider: str, now: Now) -> list[Attention]:
         )
     if trouble.failures > 1:
         text += f" (failed {trouble.failures} times)"
-    return [Attention.new(_severity(trouble.since_wall, now), "zone-error", zone.name, text, _SYNC)]
+    return [Attention.new(_severity([trouble], now), "zone-error", zone.name, text, _SYNC)]
 
 
 def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> list[Attention]:
@@ -289,7 +289,7 @@ def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> 
             oldest = next(iter(zones.values()))
             where = f" at {provider}" if provider else ""
             text = f"{len(zones)} zones{where} cannot be read or written: {oldest.error}"
-            severity = _severity(oldest.since_wall, now)
+            severity = _severity([oldest], now)
             rows.append(Attention.new(severity, ZONE_ERRORS, called(provider), text, _SYNC))
     return rows
 
@@ -340,18 +340,19 @@ def of_unasked(
         alike.setdefault((trouble.error, settings.provider_of(name).name), []).append(name)
     rows = []
     for (error, provider), names in alike.items():
-        since_wall = min(troubles[name].since_wall for name in names)
+        severity = _severity((troubles[name] for name in names), now)
         where = f"at {provider}" if provider else "there"
         text = f"{messages.listed(names, 3)}: nothing is read or written {where}: {error}"
-        rows.append(
-            Attention.new(_severity(since_wall, now), "zone-unknown", names[0], text, _SYNC)
-        )
+        rows.append(Attention.new(severity, "zone-unknown", names[0], text, _SYNC))
     return rows
 
 
-def _severity(since_wall: float, now: Now) -> Severity:
-    """Of a provider's failure: the longer it lasts, the worse."""
-    return "critical" if now.wall - since_wall >= _ZONE_CRITICAL_AFTER_S else "warning"
+def _severity(troubles: Iterable[FailureStreak], now: Now) -> Severity:
+    """Return the severity of provider failures: critical if they last, or if one is a refusal."""
+    is_critical = any(
+        one.is_refusal or now.wall - one.since_wall >= _ZONE_CRITICAL_AFTER_S for one in troubles
+    )
+    return "critical" if is_critical else "warning"
 
 
 def of_released(names: Iterable[str], operator: OperatorState, zones: Zones) -> list[Attention]:
@@ -474,7 +475,7 @@ def cname(name: str, target: str) -> Attention:
     """No address may stand beside a CNAME (RFC 1034 3.6.2), and replacing a foreign one is
     refused."""
     return Attention.new(
-        "warning",
+        "critical",
         "cname",
         name,
         f"{name} is a CNAME to {target}; no address may stand beside it, so it is left alone",

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from itertools import chain, islice
 
-from dnslb.decide.people import attention
+from dnslb.decide.people import attention, readiness
 from dnslb.decide.people.history import ChangeHistory
 from dnslb.decide.people.outages import DeathBook
 from dnslb.decide.zones.quarantine import FailureStreak
@@ -33,6 +33,7 @@ class AttentionList:
         self._failing: dict[str, dict[str, FailureStreak]] = {}
         """Zones by provider, the oldest trouble first."""
         self._deaths = DeathBook()
+        self._unready = readiness.ReadinessAlerts()
         self._questions_basis: object = None
         self._questions: list[Attention] = []
         self._outages_basis: object = None
@@ -75,6 +76,7 @@ class AttentionList:
             if provider.unverified is None:
                 rows += attention.of_publication(zone, provider.kind)
             rows += planned
+        rows += self._unready.alerts(name, zone, settings)
         self._zones.put(name, rows)
 
     def update(

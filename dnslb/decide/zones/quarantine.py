@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from dnslb.model.instant import Now
+from dnslb.model.readiness import Blocker
 from dnslb.model.records import Change, Failure, RRsetKey
 
 _BACKOFF_S = 0.5
@@ -58,12 +59,17 @@ class FailureStreak:
     error: str
     since_wall: float
     last_wall: float
+    is_refusal: bool = False
+    """Whether the last one was a refusal, which waiting does not end."""
 
 
 def add_failure(before: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
-    if before is None:
-        return FailureStreak(1, failure.sentence, now.wall, now.wall)
-    return FailureStreak(before.failures + 1, failure.sentence, before.since_wall, now.wall)
+    failures, since_wall = (
+        (1, now.wall) if before is None else (before.failures + 1, before.since_wall)
+    )
+    return FailureStreak(
+        failures, failure.sentence, since_wall, now.wall, failure.kind == "refused"
+    )
 
 
 class _Refused(NamedTuple):
@@ -93,6 +99,9 @@ class Quarantine:
     The search begins at once if the provider has accepted something here since the last one. Else
     the cause is probably not one of the RRsets, such as a wrong password, and the zone waits first.
 
+    RRsets that failed the readiness check need no search. They are still tried, since the check may
+    be out of date, but alone and after all others, and one refusal makes all of them wait.
+
     ``_at_most``: how many RRsets may go out together during the search; else None.
     """
 
@@ -101,13 +110,30 @@ class Quarantine:
         self._has_accepted = False
         self._at_most: int | None = None
         self._refused: dict[RRsetKey, _Refused] = {}
+        self._blockers: Mapping[RRsetKey, Blocker] = {}
+        self._disproved: set[Blocker] = set()
+        """Blockers in spite of which a write succeeded; their RRsets go out like any other."""
+        self._blocked_until_mono = float("-inf")
+
+    def note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
+        """Use a new result of the readiness check. If a blocker is gone, all back-off ends."""
+        if not self._blockers.keys() <= blockers.keys():
+            self.retry()
+        self._blockers = blockers
+        if self._disproved:
+            self._disproved.intersection_update(blockers.values())
+
+    def _blockers_of(self, changes: Iterable[Change]) -> set[Blocker]:
+        found = (self._blockers.get(change.key) for change in changes)
+        return {one for one in found if one is not None and one not in self._disproved}
 
     def select(self, changes: Sequence[Change], now: Now) -> list[Change]:
         """Which of these go out now: all that are not set aside; else one that may be tried again,
         alone."""
         units = _units(changes)
         self.keep(units)
-        sound = sorted(unit for unit in units if unit not in self._refused)
+        blocked = {u for u in units if self._blockers_of(units[u])} if self._blockers else set()
+        sound = sorted(unit for unit in units.keys() - blocked if unit not in self._refused)
         if self._is_split:
             rtype = min((unit.rtype for unit in sound), default="")
             sound = [unit for unit in sound if unit.rtype == rtype]
@@ -117,11 +143,16 @@ class Quarantine:
             # Among thousands of additions the search takes a dozen writes.
             sound = [u for u in sound if any(change.withdrawn for change in units[u])] or sound
         due = [u for u, refused in self._refused.items() if refused.not_before_mono <= now.mono]
+        if now.mono < self._blocked_until_mono:
+            due = [unit for unit in due if unit not in blocked]
+        else:
+            due += blocked - self._refused.keys()
         chosen = sound[: self._at_most] or sorted(due, key=self._last_tried)[:1]
         return [change for unit in chosen for change in units[unit]]
 
     def _last_tried(self, unit: RRsetKey) -> tuple[float, RRsetKey]:
-        return self._refused[unit].trouble.last_wall, unit
+        refused = self._refused.get(unit)
+        return float("-inf") if refused is None else refused.trouble.last_wall, unit
 
     def record_refusal(self, changes: Collection[Change], failure: Failure, now: Now) -> bool:
         """Returns whether the zone may go on at once: the refused RRset is known, or is searched
@@ -140,6 +171,8 @@ class Quarantine:
         trouble = add_failure(before.trouble if before else None, failure, now)
         wait_s = backoff_s(trouble.failures, failure)
         self._refused[unit] = _Refused(trouble, now.mono + wait_s)
+        if self._blockers_of(changes):
+            self._blocked_until_mono = now.mono + wait_s
         if failure.refused_s_max is not None:
             # One is enough to find out whether the cause is gone; each has its turn.
             next_mono = now.mono + min(wait_s, REFUSED_S_MAX / len(self._refused))
@@ -150,6 +183,8 @@ class Quarantine:
     def record_success(self, changes: Collection[Change]) -> None:
         """What made the provider refuse one RRset may have kept others back, too."""
         self._has_accepted = True
+        if self._blockers:
+            self._disproved |= self._blockers_of(changes)
         units = _units(changes)
         if self._refused.keys() & units.keys():
             self.keep(self._refused.keys() - units.keys())
@@ -158,18 +193,20 @@ class Quarantine:
     def keep(self, units: Collection[RRsetKey]) -> None:
         """Forgets all but these: nothing else has to be changed any more."""
         if not units:
-            self._is_split = False
+            self._is_split, self._blocked_until_mono = False, float("-inf")
         for unit in self._refused.keys() - set(units):
             del self._refused[unit]
 
     def retry(self) -> None:
         """The cause may be gone: all may be tried again at once."""
+        self._blocked_until_mono = float("-inf")
         for unit, refused in self._refused.items():
             self._refused[unit] = refused._replace(not_before_mono=float("-inf"))
 
     def next_due(self, mono: float) -> float:
         """When the next one may be tried again."""
         due = [refused.not_before_mono for refused in self._refused.values()]
+        due.append(self._blocked_until_mono)
         return min((at for at in due if at > mono), default=float("inf"))
 
     @property

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Set as AbstractSet
 from dataclasses import dataclass, field
 
 from dnslb.decide.events import Action, FindZones, ReadZone, TakeFence
-from dnslb.decide.zones.quarantine import FailureStreak, add_failure, backoff_s
+from dnslb.decide.zones.quarantine import FailureStreak, add_failure, backoff_s, doubled_s
 from dnslb.decide.zones.schedule import NEVER, Backlog, Schedule
 from dnslb.decide.zones.zone import Zone
 from dnslb.model.instant import Now
@@ -101,13 +101,24 @@ class Zones:
 
     def end_pass(self, mono: float) -> None:
         """All ``news`` have been looked at."""
-        settings = self._settings
-        download_s, upload_s = settings.download_interval_s, settings.upload_interval_s
+        upload_s = self._settings.upload_interval_s
         for name in self.news:
             zone = self.by_name.get(name)
-            due = float("inf") if zone is None else zone.next_due(download_s, upload_s, mono)
+            due = NEVER if zone is None else zone.next_due(self._download_s(zone), upload_s, mono)
             self._due.put(name, due)
         self.news.clear()
+
+    def _download_s(self, zone: Zone) -> float:
+        """Return the time between two readings of a zone.
+
+        Where reading is cheap, a failed readiness check is repeated sooner: a corrected permission
+        changes no record, so nothing else would clear the alert.
+        """
+        interval_s = self._settings.download_interval_s
+        if not zone.blockers:
+            return interval_s
+        first_s = self._settings.provider_of(zone.name).capabilities.refused_s_max
+        return doubled_s(zone.blocked_readings, first_s or interval_s, interval_s)
 
     def want(self, names: Iterable[str]) -> None:
         """Sets the owner names whose zones are needed; others are forgotten."""
@@ -316,7 +327,7 @@ class Zones:
                     # The marker may not have room for all: names without a configuration go first.
                     names = sorted(members, key=lambda one: (one in settings.by_name, one))
                     actions.append(TakeFence(name, token, tuple(names)))
-            elif zone.needs_reading(members, settings.download_interval_s, now.mono):
+            elif zone.needs_reading(members, self._download_s(zone), now.mono):
                 scan = not (zone.touched or zone.is_unread(members))
                 zone.begin_reading()
                 actions.append(ReadZone(name, frozenset(members), scan))

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from dnslb.decide.zones.quarantine import FailureStreak, Quarantine, add_failure, backoff_s
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
+from dnslb.model.readiness import Blocker
 from dnslb.model.records import (
     PAUSE_S_MAX,
     Change,
@@ -99,6 +100,10 @@ class Zone:
     came_from: dict[str, str] = field(default_factory=dict)
     missing: bool = False
     serial_fell: bool = False
+    blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
+    """The result of the last readiness check; the same object until it changes."""
+    blocked_readings: int = 0
+    """How many readings in a row had blockers."""
 
     def on_lease_acquired(self, read_after_mono: float) -> None:
         """Everything is read anew, not before this instant. A reading that is under way may be
@@ -115,6 +120,7 @@ class Zone:
         self.lagging, self.unasked, self.answered, self.silent = (), (), (), False
         self.told_overdue = frozenset()
         self.quarantine.keep(())
+        self._note_blockers({})
 
     def touch(self) -> None:
         """The zone may have changed: it is read again at once, even if the last attempt failed.
@@ -135,6 +141,7 @@ class Zone:
         self.unanswered = {key: sent for key, sent in self.unanswered.items() if key.name != name}
         self.cnames.pop(name, None)
         self.hidden -= {name}
+        self._note_blockers({k: one for k, one in self.blockers.items() if k.name != name})
         self.came_from.pop(name, None)
         self.revision += 1
 
@@ -188,6 +195,7 @@ class Zone:
         self.names_read = reading.names
         self.basis = reading.basis
         self.serial_fell = reading.serial_fell
+        self._note_blockers(reading.blockers)
         self.read_mono, self.read_wall = now.mono, now.wall
         self.reading = False
         self.came_from.clear()
@@ -195,6 +203,12 @@ class Zone:
         self.stale = now.mono < self.read_after_mono
         self.read_trouble = None
         return True
+
+    def _note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
+        self.blocked_readings = self.blocked_readings + 1 if blockers else 0
+        if blockers != self.blockers:
+            self.blockers = blockers
+            self.quarantine.note_blockers(blockers)
 
     def record_receipt(self, plan: Plan, receipt: Receipt, now: Now) -> None:
         """The provider accepted the plan."""

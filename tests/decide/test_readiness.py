@@ -1,0 +1,165 @@
+"""What the controller makes of the readiness check: alerts, and writes that block no other name."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tests.build.decide import LeaseChanged, SettingsChanged, WriteEnded
+from tests.build.model import (
+    Blocker,
+    Capabilities,
+    Failure,
+    Plan,
+    RRsetKey,
+    WriteOutcome,
+    ZoneReading,
+)
+from tests.decide.world import World, balancer, settings
+
+NAMES = [f"w{i:02}.example.org" for i in range(20)]
+INCLUDED = Blocker("its records are in an included file", "move them to the zone file")
+
+
+class Blocking(World):
+    """A provider that reports ``blockers``, and refuses those names if ``refuses`` is set."""
+
+    blockers: dict[str, Blocker]
+    refuses = True
+    attempts = 0
+    readings = 0
+
+    def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
+        self.readings += 1
+        reading = super()._read(zone, names)
+        found = {RRsetKey(name, "A"): one for name, one in self.blockers.items() if name in names}
+        return reading if isinstance(reading, Failure) else replace(reading, blockers=found)
+
+    def _write(self, plan: Plan) -> WriteEnded:
+        self.attempts += 1
+        if self.refuses and any(change.key.name in self.blockers for change in plan.changes):
+            return WriteEnded(WriteOutcome(plan, Failure("refused", "not allowed")))
+        return super()._write(plan)
+
+    def alerts(self) -> list[tuple[str, str, str]]:
+        rows = (row for row in self.status.attention if row.kind == "not-ready")
+        return [(row.severity, row.sentence, row.next) for row in rows]
+
+    def fail_one_endpoint_of_each(self) -> None:
+        self.vote_all({pair(i)[0]: "down" for i in range(len(NAMES))})
+
+    def not_failed_over(self) -> list[str]:
+        return [name for name in NAMES if len(self.dns(name)) == 2]
+
+
+def pair(i: int) -> list[str]:
+    return [f"192.0.2.{2 * i}", f"192.0.2.{2 * i + 1}"]
+
+
+def started(blockers: dict[str, Blocker], **options: object) -> Blocking:
+    """DNS is as configured, so nothing has to be written."""
+    world = Blocking(settings(*[balancer(n, *pair(i)) for i, n in enumerate(NAMES)], **options))
+    world.blockers = blockers
+    for i, name in enumerate(NAMES):
+        world.publish(name, *pair(i))
+    world.start(lease=not world.settings.dry_run)
+    world.vote_all("up")
+    world.wait(5)
+    assert world.attempts == 0
+    return world
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_blocked_name_is_critical_before_any_failure(dry_run: bool) -> None:
+    world = started({NAMES[3]: INCLUDED}, dry_run=dry_run)
+    sentence = f"{NAMES[3]} cannot fail over: {INCLUDED.cause}"
+    assert world.alerts() == [("critical", sentence, INCLUDED.fix)]
+
+
+def test_names_with_one_cause_share_one_alert() -> None:
+    ((_, sentence, _),) = started(dict.fromkeys(NAMES, INCLUDED)).alerts()
+    assert sentence.startswith(f"{', '.join(NAMES[:3])} and 17 more cannot fail over")
+
+
+def test_number_of_alerts_for_a_zone_is_limited() -> None:
+    alerts = started({name: Blocker(f"{name} is odd") for name in NAMES}).alerts()
+    assert len(alerts) == 11
+    assert any("and 7 more in zone example.org" in sentence for _, sentence, _ in alerts)
+
+
+def test_alert_resolves_with_the_next_reading() -> None:
+    world = started({NAMES[3]: INCLUDED})
+    world.blockers = {}
+    world.command("sync")
+    assert world.alerts() == []
+
+
+def test_alert_resolves_when_the_name_leaves_the_configuration() -> None:
+    world = started({NAMES[0]: INCLUDED})
+    rest = replace(world.settings, loadbalancers=world.settings.loadbalancers[1:])
+    world.feed(SettingsChanged(rest))
+    assert world.alerts() == []
+
+
+def test_alert_ends_with_the_lease() -> None:
+    world = started({NAMES[0]: INCLUDED})
+    world.feed(LeaseChanged(None))
+    assert world.alerts() == []
+
+
+def test_failed_check_is_repeated_sooner_only_where_reading_is_cheap() -> None:
+    cheap = started({NAMES[0]: INCLUDED}, capabilities=Capabilities(refused_s_max=10.0))
+    costly = started({NAMES[0]: INCLUDED})
+    for world in (cheap, costly):
+        world.blockers = {}
+        world.wait(60)
+    assert (cheap.alerts(), cheap.readings) == ([], 2)
+    assert (len(costly.alerts()), costly.readings) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    "blocked", [NAMES[:1], NAMES[7:8], NAMES[:-1]], ids=["first", "one", "most"]
+)
+def test_blocked_names_do_not_delay_the_others(blocked: list[str]) -> None:
+    world = started(dict.fromkeys(blocked, INCLUDED))
+    world.fail_one_endpoint_of_each()
+    world.wait(3)
+    assert world.not_failed_over() == blocked
+    assert (len(world.applied), world.attempts) == (1, 2)
+
+
+def test_blocked_names_share_one_back_off() -> None:
+    world = started(dict.fromkeys(NAMES, INCLUDED))
+    world.fail_one_endpoint_of_each()
+    world.wait(95)
+    assert 3 <= world.attempts <= 5
+
+
+def test_withdrawals_go_out_as_soon_as_the_blocker_is_gone() -> None:
+    world = started(dict.fromkeys(NAMES, INCLUDED))
+    world.fail_one_endpoint_of_each()
+    world.wait(3)
+    world.blockers = {}
+    world.command("sync")
+    world.wait(1)
+    assert world.not_failed_over() == []
+
+
+def test_outdated_blocker_does_not_prevent_a_failover() -> None:
+    world = started(dict.fromkeys(NAMES, INCLUDED))
+    world.refuses = False
+    world.fail_one_endpoint_of_each()
+    world.wait(3)
+    assert world.not_failed_over() == []
+    assert world.attempts == 2
+
+
+@pytest.mark.parametrize(("kind", "severity"), [("refused", "critical"), ("temporary", "warning")])
+def test_refused_marker_is_critical_at_once(kind: str, severity: str) -> None:
+    marked = Capabilities(marked=True)
+    world = World(settings(balancer(NAMES[0], *pair(0)), capabilities=marked))
+    world.fail_fence.append(Failure(kind, "the marker was not written"))  # type: ignore[arg-type]
+    world.start()
+    (row,) = [row for row in world.status.attention if row.kind == "zone-error"]
+    assert row.severity == severity
