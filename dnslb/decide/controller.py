@@ -54,6 +54,7 @@ from dnslb.decide.state.elsewhere import changes_between
 from dnslb.decide.state.found import FoundEndpoints
 from dnslb.decide.state.learning import Learning
 from dnslb.decide.state.places import Relocation
+from dnslb.decide.state.rejections import lapsed_rejections
 from dnslb.decide.state.store import CommandResult, Store
 from dnslb.decide.votes import Agents, VoteCount
 from dnslb.decide.write import StepContext, Writer
@@ -242,11 +243,13 @@ class Controller:
 
     def _on_committed(self, event: Committed, now: Now) -> None:
         ticket, state = event.ticket, event.state
-        before, after = self._store.operator.overrides, state.operator.overrides
+        before = self._store.operator.overrides
+        result = self._store.committed(ticket, state, now)
+        after = self._store.operator.overrides
         changed = {k for k in {*before, *after} if before.get(k) != after.get(k)}
         names = {lb for lb, _ in changed}
         self._evaluate_soon(self._balancers if ANY_SCOPE in names else names)
-        self._on_commit_ended(self._store.committed(ticket, state, now), now)
+        self._on_commit_ended(result, now)
         self._found.ended(ticket)
         learned = self._learning.committed(ticket)
         for name, sentence in islice(learned.items(), _TURNS_LOGGED_MAX):
@@ -425,17 +428,36 @@ class Controller:
     # ------------------------------------------------------------------- operators' commands
 
     def _on_command(self, event: CommandGiven, now: Now) -> None:
-        """A command that changes stored state is answered when that is durable, never before."""
+        """A command that changes stored state takes effect, is logged and is answered when that is
+        durable, never before."""
         command = event.command
         try:
             if self._settings.dry_run:
                 raise CommandRefused("this is a dry run: nothing is steered here")
             if self._lease is None:
                 raise CommandRefused("this instance does not lead; ask the one that does")
+            if command.kind == "release" and not self._store.is_ready:
+                raise CommandRefused("this instance is still taking over as leader; try again")
             accepted = judge(command, self._live_state(), now)
         except CommandRefused as e:
             self._journal.log("refused", f"{command.kind} by {command.by}: {e}", now)
             self._actions.append(Answer(event.ticket, False, str(e)))
+            return
+        if accepted.changes or accepted.forget:
+            flapped = (self._balancers[name] for name in self._flapped)
+            commit = self._store.propose_command(event.ticket, command, accepted, flapped, now)
+            self._actions.append(commit)
+        else:
+            self._finish_command(CommandResult(event.ticket, command, accepted, None), now)
+
+    def _finish_command(self, result: CommandResult, now: Now) -> None:
+        """Answer a command and log its outcome. If it was stored, apply its other effects."""
+        command, accepted, answer = result.command, result.accepted, _answer(result)
+        self._actions.append(answer)
+        if not answer.ok:
+            kind = "unconfirmed" if result.uncertain else "refused"
+            words = " ".join((command.kind, *command.subjects))
+            self._journal.log(kind, f"{words} by {command.by}: {answer.sentence}", now)
             return
         text = f"{command.by}: {accepted.sentence}"
         self._journal.log("command", text, now, reason=command.reason, by=command.by)
@@ -445,14 +467,10 @@ class Controller:
         if command.kind == "release":
             given_up = (*self._given_up, *accepted.lbs, *accepted.forget)
             self._given_up = given_up[-_GIVEN_UP_MAX:]
-        decisions = self._store.decisions
-        for key in [k for k in decisions.owned if k.name in accepted.forget]:
-            decisions.remember(key, None)
-        if accepted.changes:
-            self._actions.append(self._store.propose_command(event.ticket, accepted))
-        else:
-            self._actions.append(_answer(CommandResult(event.ticket, accepted, None)))
         if accepted.forget:
+            decisions = self._store.decisions
+            for key in [k for k in decisions.owned if k.name in accepted.forget]:
+                decisions.remember(key, None)
             self._want_zones()
 
     def _live_state(self) -> LiveState:
@@ -473,7 +491,7 @@ class Controller:
             self._on_state_replaced(now)
         if result is not None:
             self._evaluate_soon(result.accepted.lbs)
-            self._actions.append(_answer(result))
+            self._finish_command(result, now)
 
     # ---------------------------------------------------------- configuration, state and lease
 
@@ -509,7 +527,7 @@ class Controller:
         yield from self._renew_balancers(is_alike=is_alike)
         self._votes = None
         self._writer.configure(settings, leads=self._lease is not None)
-        self._store.assume_first_orders(settings, now)
+        self._evaluate_soon(self._store.use_settings(settings))
         self._restore_flaps(now)
         yield
         self._want_zones()
@@ -578,7 +596,7 @@ class Controller:
         """The stored state was loaded or taken over, so everything is evaluated again."""
         if self._store.decisions.settings.naming != self._settings.naming:
             run(self._configure(self._configured, now))
-        self._store.assume_first_orders(self._settings, now)
+        self._store.use_settings(self._settings)
         self._restore_flaps(now)
         self._want_zones()
         self._to_evaluate.add(self._balancers)
@@ -710,8 +728,11 @@ class Controller:
         if leads:
             self._actions += self._found.propose(self._configured, self._store, now)
             self._actions += self._learning.propose(self._store, now)
-            held = self._writer.history.held
-            self._actions += self._store.upkeep(held, self._zones, self._settings, now)
+            operator, guard = self._store.operator, self._store.decisions.guard
+            lapsed = lapsed_rejections(
+                operator, self._writer, guard, self._to_evaluate, self._context(now)
+            )
+            self._actions += self._store.upkeep(lapsed, now)
         return is_behind
 
     def _context(self, now: Now) -> StepContext:
@@ -765,7 +786,7 @@ def _without_names(settings: Settings) -> Settings:
 
 def _answer(result: CommandResult) -> Answer:
     """In force, or not done and why, or unknown."""
-    ticket, accepted, error, uncertain = result
+    ticket, _, accepted, error, uncertain = result
     if error is not None and uncertain:
         return Answer(ticket, False, error)
     if error is not None:

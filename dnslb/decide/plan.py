@@ -411,7 +411,8 @@ class Planner:
         decisions = inputs.decisions
         for name, approval in inputs.operator.deletions.items():
             owned = {k: o for k, o in decisions.owned.items() if k.name == name}
-            if not owned or name in inputs.settings.by_name:
+            # Records that were written at another place may still turn out to be ours here.
+            if name in inputs.settings.by_name or not (owned or name in decisions.names()):
                 out.deleted_names.append(name)
                 continue
             if name not in zone.names_read or name in zone.hidden:

@@ -171,6 +171,16 @@ class Writer:
         is_durable = oldest is not None and oldest.version <= self._store.decisions.committed
         return bool(self._to_plan or self._judged) or is_durable
 
+    def has_planned(self, name: str) -> bool:
+        """Return whether a load balancer was compared with DNS since its last evaluation."""
+        zone = self._zones.by_name.get(self._zones.of_owner.get(name, ""))
+        if zone is None or not self._zones.is_readable(zone):
+            return False
+        if name not in zone.names_read or name in zone.hidden:
+            return False
+        waiting = (self._to_plan, self._incomplete, self._asked, self._judged)
+        return not any(zone.name in zones for zones in waiting)
+
     def plan(
         self, evaluated: Iterable[str], unevaluated: Backlog, context: StepContext
     ) -> Generator[None, None, list[Action]]:
@@ -583,6 +593,8 @@ class Writer:
         current = self.history.held
         for id_ in sorted(current.keys() - self._held_logged):
             question = current[id_]
+            if question.dropped_by is not None:
+                continue
             text = f"held {id_}: {question.change.reason}"
             addresses = messages.listed(sorted(question.addresses))
             self._journal.log("held", text, now, id=id_, addresses=addresses)

@@ -48,6 +48,9 @@ class Override:
     by: str
     created_wall: float
     expires_wall: float | None = None
+    decided_for: tuple[str, ...] = ()
+    """The providers ("" if unnamed) for which it is decided whether the override applies. Any other
+    provider of this DNS name inherits it. Empty if a release before 0.4.0 stored it."""
 
     @property
     def key(self) -> tuple[str, str]:
@@ -82,11 +85,15 @@ def scopes_over(provider: str, *names: str | None) -> list[str]:
 
 @dataclass(frozen=True, slots=True)
 class Approval:
-    """A person approved exactly the held change with this id."""
+    """An operator's decision on exactly the held change with this id: approval or rejection."""
 
     held_id: str
     by: str
     created_wall: float
+    lb: str = ""
+    """The load balancer of a rejected change. Empty if a release before 0.4.0 stored it."""
+    kind: str = ""
+    """Why a rejected change was held, such as "first-contact". Set together with ``lb``."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -224,20 +224,71 @@ def test_an_address_that_was_not_drained_with_its_server_is_published_where_it_j
     assert drained == {(f"{WWW}@in", "fd00::1"), (f"{WWW}@new", "fd00::1")}
 
 
-@pytest.mark.parametrize("leave", [reload, restart, hand_over])
-def test_a_provider_that_returns_gets_the_drains_given_while_it_was_away(leave: Change) -> None:
+each_way_out = pytest.mark.parametrize("leave", [reload, restart, hand_over])
+
+
+@each_way_out
+@each_change
+def test_a_provider_that_returns_gets_the_drains_given_while_it_was_away(
+    leave: Change, change: Change
+) -> None:
     world = run(started(OUT, IN), ALL[0])
     world = run(leave(world, OUT), ALL[0])
     assert world.command("drain", ALL[0]).ok
-    world = run(reload(run(world), OUT, IN))
+    run(world).applied.clear()
+    world = run(change(world, OUT, IN))
     assert (world.dns(f"{WWW}@out"), world.dns(f"{WWW}@in")) == (ALL[1:], ALL[1:])
+    assert not world.applied
+    assert {lb for lb, _ in world.state.operator.overrides} == {f"{WWW}@out", f"{WWW}@in"}
 
 
-def test_a_provider_that_returns_does_not_get_drains_that_left_it_out() -> None:
+@each_way_out
+@each_change
+def test_a_provider_that_returns_does_not_get_drains_that_left_it_out(
+    leave: Change, change: Change
+) -> None:
     world = started(OUT, IN)
     assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
-    world = run(reload(run(reload(run(world), OUT)), OUT, IN))
+    world = run(change(run(leave(run(world), OUT)), OUT, IN))
     assert (world.dns(f"{WWW}@out"), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+
+
+@each_change
+def test_newer_drain_replaces_the_force_up_of_a_provider_that_was_removed(change: Change) -> None:
+    world = started(OUT, IN)
+    assert world.command("force-up", ALL[0]).ok
+    assert run(reload(world, OUT)).command("drain", ALL[0]).ok
+    assert run(change(world, OUT, IN)).dns(f"{WWW}@in") == ALL[1:]
+
+
+@each_change
+def test_cleared_drain_is_not_inherited_again_before_the_first_write(change: Change) -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.publish(f"{WWW}@in", "198.51.100.9")
+    assert run(reload(world, OUT, IN)).command("clear", ALL[0], lb=f"{WWW}@in").ok
+    assert [lb for lb, _ in run(change(world, OUT, IN)).state.operator.overrides] == [WWW]
+
+
+def test_inherited_drain_can_be_cleared_before_it_is_stored() -> None:
+    world = started(OUT)
+    assert world.command("drain", ALL[0]).ok
+    world.fail_commit.extend(["the disk is full"])
+    assert reload(world, OUT, IN).command("clear", ALL[0], lb=f"{WWW}@in").ok
+    assert (run(world).dns(WWW), world.dns(f"{WWW}@in")) == (ALL[1:], ALL)
+
+
+@pytest.mark.parametrize(("tables", "inside"), [((OUT,), ALL[1:]), ((OUT, IN), ALL)])
+def test_drain_of_an_older_release_extends_only_to_a_provider_absent_at_the_upgrade(
+    tables: tuple[ProviderSettings, ...], inside: tuple[str, ...]
+) -> None:
+    world = started(OUT, IN)
+    assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
+    operator = world.state.operator
+    overrides = {key: replace(one, decided_for=()) for key, one in operator.overrides.items()}
+    world.state = replace(world.state, operator=replace(operator, overrides=overrides))
+    world = run(restart(run(restart(world, *tables)), OUT, IN))
+    assert world.dns(f"{WWW}@in") == inside
 
 
 def test_the_step_for_a_forgotten_order_ends_it_at_one_provider() -> None:

@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
 from dnslb.decide.endpoint import Balancer, override_of, pause_on
 from dnslb.decide.people import messages
 from dnslb.decide.people.questions import Question
+from dnslb.decide.state.newcomers import providers_by_name
 from dnslb.errors import CommandRefused, InvalidValue
 from dnslb.model.checkpoint import Owned, Precedent, PutInForce, RecordWays, StateChange
 from dnslb.model.draining import rest_of
@@ -167,22 +168,36 @@ def _targets(command: Command, live: LiveState) -> list[Target]:
 
 
 def _override(command: Command, kind: OverrideKind, live: LiveState, now: Now) -> Accepted:
-    reason = _reason(command)
+    _reason(command)
     found = _targets(command, live)
     if (site := site_in(command.subjects[0])) is not None:
-        return _override_site(command, kind, reason, site, found, now)
+        return _override_site(command, kind, site, found, live, now)
     if len(live.operator.overrides) + len(found) > _OVERRIDES_MAX:
         raise CommandRefused(f"more than {_OVERRIDES_MAX} overrides; clear some first")
     if kind == "drain":
         _check_drains(found, command.insist, live)
     called = dict(_called(balancer, endpoint) for balancer, endpoint in found)
-    overrides = tuple(
-        Override(lb, subject, kind, reason, command.by, now.wall, command.expires_wall)
-        for lb, subject in called
-    )
+    overrides = _overrides(command, kind, called, live, now)
     labels = messages.listed([f"{spoken} in {lb}" for (lb, _), spoken in called.items()])
     sentence = f"{labels} {messages.are(called)} {messages.DONE[kind]}{_until(command)}"
     return Accepted((SetOverrides(overrides),), sentence, *_concerned(found))
+
+
+def _overrides(
+    command: Command,
+    kind: OverrideKind,
+    keys: Collection[tuple[str, str]],
+    live: LiveState,
+    now: Now,
+) -> tuple[Override, ...]:
+    """Build an override for each (load balancer, subject), noting the providers of its name."""
+    reason, until = _reason(command), command.expires_wall
+    found = providers_by_name(live.settings, (lb for lb, _ in keys))
+    providers = {name: tuple(sorted(present)) for name, present in found.items()}
+    return tuple(
+        Override(lb, subject, kind, reason, command.by, now.wall, until, providers[plain_name(lb)])
+        for lb, subject in keys
+    )
 
 
 def _called(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], str]:
@@ -194,7 +209,7 @@ def _called(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], st
 
 
 def _override_site(
-    command: Command, kind: OverrideKind, reason: str, site: str, found: list[Target], now: Now
+    command: Command, kind: OverrideKind, site: str, found: list[Target], live: LiveState, now: Now
 ) -> Accepted:
     """One order for all endpoints of a site, also for those that are configured later."""
     leaving = _by_balancer(found)
@@ -211,11 +226,8 @@ def _override_site(
                 f"{messages.listed(few)} would keep fewer living addresses than min-published; "
                 "--yes drains the site all the same"
             )
-    subject, until = to_subject(site), command.expires_wall
-    orders = tuple(
-        Override(lb, subject, kind, reason, command.by, now.wall, until)
-        for lb in lbs or [ANY_SCOPE]
-    )
+    keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
+    orders = _overrides(command, kind, keys, live, now)
     size = f"{messages.plural(len(found), 'endpoint')} of {messages.plural(len(leaving), 'name')}"
     where = f" in {messages.listed(lbs)}" if lbs else ""
     sentence = f"site {site}{where} ({size}) is {messages.DONE[kind]}{_until(command)}"
@@ -510,7 +522,7 @@ def _spoken(held: Question, *, is_approved: bool = False) -> str:
 
 def _drop(command: Command, live: LiveState, now: Now) -> Accepted:
     found = _held(command, live)
-    drops = tuple(Approval(h.id, command.by, now.wall) for h in found)
+    drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in found)
     names = messages.listed([_spoken(h) for h in found])
     return Accepted((Drop(drops),), f"left as it is in DNS: {names}")
 

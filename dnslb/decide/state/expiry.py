@@ -19,6 +19,8 @@ JUMP_S_MIN = 10.0
 _TOLERANCE_S = 1.0
 
 Order = Override | Pause
+_Period = tuple[float, float]
+"""When an order was given and when it expires. Its copies at other providers share the period."""
 
 
 class OrderEnds:
@@ -28,7 +30,7 @@ class OrderEnds:
         self._last: Now | None = None
         self._steady_boot = 0.0
         self._operator = OperatorState()
-        self._ends_boot: dict[Order, float] = {}
+        self._ends_boot: dict[_Period, float] = {}
 
     def look(self, now: Now) -> float:
         """Returns by how many seconds somebody has set the wall clock since the last step; 0 if
@@ -46,23 +48,22 @@ class OrderEnds:
         before, self._operator = self._operator, operator
         if operator.overrides is before.overrides and operator.pauses is before.pauses:
             return
-        known, orders = set(_with_end(before)), set(_with_end(operator))
+        known, orders = set(_periods(before)), set(_periods(operator))
         self._ends_boot = {one: at for one, at in self._ends_boot.items() if one in orders}
-        for order in orders - known if not first else ():
-            assert order.expires_wall is not None
-            given_s, left_s = order.expires_wall - order.created_wall, order.expires_wall - now.wall
+        for created_wall, expires_wall in orders - known if not first else ():
+            given_s, left_s = expires_wall - created_wall, expires_wall - now.wall
             # Another member's clock may have given it, and one of the two can be wrong.
             lasts_s = left_s if 0 < left_s < given_s else given_s
-            self._ends_boot[order] = now.boot + lasts_s - _TOLERANCE_S
+            self._ends_boot[created_wall, expires_wall] = now.boot + lasts_s - _TOLERANCE_S
 
     def left_s(self, order: Order, now: Now) -> float | None:
         """Seconds until it ends, if nobody sets the clock; None: it has no end."""
         if order.expires_wall is None:
             return None
-        at_boot = self._ends_boot.get(order, self._steady_boot)
+        at_boot = self._ends_boot.get((order.created_wall, order.expires_wall), self._steady_boot)
         return max(order.expires_wall - now.wall, at_boot - now.boot, 0.0)
 
 
-def _with_end(operator: OperatorState) -> Iterator[Order]:
+def _periods(operator: OperatorState) -> Iterator[_Period]:
     orders: list[Order] = [*operator.overrides.values(), *operator.pauses.values()]
-    return (order for order in orders if order.expires_wall is not None)
+    return ((one.created_wall, one.expires_wall) for one in orders if one.expires_wall is not None)

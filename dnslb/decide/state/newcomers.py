@@ -1,106 +1,99 @@
-"""A provider that joins a zone must not publish a server that an operator has taken out.
+"""Extends drains and force-downs to providers that were not configured when they were given.
 
-So a name of which nothing is ours yet begins with the drains and force-downs that the same
-servers have under this name at other providers, also at those that have left. In another view, a
-server has the same check and may have another address. A name that returns by a reload gets those
-that were given while it was away.
+A provider that joins a zone, or is added back, must not publish a server that an operator has taken
+out. Each override lists the providers for which it is already decided whether it applies
+(`Override.decided_for`). Any other provider of the same DNS name inherits a copy for the same
+server: the same endpoint or, in another view, the same check with another address.
+
+The result depends only on the stored state and the configuration, so it is the same after a reload,
+a restart and a change of leader.
 """
 
 from __future__ import annotations
 
 import contextlib
-import math
-from collections.abc import Callable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
 from dnslb.errors import InvalidValue
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.names import plain_name
-from dnslb.model.operator import OperatorState, Override, plain_id
+from dnslb.model.operator import Override, plain_id
 from dnslb.model.settings import Settings
 from dnslb.model.sites import to_subject
 
-
-class Newcomers:
-    """The lease holder calls `look` in each pass, and stores what is `lacking`. That begins before
-    the zone of a new name is read, so it is stored before the first write there."""
-
-    def __init__(self) -> None:
-        self._settings: Settings | None = None
-        self._loads = 0
-        self._left_wall: dict[str, float] = {}
-        """Our names that are not configured, and since when that is known."""
-        self._due: dict[tuple[str, str], Override] = {}
-
-    def look(
-        self,
-        settings: Settings,
-        loads: int,
-        operator: OperatorState,
-        owned_names: Callable[[], set[str]],
-        wall: float,
-    ) -> None:
-        """``loads``: how often the decisions were loaded from the store."""
-        if settings is self._settings and loads == self._loads:
-            return
-        owned, left_wall = owned_names(), self._left_wall
-        known = {} if self._settings is None else self._settings.by_name
-        self._left_wall = {
-            name: left_wall.get(name, wall if name in known else -math.inf)
-            for name in owned - settings.by_name.keys()
-        }
-        # What a name that has returned still lacks is not found a second time.
-        self._due = {key: order for key, order in self._due.items() if key[0] in settings.by_name}
-        self._settings, self._loads = settings, loads
-        by_name: dict[str, list[Override]] = {}
-        for order in operator.overrides.values():
-            if order.kind != "force-up":
-                by_name.setdefault(plain_name(order.lb), []).append(order)
-        if not by_name:
-            return
-        for lb in settings.loadbalancers:
-            since_wall = left_wall.get(lb.name, math.inf) if lb.name in owned else -math.inf
-            given = by_name.get(plain_name(lb.name), ())
-            if orders := [order for order in given if order.created_wall >= since_wall]:
-                self._due |= _at_other_addresses(lb, orders, settings)
-                subjects = _subjects(lb)
-                self._due |= {(lb.name, o.endpoint): o for o in orders if o.endpoint in subjects}
-
-    def lacking(self, operator: OperatorState) -> tuple[Override, ...]:
-        """Until they are in ``operator``, or the orders that they are copies of have ended."""
-        orders = operator.overrides
-        self._due = {k: o for k, o in self._due.items() if k not in orders and o.key in orders}
-        return tuple(
-            replace(orders[o.key], lb=lb, endpoint=subject)
-            for (lb, subject), o in self._due.items()
-        )
+Overrides = Mapping[tuple[str, str], Override]
 
 
-def _at_other_addresses(
-    lb: LoadBalancer, orders: list[Override], settings: Settings
-) -> dict[tuple[str, str], Override]:
-    """The orders for endpoints of ``lb`` whose check has another address where the order is."""
-    ours: dict[str, list[str]] = {}
-    for one in lb.endpoints:
-        ours.setdefault(one.label, []).append(one.id)
-    subjects = _subjects(lb)
-    theirs = {
-        name: _subjects(settings.by_name[name])
-        for name in {order.lb for order in orders} & settings.by_name.keys()
-    }
-    due: dict[tuple[str, str], Override] = {}
-    for order in orders:
-        there = theirs.get(order.lb, {order.endpoint})
-        if order.lb == lb.name or order.endpoint in subjects or order.endpoint not in there:
+def providers_by_name(settings: Settings, names: Iterable[str]) -> dict[str, dict[str, str]]:
+    """Map the DNS name of each of these load balancers to its providers and its name at each."""
+    found: dict[str, dict[str, str]] = {plain_name(name): {} for name in names}
+    for name in settings.by_name:
+        if (providers := found.get(plain_name(name))) is not None:
+            providers[settings.provider_of(name).name] = name
+    return found
+
+
+def inherited_overrides(
+    overrides: Overrides, settings: Settings, owned: Collection[str]
+) -> tuple[Override, ...]:
+    """Return the overrides to store: the copies, and their originals with `decided_for` updated.
+
+    ``owned``: the load balancers that have records of ours, configured or not. Once the result is
+    stored, nothing more is returned for the same arguments.
+    """
+    configured = providers_by_name(settings, (lb for lb, _ in overrides))
+    has_absent_provider = {plain_name(name) for name in owned if name not in settings.by_name}
+    originals: dict[tuple[str, str], Override] = {}
+    copies: dict[tuple[str, str], Override] = {}
+    # The newest comes last and wins, as if the provider had been there for each command.
+    for override in sorted(overrides.values(), key=lambda one: one.created_wall):
+        if override.kind == "force-up":
             continue
-        with contextlib.suppress(InvalidValue):  # An order on a site or a plain address.
-            alike = ours.get(Endpoint.from_id(order.endpoint).label, ())
-            due |= {(lb.name, id_): order for id_ in alike if id_ not in there}
-    return due
+        plain = plain_name(override.lb)
+        present, decided = configured[plain], set(override.decided_for)
+        must_record = False
+        if not decided:
+            # An older release stored it. Assume that it was given with today's providers, and
+            # record that if one is absent: after it is added back, that could not be told.
+            decided = {p for p, name in present.items() if name in owned or name == override.lb}
+            must_record = bool(decided) and plain in has_absent_provider
+        heirs = {
+            provider: subjects
+            for provider, name in present.items()
+            if provider not in decided
+            and name != override.lb
+            and (subjects := _same_server(override, settings.by_name[name], settings))
+        }
+        if not (heirs or must_record):
+            continue
+        originals[override.key] = replace(override, decided_for=tuple(sorted({*decided, *heirs})))
+        for_copies = tuple(sorted({*decided, *present}))
+        for provider, subjects in heirs.items():
+            name = present[provider]
+            for subject in subjects:
+                own = overrides.get((name, subject))
+                if own is None or own.created_wall < override.created_wall:
+                    copy = replace(override, lb=name, endpoint=subject, decided_for=for_copies)
+                    copies[copy.key] = copy
+    return tuple((originals | copies).values())
+
+
+def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> list[str]:
+    """Return the subjects in ``lb`` that are the server of an override at another provider."""
+    if override.endpoint in _subjects(lb):
+        return [override.endpoint]
+    origin = settings.by_name.get(override.lb)
+    there = {override.endpoint} if origin is None else _subjects(origin)
+    if override.endpoint in there:
+        with contextlib.suppress(InvalidValue):  # An override of a site has no check.
+            label = Endpoint.from_id(override.endpoint).label
+            return [one.id for one in lb.endpoints if one.label == label and one.id not in there]
+    return []
 
 
 def _subjects(lb: LoadBalancer) -> set[str]:
-    """All that an order can be given on."""
+    """Return everything in a load balancer that an override can name."""
     return {
         subject
         for one in lb.endpoints

@@ -155,6 +155,11 @@ class ActiveConfiguration:
         """All voters have the configuration with this digest; "": not all have the same."""
         self._agreed = digest
 
+    @property
+    def is_agreed(self) -> bool:
+        """Return whether all voters have this instance's configuration."""
+        return self._agreed == self._digest
+
     def on_lease_lost(self) -> None:
         """Another instance may put its configuration in force from now on."""
         self._looked_at, self._meant, self.due = (), set(), None

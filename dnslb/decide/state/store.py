@@ -6,18 +6,16 @@ Makes the commits. The daemon does the storing, and reports the end of each.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Iterable, Mapping, Set as AbstractSet
-from dataclasses import replace
+from collections.abc import Iterable, Mapping, Set as AbstractSet
 from typing import NamedTuple
 
 from dnslb.decide.endpoint import Balancer
 from dnslb.decide.events import Action, Commit
-from dnslb.decide.guard import APPROVAL_S_MAX, Guard, held_id
+from dnslb.decide.guard import APPROVAL_S_MAX, Guard
 from dnslb.decide.people.commands import Accepted
 from dnslb.decide.state.expiry import OrderEnds
-from dnslb.decide.state.newcomers import Newcomers
+from dnslb.decide.state.newcomers import inherited_overrides
 from dnslb.decide.zones.quarantine import Backoff
-from dnslb.decide.zones.search import Zones
 from dnslb.model.checkpoint import (
     PLACE_OF_ALL,
     Checkpoint,
@@ -37,7 +35,9 @@ from dnslb.model.operator import (
     Approve,
     ClearOverrides,
     ClearPauses,
+    Command,
     OperatorState,
+    Override,
     RequestDeletion,
     SetOverrides,
     Settle,
@@ -268,6 +268,7 @@ class CommandResult(NamedTuple):
     why that is unknown."""
 
     ticket: int
+    command: Command
     accepted: Accepted
     error: str | None
     uncertain: bool = False
@@ -289,7 +290,8 @@ class Store:
     def __init__(self) -> None:
         self.decisions = Decisions()
         self.ends = OrderEnds()
-        self._newcomers = Newcomers()
+        self._settings = Settings()
+        self._inherited: tuple[Override, ...] = ()
         self.loaded = False
         self.error: str | None = None
         self._state = StoredState()
@@ -302,7 +304,8 @@ class Store:
         self._taking_over = False
         self._tickets = 0
         self._record: _Proposed | None = None
-        self._commands: dict[int, tuple[int, Accepted]] = {}
+        self._commands: dict[int, tuple[int, Command, Accepted]] = {}
+        self._releases_composed_mono: dict[int, float] = {}
         self._upkeep: tuple[int, Settle] | None = None
         self._precedent: int | None = None
         self._precedent_backoff = Backoff(_RETRY_S, _RETRY_S_MAX)
@@ -314,8 +317,10 @@ class Store:
 
     @property
     def operator(self) -> OperatorState:
-        """The operators' orders in force. An approval that a write has used up is not among them,
-        even if that is not stored yet."""
+        """Return the operators' decisions that are in effect.
+
+        Two things count before they are stored: an approval that a write has used up is gone, and
+        a provider that was added has the overrides that it inherits."""
         return self._operator
 
     @property
@@ -329,9 +334,21 @@ class Store:
         return self._state.checkpoint.precedent
 
     def _set_state(self, state: StoredState) -> None:
-        self._state = state
+        before, self._state = self._state, state
+        old, new = before.operator.overrides, state.operator.overrides
+        if new is not old and new != old:
+            self._inherit()
+        operator = state.operator
+        if self._inherited:
+            operator = SetOverrides(self._inherited).apply(operator)
         spent = Settle(tuple(self._spent_ids), tuple(self._spent_names))
-        self._operator = spent.apply(state.operator) if spent != Settle() else state.operator
+        self._operator = spent.apply(operator) if spent != Settle() else operator
+
+    def _inherit(self) -> None:
+        overrides = self._state.operator.overrides
+        self._inherited = ()
+        if overrides:
+            self._inherited = inherited_overrides(overrides, self._settings, self.decisions.names())
 
     def load(self, state: StoredState, guard_age_s: float, now: Now, force: bool) -> None:
         """Adopts the stored state. ``force``: also the decisions, which a lease holder knows better
@@ -345,14 +362,15 @@ class Store:
             self._taking_over = False
         self.loaded = True
 
-    def assume_first_orders(self, settings: Settings, now: Now) -> None:
-        """A dry run stores nothing, so it takes the orders that new names begin with as given."""
-        if not (settings.dry_run and self.loaded):
-            return
-        decisions, operator = self.decisions, self._state.operator
-        self._newcomers.look(settings, decisions.loads, operator, decisions.names, now.wall)
-        if orders := self._newcomers.lacking(operator):
-            self._set_state(replace(self._state, operator=SetOverrides(orders).apply(operator)))
+    def use_settings(self, settings: Settings) -> set[str]:
+        """Work out which overrides the configured providers inherit.
+
+        Call it after the settings have changed and after a state was loaded. Returns the load
+        balancers that are affected."""
+        before, self._settings = self._inherited, settings
+        self._inherit()
+        self._set_state(self._state)
+        return {override.lb for override in set(before).symmetric_difference(self._inherited)}
 
     def guard_age_s(self, now: Now) -> float:
         """How long ago the guard memory of the stored state was composed."""
@@ -396,14 +414,34 @@ class Store:
             return None
         return tuple(value for one in mine if one is not None for value in one.values)
 
-    def propose_command(self, ticket: int, accepted: Accepted) -> Commit:
-        commit = self._commit(accepted.changes)
+    def propose_command(
+        self,
+        ticket: int,
+        command: Command,
+        accepted: Accepted,
+        flapped: Iterable[Balancer],
+        now: Now,
+    ) -> Commit:
+        """Return the commit that makes a command durable. It has no effect before that ends.
+
+        ``flapped``: as in `propose_record`."""
+        changes = accepted.changes
+        if self._inherited and self._upkeep is None and not self._commands:
+            # Otherwise an inherited override that this command clears would be inherited again.
+            changes = (SetOverrides(self._inherited), *changes)
+        if accepted.forget:
+            keys = [key for key in self.decisions.owned if key.name in accepted.forget]
+            guard = self.decisions.guard.to_memory(_flaps_of(flapped, now), now)
+            changes = (*changes, RecordDecisions(dict.fromkeys(keys), guard))
+        commit = self._commit(changes)
+        if accepted.forget:
+            self._releases_composed_mono[commit.ticket] = now.mono
         for change in accepted.changes:
             if isinstance(change, Approve):
                 self._spent_ids.difference_update(a.held_id for a in change.approvals)
             elif isinstance(change, RequestDeletion):
                 self._spent_names.discard(change.name)
-        self._commands[commit.ticket] = (ticket, accepted)
+        self._commands[commit.ticket] = (ticket, command, accepted)
         return commit
 
     def _commit(self, changes: tuple[StateChange, ...]) -> Commit:
@@ -433,13 +471,7 @@ class Store:
             self._put_off_until_mono = self._proposed_mono + self._apart_s
             return None
         self._proposed_mono = now.mono
-        flaps = {
-            (balancer.lb.name, address): remembered
-            for balancer in balancers
-            for address, damper in balancer.dampers.items()
-            if (remembered := damper.to_flaps(now.mono)) is not None
-        }
-        record = decisions.to_record(flaps, now)
+        record = decisions.to_record(_flaps_of(balancers, now), now)
         commit = self._commit((record,))
         self._record = _Proposed(commit.ticket, record, decisions.version, now.mono)
         return commit
@@ -490,12 +522,14 @@ class Store:
             self._composed_mono = self._record.composed_mono
             self._took_s = now.mono - self._record.composed_mono
             self._record = None
+        self._composed_mono = self._releases_composed_mono.pop(ticket, self._composed_mono)
         waiting = self._commands.pop(ticket, None)
         return None if waiting is None else CommandResult(*waiting, None)
 
     def failed(
         self, ticket: int, sentence: str, now: Now, uncertain: bool = False
     ) -> CommandResult | None:
+        self._releases_composed_mono.pop(ticket, None)
         if self._record is not None and self._record.ticket == ticket:
             self.decisions.retry(self._record.record)
             self._record = None
@@ -519,45 +553,42 @@ class Store:
             self._spent_names |= done
             self._set_state(self._state)
 
-    def upkeep(
-        self, held: Collection[str], zones: Zones, settings: Settings, now: Now
-    ) -> list[Action]:
-        """Commits the removal of orders that have expired or are done, and those that new names
-        begin with. ``held``: ids of the changes that wait for a person."""
-        decisions, operator = self.decisions, self._state.operator
-        self._newcomers.look(settings, decisions.loads, operator, decisions.names, now.wall)
-        if self._upkeep is not None or now.mono < self._backoff.until_mono:
+    def _can_keep_up(self, now: Now) -> bool:
+        """Return whether `upkeep` may commit now.
+
+        It waits for commands: stored after one, it would undo it, for example by removing an
+        override that expired and has just been renewed."""
+        return self._upkeep is None and not self._commands and now.mono >= self._backoff.until_mono
+
+    def upkeep(self, lapsed: Iterable[str], now: Now) -> list[Action]:
+        """Commit inherited overrides, and the removal of decisions that have expired or are done.
+
+        ``lapsed``: the ids of rejected changes that are not held any more."""
+        if not self._can_keep_up(now):
             return []
+        decisions, operator = self.decisions, self._state.operator
         changes: list[StateChange] = []
-        if orders := self._newcomers.lacking(operator):
-            changes.append(SetOverrides(orders))
+        if self._inherited:
+            changes.append(SetOverrides(self._inherited))
         left_s = self.ends.left_s
-        if keys := tuple(k for k, o in operator.overrides.items() if left_s(o, now) == 0):
+        if keys := tuple(k for k, o in self._operator.overrides.items() if left_s(o, now) == 0):
             changes.append(ClearOverrides(keys))
         if scopes := tuple(s for s, p in operator.pauses.items() if left_s(p, now) == 0):
             changes.append(ClearPauses(scopes))
         self._spent_ids &= operator.approvals.keys() | operator.dropped.keys()
         self._spent_names &= operator.deletions.keys()
-        ids = set(self._spent_ids)
+        ids = self._spent_ids.union(lapsed)
         ids |= {i for i, a in operator.approvals.items() if _is_stale(a.created_wall, now)}
-        known = zones.by_name.values()
-        if operator.dropped and known and all(map(zones.is_readable, known)):
-            ids |= operator.dropped.keys() - set(held) - self._held_ids(zones)
         settled = Settle(tuple(sorted(ids)), tuple(sorted(self._spent_names)))
-        if settled.held_ids or settled.names:
+        # A failed command is not retried, so an empty change finds out when the store works again.
+        must_probe = self.error is not None and decisions.version == decisions.committed
+        if settled.held_ids or settled.names or must_probe:
             changes.append(settled)
         if not changes:
             return []
         commit = self._commit(tuple(changes))
         self._upkeep = (commit.ticket, settled)
         return [commit]
-
-    def _held_ids(self, zones: Zones) -> set[str]:
-        """Ids of all that the guard holds, also what is not listed during a pause or a stall."""
-        return {
-            held_id("withdrawal", zones.of_owner.get(key.name, ""), key, e.addresses, e.number)
-            for key, e in self.decisions.guard.episodes.items()
-        }
 
     def next_due(self, now: Now) -> float | None:
         """When an override, pause or approval ends, or a failed commit is tried again. Only the
@@ -567,7 +598,7 @@ class Store:
         left += [self.ends.left_s(order, now) for order in operator.pauses.values()]
         left += [a.created_wall + APPROVAL_S_MAX - now.wall for a in operator.approvals.values()]
         due = [now.mono + max(0.0, left_s) for left_s in left if left_s is not None]
-        if self._upkeep is not None or self._backoff.until_mono > now.mono:
+        if not self._can_keep_up(now):
             due = []
         waits = (
             self._backoff.until_mono,
@@ -577,6 +608,15 @@ class Store:
         )
         due += [at for at in waits if at > now.mono]
         return min(due, default=None)
+
+
+def _flaps_of(balancers: Iterable[Balancer], now: Now) -> dict[Member, Flaps]:
+    return {
+        (balancer.lb.name, address): remembered
+        for balancer in balancers
+        for address, damper in balancer.dampers.items()
+        if (remembered := damper.to_flaps(now.mono)) is not None
+    }
 
 
 def _is_stale(created_wall: float, now: Now) -> bool:
