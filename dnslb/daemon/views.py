@@ -141,6 +141,7 @@ class _Provider:
             cnames={back(name): target for name, target in found.cnames.items()},
             hidden=frozenset(map(back, found.hidden)),
             blockers={_key(key, back): one for key, one in found.blockers.items()},
+            wildcards={back(name): one for name, one in found.wildcards.items()},
         )
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:

@@ -75,6 +75,7 @@ from dnslb.model.records import (
     ZoneReading,
 )
 from dnslb.model.settings import Settings
+from dnslb.model.wildcards import Wildcard
 
 log = logging.getLogger(__name__)
 
@@ -99,6 +100,8 @@ class _Read(msgspec.Struct, omit_defaults=True):
     serial_fell: bool = False
     failure: Failure | None = None
     blockers: list[tuple[Blocker, list[RRsetKey]]] = []
+    wildcards: dict[str, Wildcard] = {}
+    calls: int = 1
 
 
 class _Written(msgspec.Struct, omit_defaults=True):
@@ -181,6 +184,8 @@ def _told(event: Event) -> tuple[str, object]:
                 reading.marker,
                 reading.serial_fell,
                 blockers=_grouped(reading.blockers),
+                wildcards=dict(reading.wildcards),
+                calls=reading.calls,
             )
         case WriteEnded(WriteOutcome(plan, Failure() as failure, took_s)):
             return "written", _Written(plan.zone, plan.id, took_s, failure=failure)
@@ -230,6 +235,8 @@ def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Eve
             marker=read.marker,
             serial_fell=read.serial_fell,
             blockers={key: blocker for blocker, keys in read.blockers for key in keys},
+            wildcards=read.wildcards,
+            calls=read.calls,
         )
         return ZoneRead(ReadOutcome(read.zone, reading))
     if name == "written":

@@ -258,7 +258,12 @@ def _take(waiting: deque[Event]) -> Event:
 
 def _simulated(provider: ProviderSettings) -> ProviderSettings:
     able = replace(
-        provider.capabilities, fenced=False, marked=False, calls_per_s=None, verifiable=False
+        provider.capabilities,
+        fenced=False,
+        marked=False,
+        calls_per_s=None,
+        verifiable=False,
+        call_limits=None,
     )
     return replace(provider, capabilities=able)
 

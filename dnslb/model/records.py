@@ -13,7 +13,9 @@ from dnslb.errors import InvalidValue, PlanRefused
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.names import is_within
+from dnslb.model.rate_limit import CallLimits
 from dnslb.model.readiness import Blocker
+from dnslb.model.wildcards import Wildcard
 
 
 class RRsetKey(NamedTuple):
@@ -60,6 +62,10 @@ class ZoneReading:
     serial_fell: bool = False
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The result of the readiness check: the RRsets at ``names`` that could not fail over."""
+    wildcards: Mapping[str, Wildcard] = field(default_factory=dict)
+    """For each of ``names`` that does not exist, the wildcard that answers for it, if one does."""
+    calls: int = 1
+    """What this reading took from the provider's `Capabilities.call_limits`."""
 
 
 _HALF = 1 << 31
@@ -340,6 +346,8 @@ class Capabilities:
     verifiable: bool = False
     pause_s: float = 1.0
     refused_s_max: float | None = None
+    call_limits: CallLimits | None = None
+    """The service's rate limits, of which routine calls use at most half; None without any."""
 
     def __post_init__(self) -> None:
         if self.fenced and not self.marked:

@@ -83,6 +83,7 @@ from dnslb.model.operator import (
     SetPause,
     Settle,
 )
+from dnslb.model.rate_limit import CallLimits, Cost, RateLimit, RoutineBudget
 from dnslb.model.readiness import Blocker
 from dnslb.model.recent_votes import MINUTES, RecentVotes
 from dnslb.model.records import (
@@ -145,3 +146,4 @@ from dnslb.model.visits import (
     unlearned,
     with_ways,
 )
+from dnslb.model.wildcards import Wildcard, find_wildcards

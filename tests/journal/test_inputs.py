@@ -35,6 +35,7 @@ from tests.build.model import (
     Sighting,
     StoredState,
     Target,
+    Wildcard,
     WriteOutcome,
     ZoneReading,
 )
@@ -93,6 +94,14 @@ EVENTS = (
             ZONE, ZoneReading(ZONE, frozenset({NAME}), {}, blockers={KEY: Blocker("why", "fix")})
         )
     ),
+    events.ZoneRead(
+        ReadOutcome(
+            ZONE,
+            ZoneReading(
+                ZONE, frozenset({NAME}), {}, wildcards={NAME: Wildcard("*.a", ("MX",))}, calls=3
+            ),
+        )
+    ),
     events.ZonesTouched((ZONE,)),
     events.WriteEnded(WriteOutcome(PLAN, Receipt((RRSET,), None, ("reload failed",)), 0.25)),
     events.WriteEnded(WriteOutcome(PLAN, FAILURE)),
@@ -139,7 +148,10 @@ def test_none_is_forgotten() -> None:
         ),
         (
             ZoneReading,
-            "zone names rrsets cnames basis hidden shows_marker marker serial_fell blockers",
+            (
+                "zone names rrsets cnames basis hidden shows_marker marker serial_fell blockers "
+                "wildcards calls"
+            ),
         ),
         (RRset, "key ttl values basis"),
         (Receipt, "rrsets basis notices"),

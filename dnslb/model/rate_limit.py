@@ -1,0 +1,109 @@
+"""A service's rate limits, and the share of them that routine calls may use.
+
+Routine calls are those that no failover waits for: comparisons, drift repair and probes. Together
+they use at most half of each limit, so that a withdrawal always has room. The instances of a
+cluster share no counter, so each role has a fixed share.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import NamedTuple
+
+LEADER_SHARE = 0.4
+"""Of each limit, for the routine calls of the lease holder."""
+PROBE_SHARE = 0.1
+"""Of each limit, for the probes of all followers together."""
+_BURST = 0.2
+"""The part of a share that may be used at once. The rest is spread over the limit's window."""
+
+
+@dataclass(frozen=True, slots=True)
+class RateLimit:
+    """At most ``calls`` within any ``window_s`` seconds."""
+
+    calls: int
+    window_s: float
+    writes_only: bool = False
+    """The limit counts writes to a zone, not calls."""
+
+
+class Cost(NamedTuple):
+    """What one read or write takes from the limits."""
+
+    calls: int
+    writes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class CallLimits:
+    """The rate limits of a service, and how many calls a write to it takes at most."""
+
+    limits: tuple[RateLimit, ...]
+    reads_per_write: int = 2
+    """How often a write reads the zone."""
+    calls_per_record: int = 0
+    """For each record that is added, changed or removed; 0 if one call changes them all."""
+
+    def write_cost(self, read_calls: int, records: int) -> Cost:
+        """Return the cost of changing ``records`` in a zone that takes ``read_calls`` to read."""
+        changing = max(1, self.calls_per_record * records)
+        return Cost(self.reads_per_write * read_calls + changing, writes=1)
+
+
+class _Bucket:
+    """A token bucket for one share of one limit. Burst and refill of a window add up to it."""
+
+    def __init__(self, limit: RateLimit, share: float) -> None:
+        self._writes_only = limit.writes_only
+        self.burst = limit.calls * share * _BURST
+        self.token_s = limit.window_s / (limit.calls * share * (1 - _BURST))
+        self.full_mono = -math.inf
+
+    def tokens(self, cost: Cost) -> int:
+        return cost.writes if self._writes_only else cost.calls
+
+
+class RoutineBudget:
+    """Says when routine calls may be made, so that they stay within ``share`` of each limit.
+
+    It never waits and reads no clock: the caller asks `ready_mono`, and calls `spend` before it
+    makes the calls. Without ``limits`` everything is allowed at once.
+    """
+
+    def __init__(self, limits: CallLimits | None, share: float = LEADER_SHARE) -> None:
+        self._buckets = [_Bucket(limit, share) for limit in (limits.limits if limits else ())]
+
+    @classmethod
+    def for_probes(cls, limits: CallLimits | None, followers: int) -> RoutineBudget:
+        """Return the budget of one of ``followers`` instances that may probe the service."""
+        return cls(limits, PROBE_SHARE / max(followers, 1))
+
+    def ready_mono(self, cost: Cost) -> float:
+        """Return the instant from which ``cost`` may be spent.
+
+        What is larger than a burst waits until the budget has been idle for the excess.
+        """
+        return max(
+            (
+                bucket.full_mono + (tokens - bucket.burst) * bucket.token_s
+                for bucket in self._buckets
+                if (tokens := bucket.tokens(cost))
+            ),
+            default=-math.inf,
+        )
+
+    def fits_burst(self, calls: int) -> bool:
+        """Return whether an unused budget allows so many calls at once."""
+        return all(bucket.tokens(Cost(calls)) <= bucket.burst for bucket in self._buckets)
+
+    def interval_s(self, cost: Cost) -> float:
+        """Return how long the budget takes to earn ``cost``."""
+        return max((b.tokens(cost) * b.token_s for b in self._buckets), default=0.0)
+
+    def spend(self, cost: Cost, mono: float) -> None:
+        """Charge ``cost``. A negative one refunds what was estimated too high."""
+        for bucket in self._buckets:
+            if tokens := bucket.tokens(cost):
+                bucket.full_mono = max(bucket.full_mono, mono) + tokens * bucket.token_s

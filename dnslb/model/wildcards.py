@@ -1,0 +1,62 @@
+"""Which names a wildcard answers for, and what creating such a name ends (RFC 4592)."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable
+from dataclasses import dataclass
+
+from dnslb.model.names import ancestors
+
+SIGNING_TYPES = frozenset({"RRSIG", "NSEC", "NSEC3"})
+"""A name server maintains these by itself, so they are never lost."""
+
+
+@dataclass(frozen=True, slots=True)
+class Wildcard:
+    """A wildcard that answers for a name which does not exist."""
+
+    owner: str
+    """Its own name, such as ``*.example.org``."""
+    rtypes: tuple[str, ...]
+    """The types of its records, sorted; never empty."""
+
+    def branch(self, name: str) -> str:
+        """Return the highest name that a record at ``name`` brings into existence.
+
+        From then on the wildcard answers neither for that name nor for any name below it.
+        """
+        return list(ancestors(name, self.owner.removeprefix("*.")))[-1]
+
+
+def wildcards_above(name: str, zone: str) -> list[str]:
+    """Return the wildcard names that could answer for ``name``, the closest first."""
+    return [f"*.{above.partition('.')[2]}" for above in ancestors(name, zone)]
+
+
+def find_wildcards(
+    zone: str, names: Iterable[str], records: Iterable[tuple[str, str]]
+) -> dict[str, Wildcard]:
+    """Return the wildcard that answers for each of ``names``, where one does.
+
+    ``records``: the name and type of every record in the zone.
+    """
+    rtypes: dict[str, set[str]] = {}
+    for name, rtype in records:
+        rtypes.setdefault(name, set()).add(rtype)
+    absent = [name for name in names if name not in rtypes]
+    if not any(owner in rtypes for name in absent for owner in wildcards_above(name, zone)):
+        return {}
+    # A name without records exists, too, if there are names below it: an empty non-terminal.
+    existing = {above for owner in rtypes for above in ancestors(owner, zone)}
+    found = {}
+    for name in absent:
+        owner = _source_of_synthesis(name, zone, existing)
+        if owner and (served := rtypes.get(owner, set()) - SIGNING_TYPES):
+            found[name] = Wildcard(owner, tuple(sorted(served)))
+    return found
+
+
+def _source_of_synthesis(name: str, zone: str, existing: Container[str]) -> str | None:
+    """Return the only wildcard that may answer: the one at the closest ancestor that exists."""
+    missing = [above for above in ancestors(name, zone) if above not in existing]
+    return f"*.{missing[-1].partition('.')[2]}" if missing else None

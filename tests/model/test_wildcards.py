@@ -1,0 +1,49 @@
+"""Which names a wildcard answers for, by the rules of RFC 4592."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.build.model import Wildcard, find_wildcards
+
+ZONE = "example.org"
+RECORDS = [
+    (ZONE, "NS"),
+    (f"*.{ZONE}", "MX"),
+    (f"*.{ZONE}", "A"),
+    (f"*.{ZONE}", "RRSIG"),
+    (f"text.{ZONE}", "TXT"),
+    (f"_sip._tcp.empty.{ZONE}", "SRV"),
+    (f"*.dev.{ZONE}", "CNAME"),
+    (f"host.*.hollow.{ZONE}", "A"),
+]
+TOP = Wildcard(f"*.{ZONE}", ("A", "MX"))
+
+
+@pytest.mark.parametrize(
+    ("label", "wildcard"),
+    [
+        ("shop.", TOP),
+        ("a.b.shop.", TOP),
+        ("*.shop.", TOP),
+        ("a.dev.", Wildcard(f"*.dev.{ZONE}", ("CNAME",))),
+        ("", None),
+        ("*.", None),
+        ("text.", None),
+        ("a.text.", None),
+        ("empty.", None),
+        ("a.empty.", None),
+        ("dev.", None),
+        ("a.hollow.", None),
+    ],
+)
+def test_wildcard_answers_only_directly_below_the_closest_name_that_exists(
+    label: str, wildcard: Wildcard | None
+) -> None:
+    name = f"{label}{ZONE}"
+    assert find_wildcards(ZONE, [name], RECORDS).get(name) == wildcard
+
+
+def test_new_name_also_brings_its_missing_ancestors_into_existence() -> None:
+    assert TOP.branch(f"shop.{ZONE}") == f"shop.{ZONE}"
+    assert TOP.branch(f"a.b.shop.{ZONE}") == f"shop.{ZONE}"
