@@ -37,6 +37,7 @@ OFFLINE: Flag[bool] = Flag("offline", SWITCH, False, "send nothing over the netw
 PLACES_SHOWN_MAX = 5
 HOMELESS_MAX = 5
 """Looking for a file that is not there means to look through the whole directory."""
+LIST_WARNINGS_MAX = 20
 DEAD_MAX = 10
 USAGE = "dnslb check [-cfg F] [flags of the daemon] [--offline] [--json]"
 
@@ -113,12 +114,23 @@ def _unusable_lists(config: Config) -> Iterator[str]:
     """Only warnings: the program that writes such a list may do so later."""
     for place in sorted(places_of(config.loadbalancers)):
         if place.startswith("/"):
-            from dnslb.config.target_file import read_targets  # noqa: PLC0415 - lazy: start-up
+            yield from (str(Problem("endpoints-from", one)) for one in _list_warnings(place))
 
-            try:
-                read_targets(place)
-            except InvalidValue as error:
-                yield str(Problem("endpoints-from", str(error)))
+
+def _list_warnings(path: str) -> list[str]:
+    """Return why a targets file is unusable, or else its first warnings."""
+    from dnslb.config.target_file import read_targets  # noqa: PLC0415 - lazy: start-up
+
+    ignored: list[str] = []
+    converted: list[str] = []
+    try:
+        read_targets(path, lambda one: (ignored if one.is_ignored else converted).append(one.text))
+    except InvalidValue as error:
+        return [str(error)]
+    texts = list(dict.fromkeys(ignored + converted))
+    if (more := len(texts) - LIST_WARNINGS_MAX) > 0:
+        texts[LIST_WARNINGS_MAX:] = [f"{path}: {_count(more, 'more warning')}"]
+    return texts
 
 
 def _print(config: Config | None, problems: ConfigProblems, trial: Trial | None) -> None:

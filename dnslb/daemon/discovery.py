@@ -17,11 +17,13 @@ import trio
 from dnslb.config.endpoint_sources import SRV
 from dnslb.config.loadbalancers import ENDPOINTS_MAX
 from dnslb.config.target_file import ListedTarget, read_targets
+from dnslb.config.target_labels import TargetWarning
 from dnslb.decide.people.messages import plural
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.discovery import Found, Target, places_of
 from dnslb.model.loadbalancer import ADDRESSES_MAX, PRIORITY_MAX
 from dnslb.model.settings import Settings
+from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.net.files import FILE_S_MAX, Attempt
 from dnslb.net.lookup import Lookup, Resolver, Service
@@ -221,7 +223,7 @@ class Discovery:
 
     def _note(self, place: str, problems: Collection[str], known: int) -> None:
         if not problems:
-            self._alerts.clear(ALERT, place)
+            self._report_warnings(place)
             return
         first, *others = problems
         if others:
@@ -233,6 +235,18 @@ class Discovery:
         elif place.startswith("/"):
             step = "put the file right; it is read again at once"
         self._put(place, first, known, step)
+
+    def _report_warnings(self, place: str) -> None:
+        """Raise or clear the alert of a discovery source that is usable."""
+        warnings = self._files[place].warnings if place in self._files else []
+        if not warnings:
+            self._alerts.clear(ALERT, place)
+            return
+        first = max(warnings, key=lambda one: one.is_ignored)
+        more = f" (and {plural(len(warnings) - 1, 'more warning')})" if warnings[1:] else ""
+        step = "correct the file, which is in use as it is; dnslb check lists its warnings"
+        severity: Severity = "warning" if first.is_ignored else "info"
+        self._alerts.put(severity, ALERT, place, first.text + more, step)
 
     def _put(self, place: str, sentence: str, known: int, step: str) -> None:
         stays = "nothing was found there before, so DNS stays as it is"
@@ -255,6 +269,7 @@ class TargetFile:
         self._read: object = None
         self._targets: tuple[ListedTarget, ...] = ()
         self._problem = ""
+        self.warnings: list[TargetWarning] = []
 
     async def targets(self) -> tuple[ListedTarget, ...]:
         """Raises `InvalidValue` while the file is wrong; empty before it was read."""
@@ -283,7 +298,9 @@ class TargetFile:
         return found.st_ino, found.st_mtime_ns, found.st_size
 
     def _parse(self) -> None:
+        warnings: list[TargetWarning] = []
         try:
-            self._targets, self._problem = read_targets(self._path), ""
+            self._targets = read_targets(self._path, warnings.append)
+            self._problem, self.warnings = "", warnings
         except InvalidValue as error:
             self._problem = str(error)

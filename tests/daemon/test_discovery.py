@@ -196,7 +196,7 @@ async def test_a_file_counts_once_it_stands_still(tmp_path: Path) -> None:
     [
         (b"[]", "lists no targets"),
         (None, "cannot be read: No such file"),
-        (b"\xff", "no UTF-8 text"),
+        (b"\xff", "web.json:1: invalid UTF-8"),
     ],
 )
 async def test_a_file_that_is_no_list_gets_a_sentence(
@@ -207,6 +207,30 @@ async def test_a_file_that_is_no_list_gets_a_sentence(
         path.write_bytes(content)
     with pytest.raises(InvalidValue, match=why):
         await look(TargetFile(str(path)), 2)
+
+
+async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
+    tmp_path: Path, nursery: trio.Nursery, autojump_clock: MockClock
+) -> None:
+    path = tmp_path / "web.yml"
+    stage = Stage(str(path))
+    stage.discovery.lead(True)
+    nursery.start_soon(stage.discovery.run)
+    group = f"- targets: ['{A}:80']\n  labels: {{site: New York}}\n"
+    for text, severity, expected in (
+        (f"{group}  address: {B}", "warning", "web.yml:3: key 'address' is ignored"),
+        (group, "info", "using 'new-york'"),
+    ):
+        path.write_text(text)
+        while expected not in stage.row:
+            await trio.sleep(1)
+        alerts = stage.alerts.added_to(World(settings()).start().status).attention
+        assert [one.severity for one in alerts if one.kind == "endpoints-from"] == [severity]
+        assert stage.hosts(str(path)) == {A}
+    path.write_text(f"- targets: ['{B}:80']")
+    while stage.hosts(str(path)) != {B}:
+        await trio.sleep(1)
+    assert not stage.row
 
 
 async def test_too_many_addresses_change_nothing(stage: Stage, autojump_clock: MockClock) -> None:

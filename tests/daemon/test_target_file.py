@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from dnslb.errors import InvalidValue
-from tests.build.config import ListedTarget, parse_targets
+from tests.build.cli import main_run
+from tests.build.config import ListedTarget, parse_targets, read_targets
 from tests.build.model import Target
 
 PLAIN = ListedTarget("", Target("10.1.0.2", 8081, "tcp"))
@@ -72,8 +75,8 @@ def test_targets(text: str, listed: list[ListedTarget]) -> None:
         ('[{"targets": [null]}]', "f:1: expected a target such as 10.1.0.2:80"),
         ("- targets: ['10.1.0.2:80']\n  labels:\n    site: [fra]", "f:3: expected the label site"),
         (
-            '[{"targets": ["10.1.0.2:80"], "labels": {"site": false}}]',
-            "f:1: expected the label site",
+            '[{"targets": ["10.1.0.2:80"], "labels": {"priority": false}}]',
+            "f:1: expected priority",
         ),
         (
             "- targets: ["
@@ -86,3 +89,57 @@ def test_wrong_lists_get_one_sentence_with_its_line(text: str, sentence: str) ->
     with pytest.raises(InvalidValue) as raised:
         parse_targets("f", text)
     assert any(str(raised.value).startswith(one) for one in sentence.split("|"))
+
+
+@pytest.mark.parametrize(
+    ("lines", "site", "warning"),
+    [
+        ("labels: {site: no, size: 1, suite: a, ip_address: b}", "no", ""),
+        ("labels: {site: 'true'}", "true", ""),
+        ("labels: {site: true}", "true", "f:2: site true is a boolean"),
+        ("labels: {site: São Paulo}", "sao-paulo", "f:2: site 'São Paulo' is not a valid name"),
+        ("labels: {site: Gießen (DC 2)}", "giessen-dc-2", "f:2: site 'Gießen (DC 2)' is not"),
+        ("labels: {site: Москва 1}", "", "f:2: site 'Москва 1' is ignored"),
+        (f"labels: {{site: {'a' * 64}}}", "", "f:2: site 'aaa"),
+        ("labels:\n  address: 192.0.2.1", "", "f:3: key 'address' is ignored here; move it"),
+        ("label: {site: a}", "", "f:2: unknown key 'label' is ignored; did you mean labels?"),
+        ("Labels: {site: a}", "", "f:2: unknown key 'Labels' is ignored; did you mean labels?"),
+        ("labels:\n  - address: 192.0.2.1", "", "f:3: labels is ignored: expected a mapping"),
+        ("labels: {adress: 192.0.2.1}", "", "f:2: label 'adress' is ignored; did you mean"),
+        ("labels: {SITE: a}", "", "f:2: label 'SITE' is ignored; did you mean site?"),
+        ("targets: ['10.1.0.2:8081']", "", "f:2: duplicate key 'targets'"),
+    ],
+)
+def test_ignored_keys_and_converted_sites_warn_and_keep_the_targets(
+    lines: str, site: str, warning: str
+) -> None:
+    texts: list[str] = []
+    text = f"- targets: ['10.1.0.2:8081']\n  {lines}"
+    [listed] = parse_targets("f", text, lambda one: texts.append(one.text))
+    assert listed.target == PLAIN.target._replace(site=site)
+    assert [one[: len(warning)] for one in texts] == ([warning] if warning else [])
+
+
+def test_encodings_give_the_same_targets_or_name_the_line(tmp_path: Path) -> None:
+    path = tmp_path / "web.yml"
+    text = "- targets: ['10.1.0.2:8081']\r\n  labels: {site: Zürich}\r\n"
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        path.write_bytes(text.encode(encoding))
+        assert [one.target.site for one in read_targets(str(path))] == ["zurich"]
+    path.write_bytes(text.encode("cp1252"))
+    with pytest.raises(InvalidValue, match=r"web\.yml:2: invalid UTF-8"):
+        read_targets(str(path))
+
+
+def test_check_lists_a_limited_number_of_warnings(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "web.yml").write_text("- {targets: ['10.1.0.2:80'], address: 192.0.2.1}\n" * 25)
+    (tmp_path / "dnslb.toml").write_text(
+        f'election = "singleton"\nstate-dir = "{tmp_path}"\n'
+        f'[lb."www.example.org"]\nendpoints-from = "{tmp_path}/web.yml"\n'
+    )
+    assert main_run(["check", "--offline", "-cfg", str(tmp_path / "dnslb.toml")]) == 0
+    printed = capsys.readouterr().err
+    assert "web.yml:20: key 'address' is ignored" in printed
+    assert "web.yml: 5 more warnings" in printed
