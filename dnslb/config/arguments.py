@@ -6,7 +6,7 @@ a value only after ``=``. The name of a configuration file may stand alone, wher
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from dnslb.config.findings import Findings, FromFlag, found, lookalike, similar
@@ -87,6 +87,19 @@ def _refuse_word(text: str, before: Argument | None, findings: Findings) -> None
         findings.error(f"-{before.name}", f"takes its value after '=': write {wanted}")
     else:
         findings.error("command line", f"expected a flag, {found(text)}{lookalike(text)}")
+
+
+def expand_abbreviations(argv: Sequence[str], names: Collection[str]) -> list[str]:
+    """Replace each option that is a prefix of exactly one of ``names`` by that name."""
+
+    def expand(text: str) -> str:
+        prefix, equals, value = text.removeprefix("-").removeprefix("-").partition("=")
+        matches = [name for name in names if name.startswith(prefix)]
+        if text.startswith("-") and prefix and len(matches) == 1:
+            return f"--{matches[0]}{equals}{value}"
+        return text
+
+    return [expand(text) for text in argv]
 
 
 def asks_for_help(argv: Sequence[str]) -> bool:

@@ -137,6 +137,8 @@ def state_of(pid: int) -> tuple[str, int]:
     ("arguments", "expected"),
     [
         (["--duration", "soon"], "expected a duration"),
+        (["--pl", "-c", "--dur", "soon"], "expected a duration"),
+        (["-d=soon"], "expected a duration"),
         (["--nonsense"], "usage: dnslb demo"),
     ],
 )

@@ -35,7 +35,7 @@ from dnslb.cli.demo.stage import (
     loadbalancer,
 )
 from dnslb.cli.running import run_verb
-from dnslb.config.arguments import asks_for_help, option_lines
+from dnslb.config.arguments import asks_for_help, expand_abbreviations, option_lines
 from dnslb.config.kinds import SWITCH, Flag, Kind
 from dnslb.config.values import EXPECTED_DURATION, parse_duration
 from dnslb.errors import DnslbError
@@ -69,6 +69,8 @@ See endpoints die and return, on this machine alone.
 
 def run(argv: Sequence[str]) -> int:
     """Exit code 0 at the end of the demo, or after Ctrl-C. Raises `DnslbError`."""
+    # Releases up to 0.2.0 parsed this command, and no other, with argparse.
+    argv = expand_abbreviations(argv, ["help", *(option.name for option in OPTIONS)])
     if asks_for_help(argv):
         print(HELP)
         return 0
