@@ -183,7 +183,7 @@ def _compose(
         control_socket=v.get(Config.control_socket) or default_control_socket(instance_id, environ),
         state_dir=raft.directory if raft else v.get(Config.state_dir) or default_state_dir(environ),
         etcd=v.make(EtcdConfig) if v[EtcdConfig.urls] else None,
-        healthd=v.make(HealthdConfig) if v.get(HealthdConfig.listen) else None,
+        healthd=_healthd(v, raft) if v.get(HealthdConfig.listen) else None,
         raft=raft,
         kubernetes=v.make(KubernetesConfig) if election == "k8s" else None,
         notify=notify,
@@ -192,6 +192,14 @@ def _compose(
         by_flag={flag.name: v[flag] for flag in FLAGS},
         **provider.parts,
     )
+
+
+def _healthd(v: Values, raft: RaftConfig | None) -> HealthdConfig:
+    """Return the receiver's settings. At the member's host name, it listens where raft does."""
+    listen: Address = v[HealthdConfig.listen]
+    if raft is not None and not raft.bind.host and listen.host == raft.address.host:
+        listen = Address("", listen.port)
+    return v.make(HealthdConfig, listen=listen)
 
 
 def _raft(v: Values) -> RaftConfig:

@@ -220,7 +220,7 @@ def test_nothing_is_lost(folder: Path, words: str, told: str, capsys: Captured) 
         ('owner-id = "x"\nowner-idd = 1\n', "owner-idd"),
         (COMMON.replace("keys/tsig.key", "keys/none.key"), "keys/none.key cannot be read"),
         (COMMON.replace("keys/tsig.key", "raft.key"), "every host has another file of that name"),
-        ("instance-identifier = '''\na'''\n", "settings that each host has its own of"),
+        ("instance-identifier = '''\na'''\n", "cannot rewrite the per-host settings"),
         ('agents = ["alone"]\n' + COMMON, "alone is no member of this cluster"),
     ],
 )

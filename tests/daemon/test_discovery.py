@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -209,6 +210,12 @@ async def test_a_file_that_is_no_list_gets_a_sentence(
         await look(TargetFile(str(path)), 2)
 
 
+async def until(condition: Callable[[], bool]) -> None:
+    """Poll without a deadline: simulated time jumps ahead while a thread reads the file."""
+    while not condition():  # noqa: ASYNC110 - there is no event to wait for
+        await trio.sleep(1)
+
+
 async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
     tmp_path: Path, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
@@ -222,14 +229,12 @@ async def test_warnings_of_a_file_raise_an_alert_until_it_is_corrected(
         (group, "info", "using 'new-york'"),
     ):
         path.write_text(text)
-        while expected not in stage.row:
-            await trio.sleep(1)
+        await until(lambda text=expected: text in stage.row)
         alerts = stage.alerts.added_to(World(settings()).start().status).attention
         assert [one.severity for one in alerts if one.kind == "endpoints-from"] == [severity]
         assert stage.hosts(str(path)) == {A}
     path.write_text(f"- targets: ['{B}:80']")
-    while stage.hosts(str(path)) != {B}:
-        await trio.sleep(1)
+    await until(lambda: stage.hosts(str(path)) == {B})
     assert not stage.row
 
 

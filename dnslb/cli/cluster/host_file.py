@@ -35,6 +35,8 @@ class HostFile(msgspec.Struct, frozen=True, kw_only=True):
     made_wall: float
     ends_wall: float
     files: Mapping[str, bytes]
+    former_addresses: tuple[str, ...] = ()
+    """The addresses that ``dnslb cluster move`` has moved this member away from."""
 
 
 class _Sealed(msgspec.Struct):

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Self, TypeVar
 
 import msgspec
 
-from dnslb.cli.cluster.placing import replace_file
+from dnslb.cli.cluster.placing import NewFile, replace_files
 from dnslb.config.findings import found
 from dnslb.config.kinds import HOST, NAME, host_port
 from dnslb.election.raft.log import MEMBERS_MAX
@@ -32,6 +32,8 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     first: tuple[str, ...]
     voting: tuple[str, ...]
     settings: str
+    former_addresses: dict[str, tuple[str, ...]] = {}
+    """By member: the addresses that it had before ``dnslb cluster move``."""
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -48,6 +50,53 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
             if (other := owners.setdefault(address, name)) != name:
                 raise DnslbError(f"{other} and {name} have the same address, {address}")
         return self
+
+    def require(self, names: Iterable[str]) -> None:
+        """Raise `DnslbError` unless all of ``names`` are hosts of the cluster."""
+        for name in names:
+            if name not in self.names:
+                raise DnslbError(
+                    f"{name!r} is no host of this cluster: {', '.join(self.names)} are"
+                )
+
+    def bootstraps(self, name: str) -> bool:
+        """Return whether a member with an empty directory may take part in the bootstrap."""
+        # Once others were added, a sole bootstrap member would start a second cluster by itself.
+        return name in self.first and (len(self.first) > 1 or len(self.members) == 1)
+
+    def moved(self, members: Mapping[str, str], agents: Mapping[str, str]) -> Self:
+        """Return the list with new addresses for some hosts. Raises `DnslbError`."""
+        former = dict(self.former_addresses)
+        for name, address in members.items():
+            earlier = dict.fromkeys((*former.get(name, ()), self.members[name]))
+            former[name] = tuple(one for one in earlier if one != address)
+        return msgspec.structs.replace(
+            self,
+            members={**self.members, **members},
+            agents={**self.agents, **agents},
+            former_addresses=former,
+        ).check()
+
+    def without(self, names: Collection[str]) -> Self:
+        """Return the list without some hosts. Raises `DnslbError`."""
+
+        def others(by_name: Mapping[str, T]) -> dict[str, T]:
+            return {name: value for name, value in by_name.items() if name not in names}
+
+        members, agents = others(self.members), others(self.agents)
+        if not members:
+            raise DnslbError("a cluster needs at least one member: add the new one first")
+        # A cluster whose members listen for agents is recognised by a non-empty `voting`.
+        voting = tuple(one for one in self.voting if one not in names) or (*members, *agents)
+        return msgspec.structs.replace(
+            self,
+            members=members,
+            agents=agents,
+            # With a shorter list, members that lost their disks could bootstrap a second cluster.
+            first=self.first if all(one in members for one in self.first) else (),
+            voting=voting if self.voting else (),
+            former_addresses=others(self.former_addresses),
+        )
 
     @classmethod
     def read(cls, directory: Path) -> Self:
@@ -67,7 +116,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
 
     def write(self, directory: Path) -> None:
         content = msgspec.json.format(msgspec.json.encode(self), indent=2)
-        replace_file(directory / HOSTS_NAME, content + b"\n", 0o600)
+        replace_files([NewFile(directory / HOSTS_NAME, content + b"\n", 0o600)])
 
 
 def read_members(words: Sequence[str]) -> dict[str, str]:

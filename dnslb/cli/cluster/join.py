@@ -1,7 +1,7 @@
 """``dnslb cluster join FILE``: sets this host up with its file, and starts the service.
 
-Everything is checked before anything is changed. It can be repeated: what is in its place stays
-there, and so does the configuration of a member that belongs to a cluster.
+Everything is checked before anything is changed. It can be repeated: `renewal` decides what
+changes on a host that is already set up.
 """
 
 from __future__ import annotations
@@ -9,33 +9,32 @@ from __future__ import annotations
 import os
 import tempfile
 import tomllib
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 import trio
 
 from dnslb.api.codec import to_time
 from dnslb.api.messages import Status
-from dnslb.cli.cluster import host_file, this_host
-from dnslb.cli.cluster.host_file import AGENT_ENV, SECRETS, SETTINGS, HostFile
+from dnslb.cli.cluster import host_file, renewal, this_host
+from dnslb.cli.cluster.host_file import SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.make import REPORT_PORT
-from dnslb.cli.cluster.placing import is_unwritten, replace_file
-from dnslb.cli.cluster.settings import ETC, STATE, compose
+from dnslb.cli.cluster.placing import NewFile, is_unwritten, read_installed, replace_files
+from dnslb.cli.cluster.renewal import CA_FILES, Update
+from dnslb.cli.cluster.settings import ETC, STATE, Settings, compose
 from dnslb.cli.cluster.single_instance import release_zones
 from dnslb.cli.cluster.this_host import Readers, Service
 from dnslb.cli.control_client import ask
 from dnslb.config.findings import ConfigProblems, found
 from dnslb.config.kinds import Address, host_port
 from dnslb.config.load import default_control_socket, load_config
-from dnslb.election.raft.neighbours import neighbours
+from dnslb.election.raft.neighbours import Neighbour, neighbours
 from dnslb.election.raft.status import WAITING
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.clock import wall_s
-from dnslb.net.files import check_makeable
+from dnslb.net.files import check_makeable, to_text
 from dnslb.net.listeners import join_address, split_address
 
 CLOCK_S_MAX = 60.0
@@ -67,9 +66,10 @@ def join(path: Path, directory: Path | None, listen: str | None) -> None:
     _check_clock(file, path)
     _check_writable(places.etc)
     if file.role == "member":
-        _join_member(file, places)
+        _join_member(_relocated(file, places.etc), places)
     else:
         _join_agent(file, places)
+    print(f"Delete {path} from this host now: it contains private keys.")
 
 
 # ------------------------------------------------------------------------------------- checks
@@ -116,20 +116,17 @@ def _listening(file: HostFile, listen: str) -> HostFile:
     return msgspec.structs.replace(file, files=files)
 
 
-def _check_member(file: HostFile, places: Places, settings: Mapping[str, Any]) -> bool:
-    """Returns whether this host is that member of a cluster already, and has its configuration.
-    Raises `DnslbError`."""
-    # A member that was set up by hand may have its directory elsewhere.
-    roots = {places.state, Path(str(settings.get("raft-dir", places.state)))}
-    there = {one.id: one for root in roots for one in neighbours(root)}
-    is_member = file.id in there and "raft-ca" in settings
-    own = settings if is_member else tomllib.loads(file.files[SETTINGS].decode())
-    listens = [str(own.get("raft-listen", file.address))]
-    listens += [str(own["healthd-listen"])] if "healthd-listen" in own else []
-    # Before all else: a file that came to the wrong host is no reason to touch what is there.
+def _check_addresses(file: HostFile, settings: Settings, roots: set[Path]) -> None:
+    """Raise `DnslbError` unless a member with these settings can listen on this host."""
+    listens = [settings.get("raft-listen", settings["raft-address"])]
+    listens += [settings["healthd-listen"]] if "healthd-listen" in settings else []
     is_running = any(is_in_use(one) for root in roots for one in root.glob("*/"))
     for address in listens:
-        this_host.check_address(address, file.id, port_is_ours=is_running)
+        this_host.check_address(str(address), file.id, port_is_ours=is_running)
+
+
+def _check_alone(file: HostFile, there: dict[str, Neighbour]) -> None:
+    """Raise `DnslbError` if this host has the state of another member."""
     if others := there.keys() - {file.id}:
         other = there[min(others)]
         raise DnslbError(
@@ -137,33 +134,52 @@ def _check_member(file: HostFile, places: Places, settings: Mapping[str, Any]) -
             f"the file is for {file.id}. If {other.id} is gone for good, move it away. Nothing was "
             "changed."
         )
-    if not is_member:
+
+
+def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: Neighbour | None) -> bool:
+    """Return whether the host is configured as this member of this cluster.
+
+    ``state``: the member's directory, if it belongs to a cluster. Raises `DnslbError` if it does,
+    and the certificate cannot be renewed from this file.
+    """
+    if "raft-ca" not in settings:
         return False
-    authority = Path(str(settings["raft-ca"]))
-    known = authority.read_bytes() if authority.is_file() else b""
-    if file.files[f"{SECRETS}/ca.crt"].strip() not in known:
+    ca_file = Path(str(settings["raft-ca"]))
+    is_trusted = renewal.trusts(ca_file, file)
+    is_ours = renewal.uses_our_pair(settings, "raft", etc)
+    if state is None:
+        return is_trusted and is_ours and settings.get("instance-identifier") == file.id
+    if not ca_file.exists():
         raise DnslbError(
-            f"{file.id} belongs to another cluster than the file: its CA is another one. If that "
-            f"cluster is gone for good, stop dnslb here and move {there[file.id].directory} away. "
+            f"{ca_file} does not exist: copy ca.crt from the directory of the cluster's CA there. "
             "Nothing was changed."
         )
-    if str(settings.get("raft-crt")) != str(places.etc / SECRETS / "raft.crt"):
+    if not is_trusted:
         raise DnslbError(
-            f"{places.etc / SETTINGS} names other certificate files than dnslb cluster does: renew "
+            f"{file.id} belongs to another cluster than the file: its CA is another one. If that "
+            f"cluster is gone for good, stop dnslb here and move {state.directory} away. "
+            "Nothing was changed."
+        )
+    if not is_ours:
+        raise DnslbError(
+            f"{etc / SETTINGS} names other certificate files than dnslb cluster does: renew "
             "them by hand (docs/tls.md). Nothing was changed."
         )
     return True
 
 
-def _try_settings(file: HostFile) -> None:
+def _try_settings(file: HostFile, etc: Path) -> None:
     """Raises `DnslbError` if the daemon would not start here with this configuration."""
     with tempfile.TemporaryDirectory() as name:
-        _put(file, Path(name), Readers())
+        text = file.files[SETTINGS].replace(
+            f"{etc / SECRETS}/".encode(), f"{name}/{SECRETS}/".encode()
+        )
+        _put(Update({**file.files, SETTINGS: text}), Path(name), Readers())
         try:
             load_config([f"-cfg={name}/{SETTINGS}"], {})
         except ConfigProblems as problems:
             raise DnslbError(
-                f"{str(problems).replace(name, ETC)}\nNothing was changed."
+                f"{str(problems).replace(name, str(etc))}\nNothing was changed."
             ) from problems
 
 
@@ -171,82 +187,110 @@ def _try_settings(file: HostFile) -> None:
 
 
 def _join_member(file: HostFile, places: Places) -> None:
-    before = places.etc / SETTINGS
-    settings = _read_settings(before)
-    is_member = _check_member(file, places, settings)
-    _try_settings(file)
-    service = places.service
-    if not is_member and settings.get("election") == "singleton":
-        state = Path(str(settings.get("state-dir", places.state)))
-        release_zones(before, state, service)
-    if is_member:
-        # It may have changed since the file was made.
-        kept = {name: text for name, text in file.files.items() if name != SETTINGS}
-        file = msgspec.structs.replace(file, files=kept)
-    elif before.exists() and not is_unwritten(before):
-        _keep(before, _moved(file.files[SETTINGS], places.etc))
-    changed = _put(file, places.etc, service.readers() if service else Readers())
-    _tell(changed, places.etc)
+    etc, service = places.etc, places.service
+    text, settings = _read_settings(file, etc)
+    # A member that was set up by hand may have its directory elsewhere.
+    roots = {places.state, Path(str(settings.get("raft-dir", places.state)))}
+    there = {one.id: one for root in roots for one in neighbours(root)}
+    has_state = file.id in there
+    is_set_up = _is_set_up(file, etc, settings, there.get(file.id))
+    has_moved = is_set_up and has_state and renewal.has_moved(file, settings)
+    if not is_set_up:
+        text = file.files[SETTINGS].decode()
+    elif has_moved or not has_state:
+        text = renewal.readdressed(file, text, has_state=has_state)
+    is_renewal = is_set_up or (not settings and renewal.trusts(etc / CA_FILES["member"], file))
+    update = renewal.member_update(file, etc, text) if is_renewal else Update(file.files)
+    # First, since a file that came to the wrong host is no reason to move anything away.
+    _check_addresses(file, tomllib.loads(text), roots)
+    _check_alone(file, there)
+    if not is_set_up:
+        _try_settings(file, etc)
+    if not is_set_up and settings.get("election") == "singleton":
+        release_zones(etc / SETTINGS, Path(str(settings.get("state-dir", places.state))), service)
+    if not is_renewal:
+        _keep_copies(update, etc)
+    changed = _put(update, etc, service.readers() if service else Readers())
+    _tell(changed, update, etc)
+    _start_member(file.id, places, changed)
+    if has_moved:
+        print(f"Then record its new address: dnslbctl raft add_voter {file.id} {file.address}")
+
+
+def _start_member(member_id: str, places: Places, changed: list[Path]) -> None:
+    """Start or restart the service. Without one, print how to."""
+    service, path = places.service, places.etc / SETTINGS
     if service is None:
-        is_running = is_in_use(places.state / file.id)
-        if is_running and str(before) in changed:
-            print(f"{file.id} runs here already. Start it anew, so that it uses {before}.")
+        is_running = is_in_use(places.state / member_id)
+        if is_running and path in changed:
+            print(f"{member_id} runs here already. Start it anew, so that it uses {path}.")
         elif is_running:
-            print(f"{file.id} runs here already. It uses new certificates within a minute.")
+            print(f"{member_id} runs here already. It uses new certificates within a minute.")
         else:
-            print(f"Next, start it: dnslb -cfg {before}")
+            print(f"Next, start it: dnslb -cfg {path}")
         return
     if changed or not service.is_running:
         service.start()
         print(f"{service.unit} is started, and will be at each boot.")
-    _tell_state(file.id)
+    _tell_state(member_id)
 
 
-def _read_settings(path: Path) -> Mapping[str, Any]:
-    """Empty if there is none, or no valid one."""
-    with suppress(OSError, ValueError):
-        return tomllib.loads(path.read_text())
-    return {}
+def _read_settings(file: HostFile, etc: Path) -> tuple[str, Settings]:
+    """Return the host's configuration as text and as values; empty if there is no valid one.
 
-
-def _keep(path: Path, new: bytes) -> None:
-    """Keeps a configuration that is about to be replaced."""
-    if path.read_bytes() == new:
-        return
-    number, kept = 1, path.with_name(f"{path.name}.before")
-    while kept.exists():
-        number += 1
-        kept = path.with_name(f"{path.name}.before-{number}")
+    Raises `DnslbError` for an invalid one on a host of this cluster, where it must not be replaced.
+    """
     try:
-        kept.hardlink_to(path)
-    except OSError as error:
-        raise LocalError(f"{kept} cannot be made: {error.strerror}") from error
-    print(f"The configuration that was here is kept as {kept}.")
+        text = to_text(read_installed(etc / SETTINGS) or b"")
+        return text, tomllib.loads(text)
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        if renewal.trusts(etc / CA_FILES["member"], file):
+            raise DnslbError(
+                f"{etc / SETTINGS} is not valid TOML: {error}. Correct it, or move it away to "
+                "install the one in the host file. Nothing was changed."
+            ) from error
+        return "", {}
 
 
-def _put(file: HostFile, etc: Path, readers: Readers) -> list[str]:
-    """Returns the paths of the files that have changed. Raises `LocalError`."""
-    changed = []
-    for name, content in file.files.items():
-        path, text = etc / name, _moved(content, etc)
+def _keep_copies(update: Update, etc: Path) -> None:
+    """Keep a copy of each file that a first join is about to replace."""
+    for name, content in update.install.items():
+        path = etc / name
+        if read_installed(path) in (None, content) or (name == SETTINGS and is_unwritten(path)):
+            continue
+        number, kept = 1, path.with_name(f"{path.name}.before")
+        while kept.exists():
+            number += 1
+            kept = path.with_name(f"{path.name}.before-{number}")
+        try:
+            kept.hardlink_to(path)
+        except OSError as error:
+            raise LocalError(f"{kept} cannot be made: {error.strerror}") from error
+        print(f"The previous {path.name} is kept as {kept}.")
+
+
+def _put(update: Update, etc: Path, readers: Readers) -> list[Path]:
+    """Install the files, and return those that have changed. Raises `LocalError`."""
+    files = []
+    for name, content in update.install.items():
+        path = etc / name
         if path.parent == etc:
             _make(etc, 0o755)
-            has_changed = replace_file(path, text, SETTINGS_MODE, group=readers.group)
+            files.append(NewFile(path, content, SETTINGS_MODE, group=readers.group))
         else:
             owner = readers.owner_of(path)
             _make(path.parent, 0o700 if owner < 0 else 0o711)
-            has_changed = replace_file(path, text, SECRET_MODE, owner=owner)
-        if has_changed:
-            changed.append(str(path))
-    return changed
+            files.append(NewFile(path, content, SECRET_MODE, owner=owner))
+    return replace_files(files)
 
 
-def _moved(content: bytes, etc: Path) -> bytes:
-    """With other paths, if it does not go to the usual place."""
+def _relocated(file: HostFile, etc: Path) -> HostFile:
+    """Return a member's file with the paths in its configuration below ``etc``."""
     if etc == Path(ETC):
-        return content
-    at_home = content.replace(f'"{STATE}"'.encode(), f'"{etc / "state"}"'.encode())
-    return at_home.replace(f"{ETC}/".encode(), f"{etc}/".encode())
+        return file
+    text = file.files[SETTINGS].replace(f"{ETC}/".encode(), f"{etc}/".encode())
+    text = text.replace(f'"{STATE}"'.encode(), f'"{etc / "state"}"'.encode())
+    return msgspec.structs.replace(file, files={**file.files, SETTINGS: text})
 
 
 def _make(directory: Path, mode: int) -> None:
@@ -263,14 +307,19 @@ def _make(directory: Path, mode: int) -> None:
 
 
 def _join_agent(file: HostFile, places: Places) -> None:
-    if file.address:
-        this_host.check_address(join_address(file.address, 0), file.id, port_is_ours=False)
-    changed = _put(file, places.etc, Readers())
-    _tell(changed, places.etc)
+    if renewal.is_agent_set_up(file, places.etc):
+        update = renewal.agent_update(file, places.etc)
+    else:
+        if file.address:
+            this_host.check_address(join_address(file.address, 0), file.id, port_is_ours=False)
+        update = Update(file.files)
+        _keep_copies(update, places.etc)
+    changed = _put(update, places.etc, Readers())
+    _tell(changed, update, places.etc)
     service = places.service
     if service is None:
         flags = " ".join(f"-{one} {places.etc}/agent/{name}" for one, name in AGENT_FILES.items())
-        words = file.files[AGENT_ENV].decode().strip().removeprefix("AGENT_FLAGS=")
+        words = renewal.agent_flags(places.etc)
         print(f"Next, start it: dnslb agent {flags} {words}")
     elif changed or not service.is_running:
         service.start()
@@ -280,12 +329,15 @@ def _join_agent(file: HostFile, places: Places) -> None:
 # ------------------------------------------------------------------------------------- sentences
 
 
-def _tell(changed: Sequence[str], etc: Path) -> None:
+def _tell(changed: list[Path], update: Update, etc: Path) -> None:
     if changed:
-        names = ", ".join(Path(path).name for path in changed)
+        names = ", ".join(path.name for path in changed)
         print(f"In {etc} are new: {names}.")
     else:
         print(f"Everything was in its place already, in {etc}.")
+    if update.kept:
+        print(f"Kept, although the host file has another version: {', '.join(update.kept)}.")
+        print("To install that version of a file, move the file away and run join again.")
 
 
 def _tell_state(member_id: str) -> None:

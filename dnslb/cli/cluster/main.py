@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.arguments import Arguments, Options, split
 from dnslb.cli.cluster import make
 from dnslb.cli.cluster.join import join
 from dnslb.config.arguments import asks_for_help, option_lines
@@ -40,17 +40,27 @@ USAGE = {
     "join": "dnslb cluster join FILE [-listen HOST[:PORT]] [-dir DIR]",
     "add": "dnslb cluster add ID=HOST[:PORT] ... [-agent ID=HOST ...] [-cfg F] [-dir DIR]",
     "renew": "dnslb cluster renew [ID ...] [-cfg F] [-dir DIR]",
+    "move": "dnslb cluster move ID=HOST[:PORT] ... [-cfg F] [-dir DIR]",
+    "remove": "dnslb cluster remove ID ... [-dir DIR]",
+}
+_OPTIONS: dict[str, Options] = {
+    # A host file may be called X.toml, which means -cfg wherever there is such a flag.
+    "join": (LISTEN, DIRECTORY),
+    "move": (SETTINGS, DIRECTORY),
+    "remove": (DIRECTORY,),
 }
 _FORMS = "\n       ".join(USAGE.values())
 HELP = f"""\
 usage: {_FORMS}
 
-new    on your own machine: makes one file for each host, ID.dnslb, with its keys, its certificate
-       and its configuration. It goes to the host and nowhere else
-join   on the host: checks the file and the host, puts everything in its place, and starts dnslb.
-       It can be repeated
-add    makes the file of one more host
-renew  makes the files again, with new certificates; join puts them in place
+new     on your own machine: makes one file for each host, ID.dnslb, with its keys, its certificate
+        and its configuration. It goes to the host and nowhere else
+join    on the host: checks the file and the host, puts everything in its place, and starts dnslb.
+        On a host that is already set up, it keeps the configuration and the secrets
+add     makes the file of one more host
+renew   makes the files again, with new certificates; join puts them in place
+move    makes the file of a host again, for a new address
+remove  removes a host from the list, which frees its id and its address
 
 {option_lines((SETTINGS, AGENTS, LISTEN, DIRECTORY))}"""
 
@@ -63,8 +73,7 @@ def run(argv: Sequence[str]) -> int:
     verb = argv[0]
     if (usage := USAGE.get(verb)) is None:
         raise DnslbError(f"expected one of {', '.join(USAGE)}, {found(verb)}{similar(verb, USAGE)}")
-    # A host file may be called X.toml, which means -cfg wherever there is such a flag.
-    options = (LISTEN, DIRECTORY) if verb == "join" else (SETTINGS, AGENTS, DIRECTORY)
+    options = _OPTIONS.get(verb, (SETTINGS, AGENTS, DIRECTORY))
     _do(verb, split(argv[1:], options, usage, of_daemon=False), usage)
     return 0
 
@@ -76,6 +85,10 @@ def _do(verb: str, given: Arguments, usage: str) -> None:
         join(Path(given.one_word("file", usage)), given[DIRECTORY], given[LISTEN])
     elif verb == "renew":
         make.renew(given.words, settings, directory)
+    elif verb == "move":
+        make.move(given.words, settings, directory)
+    elif verb == "remove":
+        make.remove(given.words, directory)
     elif verb == "add":
         make.add(given.words, agents, settings, directory)
     elif settings is None:

@@ -1,10 +1,12 @@
-"""``dnslb cluster new``, ``add`` and ``renew``: make the files of hosts, on a machine of your own.
+"""``dnslb cluster new``, ``add``, ``renew``, ``move`` and ``remove``: manage the host files.
 
-They open no connection. The key of the CA and the list of the hosts stay in a directory there.
+They open no connection. The key of the CA and the list of the hosts stay in a directory on the
+operator's machine.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
@@ -16,7 +18,7 @@ from dnslb.cli.authority import CA_DAYS, Authority, CertificateRequest, make_aut
 from dnslb.cli.cluster import host_file
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.hosts import HOSTS_NAME, Hosts, read_agents, read_members
-from dnslb.cli.cluster.placing import replace_file
+from dnslb.cli.cluster.placing import NewFile, replace_files
 from dnslb.cli.cluster.settings import ETC, STATE, check_settings, compose, read_common
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
@@ -68,7 +70,17 @@ def add(
     if not members and not more:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-4=10.0.0.4")
     if known := set(before.names) & {*members, *more}:
-        raise DnslbError(f"{min(known)} is there: dnslb cluster renew {min(known)} makes its file")
+        name = min(known)
+        raise DnslbError(
+            f"{name} is there: dnslb cluster renew {name} makes its file, and dnslb cluster move "
+            f"{name}=HOST gives it another address"
+        )
+    for other, address in before.members.items():
+        if name := next((one for one in members if members[one] == address), ""):
+            raise DnslbError(
+                f"{other} and {name} have the same address, {address}: if {name} replaces {other}, "
+                f"first run dnslb cluster remove {other}"
+            )
     if more and not before.voting:
         raise DnslbError(
             "the members of this cluster listen for no agents; docs/tutorial.md says how they do"
@@ -87,24 +99,81 @@ def add(
     if before.voting:
         names = " and ".join((*members, *more))
         print(f"Their checks have a vote once `agents` names {names} on all members.")
+    if members:
+        _tell_agents(hosts)
 
 
 def renew(names: Sequence[str], settings: Path | None, directory: Path) -> None:
     """Makes the files of hosts again, with new certificates. Raises `DnslbError`."""
     hosts = Hosts.read(directory)
-    if unknown := [one for one in names if one not in hosts.names]:
-        known = ", ".join(hosts.names)
-        raise DnslbError(f"{unknown[0]!r} is no host of this cluster: {known} are")
+    hosts.require(names)
+    _make_again(hosts, tuple(dict.fromkeys(names)) or hosts.names, settings, directory)
+    print("The certificates that the hosts have now stay valid until their own end.")
+    print("On a host that is already set up, join replaces only the certificates.")
+
+
+def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
+    """Record new addresses of hosts, and make their files again. Raises `DnslbError`."""
+    before = Hosts.read(directory)
+    if not words:
+        raise DnslbError("no host was given: expected ID=HOST, such as fra-2=10.1.0.2")
+    of_agents = [word for word in words if word.partition("=")[0] in before.agents]
+    members = read_members([word for word in words if word not in of_agents])
+    agents = read_agents(of_agents)
+    before.require(members)
+    hosts = before.moved(members, agents)
+    _make_again(hosts, (*members, *agents), settings, directory)
+    old = before.members
+    moves = [f"{old[one]}={new}" for one, new in members.items() if old[one] != new]
+    if len(before.members) > 1 and 2 * len(moves) >= len(before.members):
+        print("If these members move at once, they lose the quorum. Then also add this line to the")
+        print("top of dnslb.toml on every member, and restart them:")
+        print(f"  raft-moved = {json.dumps(moves)}")
+    for one, address in members.items():
+        print(f"Then, on any member with a leader: dnslbctl raft add_voter {one} {address}")
+    if moves:
+        _tell_agents(hosts)
+
+
+def remove(names: Sequence[str], directory: Path) -> None:
+    """Remove hosts from the list, and print the steps for the cluster. Raises `DnslbError`."""
+    before = Hosts.read(directory)
+    if not names:
+        raise DnslbError("no host was given: expected its ID, such as fra-3")
+    before.require(names)
+    hosts = before.without(names)
+    hosts.write(directory)
+    print(f"Removed from {directory / HOSTS_NAME}. The running cluster is unchanged. Next:")
+    for name in dict.fromkeys(names):
+        if name in before.members:
+            print(f"  on another member: dnslbctl raft remove_server {name}")
+        if before.voting:
+            print(f"  on all members: remove {name} from `agents`, and run dnslbctl reload")
+        print(f"  on {name}, if it still exists: stop dnslb, and delete its keys and its state")
+        if _path(name).exists():
+            print(f"  here: delete {_path(name)}")
+    print("Certificates stay valid until they expire. If a key may have leaked, see docs/tls.md.")
+    if hosts.members != before.members:
+        _tell_agents(hosts)
+
+
+def _make_again(hosts: Hosts, names: Sequence[str], settings: Path | None, directory: Path) -> None:
     if settings is not None:
         hosts = replace(hosts, settings=str(settings.absolute()))
     maker = _Maker(hosts, directory)
     maker.check(())
-    made = maker.make(tuple(dict.fromkeys(names)) or hosts.names)
-    for path, content in made.items():
-        replace_file(path, content, 0o600)
+    made = maker.make(names)
+    replace_files([NewFile(path, content, 0o600) for path, content in made.items()])
     hosts.write(directory)
     maker.tell(made)
-    print("The certificates that the hosts have now stay valid until their own end.")
+
+
+def _tell_agents(hosts: Hosts) -> None:
+    """Print how the agents learn the members' addresses."""
+    if hosts.agents:
+        names = " ".join(hosts.agents)
+        print(f"Agents need the new list of members: run dnslb cluster renew {names}, then on each")
+        print(f"agent move {ETC}/{AGENT_ENV} away and run join.")
 
 
 class _Maker:
@@ -122,7 +191,7 @@ class _Maker:
         for name in names:
             if (path := _path(name)).exists() or path.is_symlink():
                 raise DnslbError(f"{path} exists and is not overwritten: move it away first")
-        own = self._own(self._hosts.first[0])
+        own = self._own(next(iter(self._hosts.members)))
         check_settings(Path(self._hosts.settings), own, self._hosts.members)
         compose(self._text, own)
 
@@ -163,7 +232,8 @@ class _Maker:
             for one, copy in HEALTHD_FILES.items():
                 files[f"{SECRETS}/{copy}"] = files[f"{SECRETS}/{one}"]
         files[SETTINGS] = compose(self._text, self._own(name)).encode()
-        return _to_file(name, "member", address, pair.ends, files)
+        file = _to_file(name, "member", address, pair.ends, files)
+        return replace(file, former_addresses=self._hosts.former_addresses.get(name, ()))
 
     def _own(self, name: str) -> dict[str, object]:
         """What a member has beside the common configuration."""
@@ -177,7 +247,7 @@ class _Maker:
             "raft-crt": f"{secrets}/raft.crt",
             "raft-key": f"{secrets}/raft.key",
         }
-        if name in hosts.first:
+        if hosts.bootstraps(name):
             own["raft-first-members"] = [f"{one}={hosts.members[one]}" for one in hosts.first]
         if hosts.voting:
             host, _, _ = hosts.members[name].rpartition(":")

@@ -6,7 +6,7 @@ import json
 import os
 import re
 import tomllib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -134,24 +134,29 @@ def _files_in(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
         yield value, ""
 
 
-def compose(text: str, ours: Settings) -> str:
-    """``text`` with our settings on top, and without other values of the same keys. Raises
-    `DnslbError`."""
+def compose(text: str, ours: Settings, without: Sequence[str] = ()) -> str:
+    """Return ``text`` with ``ours`` on top, replacing other values of the same keys.
+
+    The keys in ``without`` are removed. Raises `DnslbError`.
+    """
+    removed = ("raft-bootstrap", *without)
     lines = text.splitlines(keepends=True)
     end = next((i for i, line in enumerate(lines) if _TABLE.match(line)), len(lines))
-    dropped = re.compile(rf"\s*({'|'.join(map(re.escape, ours))}|raft-bootstrap)\s*=")
+    dropped = re.compile(rf"\s*({'|'.join(map(re.escape, (*ours, *removed)))})\s*=")
     head = "".join(f"{key} = {json.dumps(value)}\n" for key, value in ours.items())
     kept = [line for line in lines[:end] if not dropped.match(line)]
     result = f"{head}\n{''.join((*kept, *lines[end:])).lstrip()}"
     wanted = {**tomllib.loads(text), **ours}
-    wanted.pop("raft-bootstrap", None)
+    for key in removed:
+        wanted.pop(key, None)
     try:
         is_right = tomllib.loads(result) == wanted
     except tomllib.TOMLDecodeError:
         is_right = False
     if not is_right:
+        keys = sorted({*ours, *removed} & tomllib.loads(text).keys())
         raise DnslbError(
-            f"the common configuration has settings that each host has its own of: take "
-            f"{', '.join(sorted(ours.keys() & tomllib.loads(text).keys()))} out"
+            "cannot rewrite the per-host settings in the configuration: write each as one line "
+            f"with an unquoted key ({', '.join(keys)})"
         )
     return result

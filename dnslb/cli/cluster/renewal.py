@@ -1,0 +1,176 @@
+"""Decides what ``join`` installs on a host that is already set up.
+
+The operator maintains the configuration and the secrets on the host, so the copies in a host file
+may be years old. Only certificates are replaced, missing files restored, and the address updated
+after ``dnslb cluster move``. Nothing here changes the host.
+"""
+
+from __future__ import annotations
+
+import re
+import tempfile
+import tomllib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from cryptography import x509
+
+from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
+from dnslb.cli.cluster.placing import read_installed
+from dnslb.cli.cluster.settings import Settings, compose
+from dnslb.config.kinds import Address, host_port
+from dnslb.errors import DnslbError
+from dnslb.net.files import to_text
+from dnslb.net.tls import RefusedByPeers, TlsError, TlsFiles, read_own
+
+CA_FILES = {"member": f"{SECRETS}/ca.crt", "agent": f"{AGENT}/ca.crt"}
+_FIRST_MEMBERS = "raft-first-members"
+
+
+class Update(NamedTuple):
+    """The changes to a host. Names are paths below its configuration directory."""
+
+    install: Mapping[str, bytes]
+    kept: tuple[str, ...] = ()
+    """Files that differ from those in the host file, and stay as they are."""
+
+
+def trusts(ca_file: Path, file: HostFile) -> bool:
+    """Return whether ``ca_file``, which may be a bundle, has the CA of the host file."""
+    wanted = b"".join(file.files[CA_FILES[file.role]].split())
+    return wanted in b"".join((read_installed(ca_file) or b"").split())
+
+
+def uses_our_pair(settings: Settings, prefix: str, etc: Path) -> bool:
+    """Return whether ``PREFIX-crt`` and ``PREFIX-key`` both name the files that join installs."""
+    return all(
+        Path(str(settings.get(f"{prefix}-{end}"))).resolve()
+        == (etc / SECRETS / f"{prefix}.{end}").resolve()
+        for end in ("crt", "key")
+    )
+
+
+def agent_flags(etc: Path) -> str:
+    """Return the flags in the installed ``agent.env``; empty if there are none."""
+    text = (read_installed(etc / AGENT_ENV) or b"").decode(errors="replace")
+    values: list[str] = re.findall(r"(?m)^\s*AGENT_FLAGS=(.*)", text.replace("\\\n", " "))
+    return values[-1].strip().strip("\"'") if values else ""
+
+
+def is_agent_set_up(file: HostFile, etc: Path) -> bool:
+    """Return whether the host has a certificate of this agent, and trusts this cluster."""
+    if not trusts(etc / CA_FILES["agent"], file):
+        return False
+    try:
+        installed = x509.load_pem_x509_certificate(read_installed(etc / AGENT / "agent.crt") or b"")
+    except ValueError:
+        return False
+    return (
+        installed.subject
+        == x509.load_pem_x509_certificate(file.files[f"{AGENT}/agent.crt"]).subject
+    )
+
+
+def agent_update(file: HostFile, etc: Path) -> Update:
+    """Plan the renewal of an agent."""
+    return _update(file, file.files, etc, {f"{AGENT}/agent.crt", f"{AGENT}/agent.key"})
+
+
+def member_update(file: HostFile, etc: Path, text: str) -> Update:
+    """Plan the renewal of a member whose configuration will be ``text``. Raises `DnslbError`."""
+    settings = tomllib.loads(text)
+    _check_certificate(file, settings, etc)
+    renewed = {f"{SECRETS}/raft.crt", f"{SECRETS}/raft.key"}
+    if uses_our_pair(settings, "healthd", etc):
+        ca_file = Path(str(settings.get("healthd-ca")))
+        # Otherwise the operator has given the agents' port the certificates of another CA.
+        if not ca_file.exists() or trusts(ca_file, file):
+            renewed |= {f"{SECRETS}/healthd.crt", f"{SECRETS}/healthd.key"}
+    # A secret that the configuration no longer names was retired, not lost.
+    used = {
+        name: content
+        for name, content in file.files.items()
+        if name != SETTINGS and (name in renewed or name in text)
+    }
+    update = _update(file, used, etc, renewed)
+    if settings != tomllib.loads(file.files[SETTINGS].decode()):
+        update = update._replace(kept=(SETTINGS, *update.kept))
+    installed = read_installed(etc / SETTINGS)
+    if installed is None or to_text(installed) != text:
+        update = update._replace(install={**update.install, SETTINGS: text.encode()})
+    return update
+
+
+def _update(file: HostFile, files: Mapping[str, bytes], etc: Path, renewed: set[str]) -> Update:
+    install, kept = {}, []
+    for name, content in files.items():
+        installed = read_installed(etc / name)
+        if installed is None or name in renewed:
+            install[name] = content
+        elif installed != content and not (name.endswith("ca.crt") and trusts(etc / name, file)):
+            kept.append(name)
+    return Update(install, tuple(kept))
+
+
+def has_moved(file: HostFile, settings: Settings) -> bool:
+    """Return whether ``dnslb cluster move`` has replaced the address in ``settings``."""
+    return str(_address(settings, "raft-address")) in file.former_addresses
+
+
+def readdressed(file: HostFile, text: str, *, has_state: bool) -> str:
+    """Return the configuration ``text`` with the addresses of the host file.
+
+    ``has_state``: whether the member belongs to a cluster, and so needs no bootstrap list. Raises
+    `DnslbError`.
+    """
+    old, new = tomllib.loads(text), tomllib.loads(file.files[SETTINGS].decode())
+    own: dict[str, object] = {
+        key: new[key] for key in ("raft-address", "raft-listen") if key in new
+    }
+    if _FIRST_MEMBERS in new and not has_state:
+        own[_FIRST_MEMBERS] = new[_FIRST_MEMBERS]
+    if "healthd-listen" in old:
+        reports = _address(old, "healthd-listen")
+        key = "raft-listen" if "raft-listen" in own else "raft-address"
+        own_hosts = {_address(old, one).host for one in ("raft-address", key) if one in old}
+        if reports.host in own_hosts:
+            own["healthd-listen"] = str(Address(_address(own, key).host, reports.port))
+    changed = {key: value for key, value in own.items() if old.get(key) != value}
+    dropped = [_FIRST_MEMBERS] if _FIRST_MEMBERS in old and _FIRST_MEMBERS not in own else []
+    return compose(text, changed, dropped) if changed or dropped else text
+
+
+def _check_certificate(file: HostFile, settings: Settings, etc: Path) -> None:
+    """Test the new certificate against the configuration, as the daemon does at startup."""
+    address = _address(settings, "raft-address")
+    with tempfile.TemporaryDirectory() as directory:
+        paths = {name: Path(directory, name) for name in ("ca.crt", "raft.crt", "raft.key")}
+        for name, path in paths.items():
+            path.write_bytes(file.files[f"{SECRETS}/{name}"])
+        try:
+            own = read_own(TlsFiles(*paths.values()), address.host)
+        except RefusedByPeers as error:
+            raise DnslbError(
+                f"the new certificate is for {file.address}, but {etc / SETTINGS} has raft-address "
+                f"{address}. Use the newest file of {file.id}; if it was moved by hand, make one "
+                f"with dnslb cluster move {file.id}={address}. Nothing was changed."
+            ) from error
+        except TlsError as error:
+            why = str(error).replace(f"{directory}/", "")
+            raise DnslbError(f"unusable host file: {why}. Nothing was changed.") from error
+    if why_not := own.names.why_not_member(str(settings.get("instance-identifier", file.id))):
+        raise DnslbError(
+            f"the new certificate does not match instance-identifier in {etc / SETTINGS}: "
+            f"{why_not}. Nothing was changed."
+        )
+
+
+def _address(settings: Settings, key: str) -> Address:
+    try:
+        address: Address = host_port().read(str(settings.get(key, "")))
+    except ValueError:
+        raise DnslbError(
+            f"{key} in this host's {SETTINGS} must be HOST:PORT. Nothing was changed."
+        ) from None
+    return address

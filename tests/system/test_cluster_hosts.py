@@ -1,0 +1,107 @@
+"""Real members are moved, replaced and renewed with the commands of ``dnslb cluster``."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.system import daemons
+from tests.system.ports import free_port
+from tests.system.waiting import wait_for
+
+
+@dataclass
+class Host:
+    """A member that runs with the configuration that ``join`` installed."""
+
+    name: str
+    directory: Path
+    process: daemons.Process | None = None
+
+    @property
+    def log_file(self) -> Path:
+        return self.directory / "log"
+
+    @property
+    def log(self) -> str:
+        return self.log_file.read_text()
+
+    def join_and_start(self) -> None:
+        cluster("join", f"{self.name}.dnslb", "-dir", str(self.directory))
+        flags = (f"-cfg={self.directory}/dnslb.toml", f"-control-socket={self.directory}/s")
+        with self.log_file.open("ab") as log:
+            self.process = daemons.Process(*flags, stderr=log)
+
+    def stop(self) -> None:
+        if self.process is not None:
+            self.process.terminate()
+            self.process.wait()
+            self.process = None
+
+    def raft(self, *words: str) -> bool:
+        return daemons.ctl(self.directory / "s", "raft", *words).returncode == 0
+
+    def voters(self) -> dict[str, str]:
+        """Return the voters' addresses as this member knows them."""
+        members = json.loads(daemons.ctl(self.directory / "s", "members", "--json").stdout or "[]")
+        if not isinstance(members, list):
+            return {}
+        return {one["id"]: one["address"] for one in members if one["suffrage"] == "voter"}
+
+
+def cluster(*words: str) -> None:
+    done = daemons.run("cluster", *words)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.fixture
+def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[Host]]:
+    monkeypatch.chdir(tmp_path)
+    made = [Host(name, tmp_path / name) for name in "abcd"]
+    yield made
+    for host in made:
+        if host.process is not None:
+            host.process.kill()
+            host.process.wait()
+
+
+def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None:
+    a, b, c, d = hosts
+    places = {name: f"127.0.0.1:{free_port()}" for name in "abc"}
+
+    def change(*words: str) -> None:
+        wait_for(lambda: hosts, lambda: a.raft(*words))
+
+    Path("all.toml").write_text('owner-id = "tests"\nport = 0\n')
+    cluster("new", *(f"{name}={place}" for name, place in places.items()), "-cfg", "all.toml")
+    for host in (a, b, c):
+        host.join_and_start()
+    wait_for(lambda: hosts, lambda: b.voters() == c.voters() == places)
+
+    b.stop()
+    places["b"] = f"127.0.0.2:{free_port()}"
+    cluster("move", f"b={places['b']}")
+    b.join_and_start()
+    change("add_voter", "b", places["b"])
+    wait_for(lambda: hosts, lambda: b.voters() == places)
+
+    c.stop()
+    places["d"] = places.pop("c")
+    cluster("remove", "c")
+    cluster("add", f"d={places['d']}")
+    change("remove_server", "c", "--yes")
+    d.join_and_start()
+    change("add_voter", "d", places["d"])
+    wait_for(lambda: hosts, lambda: d.voters() == places)
+
+    cluster("renew")
+    for host in (b, d):
+        host.stop()
+        host.join_and_start()
+    a.stop()
+    # This needs a quorum, which only the two renewed members can form.
+    wait_for(lambda: hosts, lambda: b.raft("barrier"))
