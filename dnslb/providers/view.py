@@ -13,6 +13,7 @@ from dnslb.errors import OutcomeUnknown, ProviderConflict
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import ancestors, is_within, marker_name
+from dnslb.model.proxying import last_proxied_record
 from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import Change, Receipt, RRset, RRsetKey
 from dnslb.providers import marker
@@ -48,6 +49,8 @@ class Contents:
     basis: object = field(default=None, compare=False, repr=False)
     unready: Blocker | None = None
     """Why no name of the zone could fail over, although a write does no harm and is still tried."""
+    proxied: frozenset[str] = frozenset()
+    """See `ZoneReading.proxied`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -148,7 +151,8 @@ class View:
     def edits(self, changes: Iterable[Change]) -> list[Edit]:
         """Raises `ProviderRefusal` for names that cannot be written, and `ProviderConflict` if the
         zone is not as the plan expects."""
-        edits = []
+        edits, changes = [], list(changes)
+        self._check_proxied(changes)
         for change in changes:
             name, after = change.key.name, change.after
             if (why := self.refused.get(name)) is not None:
@@ -159,6 +163,15 @@ class View:
                 raise ProviderConflict(f"{name} in {self.zone} has become a CNAME.")
             edits.append(self.edit(change.key, *((after.ttl, after.values) if after else (0, ()))))
         return edits
+
+    def _check_proxied(self, changes: Sequence[Change]) -> None:
+        """Refuse to remove the last record of a proxied name, unless the name is released."""
+        removed = {c.key.name for c in changes if c.after is None and c.cause != "release"}
+        for name in sorted(removed & self.contents.proxied):
+            after = self.rrsets | {change.key: change.after for change in changes}
+            if not any(after.get(RRsetKey(name, rtype)) for rtype in _ADDRESSES):
+                why = last_proxied_record(name)
+                raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
 
     def trial_withdrawals(self, names: Collection[str]) -> list[Change]:
         """Return one withdrawal for each RRset at ``names``. A CNAME is reported as such."""

@@ -156,7 +156,8 @@ class LocalService(OctodnsService):
         self._hooks = hooks
 
     def session(self, purpose: str = "") -> OctodnsSession:
-        return OctodnsSession(LocalJob(self._provider, **self._hooks))  # type: ignore[arg-type]
+        job: Any = LocalJob(self._provider, **self._hooks)
+        return OctodnsSession(job, self._metadata)
 
 
 def change(before: RRset | None, after: RRset | None) -> Change:

@@ -11,11 +11,12 @@ import importlib.util
 import re
 import shlex
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
 from dnslb.errors import DnslbError, ProviderConflict, ProviderRefusal
+from dnslb.providers.octodns.http_trace import Trace
 from dnslb.providers.octodns.messages import Failed, Kind
 from dnslb.providers.secrets import Scrubber
 
@@ -59,6 +60,23 @@ def foreign_call(sentence: str, *, writes: bool = False) -> Iterator[None]:
     except (Exception, SystemExit) as error:  # foreign code may raise, and end, as it likes
         kind: Kind = "unknown" if writes else _kind(error)
         raise ForeignCodeFailed(Failed(kind, sentence, _text(error))) from error
+
+
+def explained(
+    error: ForeignCodeFailed, trace: Trace, is_refusal: Callable[[int, BaseException], bool]
+) -> Failed:
+    """Return the failure with the HTTP request that caused it, and classified by its status.
+
+    The outcome of a write stays unknown unless the service rejected every request to write.
+    """
+    failed, request = error.failed, trace.final_failure
+    if request is None or error.__cause__ is None:
+        return failed
+    kind = failed.kind
+    if kind != "unknown" or not trace.may_have_written:
+        is_final = request.status is not None and is_refusal(request.status, error.__cause__)
+        kind = "refused" if is_final or kind == "refused" else "temporary"
+    return Failed(kind, f"{failed.sentence} ({request})", failed.detail, request.retry_after_s)
 
 
 def _kind(error: BaseException) -> Kind:
@@ -115,8 +133,17 @@ def load_class(name: str) -> Any:
 
 def writer_of(kind: type) -> str:
     """Package and name of the class that ``kind`` has its ``_apply`` from."""
-    owner = next(base for base in kind.__mro__ if "_apply" in vars(base))
-    return f"{owner.__module__.partition('.')[0]}.{owner.__qualname__}"
+    return definer_of(kind, "_apply")
+
+
+def definer_of(kind: type, method: str) -> str:
+    """Return the package and name of the class that ``kind`` has ``method`` from."""
+    return short_name(next(base for base in kind.__mro__ if method in vars(base)))
+
+
+def short_name(kind: type) -> str:
+    """Return the package and name of a class, without the modules in between."""
+    return f"{kind.__module__.partition('.')[0]}.{kind.__qualname__}"
 
 
 def construct(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:

@@ -12,6 +12,8 @@ from typing import Any, Literal, TypeVar
 
 import msgspec
 
+from dnslb.model.readiness import Blocker
+from dnslb.model.records import RRsetKey
 from dnslb.providers.octodns.write_behaviour import WriteBehaviour
 from dnslb.providers.view import Contents, Edit
 
@@ -30,6 +32,21 @@ class ProviderClass:
     accepted: WriteBehaviour = "rrset"
 
 
+Attributes = Mapping[str, Any]
+"""The fields of one record that DNS does not show, such as its comment, in the API's terms."""
+
+
+class Metadata(msgspec.Struct, frozen=True):
+    """What a service stores with the records of one name, and deletes with them.
+
+    A worker lives for one read or write, so the daemon keeps this for addresses that recover.
+    """
+
+    attributes: Mapping[str, Attributes] = {}
+    """By address."""
+    proxied: bool = False
+
+
 class ListZones(msgspec.Struct, frozen=True, tag=True):
     """Answered by `Zones`."""
 
@@ -39,6 +56,8 @@ class ReadZone(msgspec.Struct, frozen=True, tag=True):
 
     zone: str
     names: frozenset[str]
+    metadata: Mapping[str, Metadata] = {}
+    """By name, from earlier readings."""
 
 
 class PlanChange(msgspec.Struct, frozen=True, tag=True):
@@ -48,11 +67,17 @@ class PlanChange(msgspec.Struct, frozen=True, tag=True):
     edits: tuple[Edit, ...]
 
 
+class TryEdits(msgspec.Struct, frozen=True, tag=True):
+    """Asks which of these edits `PlanChange` would refuse. Answered by `Tried`."""
+
+    edits: tuple[Edit, ...]
+
+
 class Change(msgspec.Struct, frozen=True, tag=True):
     """Writes what was planned last. Answered by `Changed`."""
 
 
-Task = ListZones | ReadZone | PlanChange | Change
+Task = ListZones | ReadZone | PlanChange | TryEdits | Change
 
 
 class Order(msgspec.Struct, frozen=True):
@@ -70,6 +95,12 @@ class Zones(msgspec.Struct, frozen=True, tag=True):
 
 class Stands(msgspec.Struct, frozen=True, tag=True):
     contents: Contents
+    metadata: Mapping[str, Metadata] = {}
+    """That of `ReadZone`, brought up to date."""
+
+
+class Tried(msgspec.Struct, frozen=True, tag=True):
+    blockers: tuple[tuple[RRsetKey, Blocker], ...]
 
 
 class Planned(msgspec.Struct, frozen=True, tag=True):
@@ -87,9 +118,10 @@ class Failed(msgspec.Struct, frozen=True, tag=True):
     kind: Kind
     sentence: str
     detail: str = ""
+    retry_after_s: float | None = None
 
 
-Answer = Zones | Stands | Planned | Changed | Failed
+Answer = Zones | Stands | Tried | Planned | Changed | Failed
 M = TypeVar("M")
 
 

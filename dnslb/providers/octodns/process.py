@@ -50,7 +50,6 @@ SAID_SHOWN_MAX = 300
 DETAIL_SHOWN_MAX = 500
 
 _ERRORS: dict[Kind, type[ProviderError]] = {
-    "temporary": ProviderTemporary,
     "refused": ProviderRefusal,
     "conflict": ProviderConflict,
     "unknown": OutcomeUnknown,
@@ -205,6 +204,8 @@ def to_error(failed: Failed, scrub: SecretScrubber) -> ProviderError:
     if failed.detail:
         detail = to_sentence(scrub(failed.detail), DETAIL_SHOWN_MAX).rstrip(".")
         sentence = f"{sentence.rstrip('.')}: {detail}."
+    if failed.kind == "temporary":
+        return ProviderTemporary(sentence, failed.retry_after_s)
     return _ERRORS[failed.kind](sentence)
 
 

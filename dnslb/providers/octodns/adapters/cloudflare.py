@@ -1,0 +1,121 @@
+"""Keeps the proxy setting, comments and tags of records at Cloudflare.
+
+The class gives every record of an RRset the attributes of the first one, rewrites unchanged records
+with PUT (which resets all fields that it omits), and creates a new RRset unproxied. It still
+decides which records to create, update and delete; the adapter corrects each request.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import replace
+from typing import Any
+
+from dnslb.model.loadbalancer import address_of
+from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.http_trace import DENIED
+from dnslb.providers.octodns.messages import Attributes
+from dnslb.providers.octodns.zone import absolute
+from dnslb.providers.view import Contents, Edit
+
+AUTO_TTL, AUTO_TTL_S = 1, 300
+"""The API's value for the TTL "Auto", and what the name servers return for it."""
+_ATTRIBUTES = ("comment", "tags", "settings")
+
+ApiRecord = dict[str, Any]
+
+
+class CloudflareAdapter(Adapter):
+    def __init__(self, instance: Any) -> None:
+        super().__init__(instance)
+        self._records: dict[str, ApiRecord] = {}
+        """By id: the address records at our names, kept up to date during a write."""
+        self._send = self.override(instance, "_try_request", self._request)
+        # The class deletes first, which empties a name that moves between IPv4 and IPv6.
+        self.override(instance, "_change_keyer", lambda change: change.new is None)
+
+    def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
+        by_name: dict[str, list[ApiRecord]] = {}
+        for record in self.instance.zone_records(zone):
+            if record.get("type") in ("A", "AAAA"):
+                name = absolute(zone.hostname_from_fqdn(record["name"]), zone.name.rstrip("."))
+                if name in names:
+                    self._records[record["id"]] = {**record, "name": name}
+                    by_name.setdefault(name, []).append(record)
+        for name, records in by_name.items():
+            present = {_address(record): _attributes(record) for record in records}
+            # One proxied record makes Cloudflare proxy all addresses of the name.
+            self.remember(name, present, any(record.get("proxied") for record in records))
+        return replace(
+            contents,
+            # With pagerules = true the class presents page rules as records, which they are not.
+            records=[record for record in contents.records if record.rtype != "URLFWD"],
+            proxied=frozenset(name for name in names if self._is_proxied(name)),
+        )
+
+    def adjust(self, edit: Edit, data: dict[str, Any]) -> None:
+        if edit.ttl != AUTO_TTL_S and not self._is_proxied(edit.key.name):
+            # Otherwise the class keeps "Auto" and ignores the configured TTL.
+            data.get("octodns", {}).get("cloudflare", {}).pop("auto-ttl", None)
+
+    def is_refusal(self, status: int, error: BaseException) -> bool:
+        return status == 400 or status in DENIED
+
+    def _is_proxied(self, name: str) -> bool:
+        return name in self.metadata and self.metadata[name].proxied
+
+    def _request(self, method: str, path: str, **options: Any) -> Any:
+        data = options.get("data") or {}
+        record = self._records.get(path.rpartition("/")[2])
+        if method == "POST" and data.get("type") in ("A", "AAAA"):
+            return self._create(path, data)
+        if method == "PUT" and record is not None:
+            return self._update(path, record, data)
+        if method == "DELETE" and record is not None:
+            self._hand_over_proxy(path.rpartition("/")[0], record)
+            del self._records[record["id"]]
+        return self._send(method, path, **options)
+
+    def _create(self, path: str, data: ApiRecord) -> Any:
+        name = data["name"]
+        new = {key: value for key, value in data.items() if key not in _ATTRIBUTES}
+        new |= self.attributes_of(name, _address(data)) or {}
+        if self._is_proxied(name):
+            new |= {"proxied": True, "ttl": AUTO_TTL}
+        response = self._send("POST", path, data=new)
+        self._records[response["result"]["id"]] = {**new, "id": response["result"]["id"]}
+        return response
+
+    def _update(self, path: str, record: ApiRecord, data: ApiRecord) -> Any:
+        """Patch only what differs. An address that was never read inherits the attributes."""
+        wanted: ApiRecord = {} if record.get("proxied") else {"ttl": data["ttl"]}
+        if _address(data) != _address(record):
+            wanted["content"] = data["content"]
+            if (own := self.attributes_of(record["name"], _address(data))) is not None:
+                cleared = {"comment": "", "tags": [], "settings": _all_off(record)}
+                wanted |= {key: cleared[key] for key in _attributes(record)} | dict(own)
+        patch = {key: value for key, value in wanted.items() if record.get(key) != value}
+        record |= patch
+        return self._send("PATCH", path, data=patch) if patch else None
+
+    def _hand_over_proxy(self, collection: str, leaving: ApiRecord) -> None:
+        """Proxy another record of the name before its only proxied one is deleted."""
+        at_name = (one for one in self._records.values() if one["name"] == leaving["name"])
+        others = [one for one in at_name if one is not leaving]
+        if leaving.get("proxied") and others and not any(one.get("proxied") for one in others):
+            patch = {"proxied": True, "ttl": AUTO_TTL}
+            self._send("PATCH", f"{collection}/{others[0]['id']}", data=patch)
+            others[0] |= patch
+
+
+def _address(record: ApiRecord) -> str:
+    content = str(record["content"])
+    return address_of(content, record["type"]) or content
+
+
+def _attributes(record: ApiRecord) -> Attributes:
+    return {key: record[key] for key in _ATTRIBUTES if record.get(key)}
+
+
+def _all_off(record: ApiRecord) -> dict[str, bool]:
+    return dict.fromkeys(record.get("settings") or (), False)

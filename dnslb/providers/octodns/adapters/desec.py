@@ -1,0 +1,15 @@
+"""Respects the minimum TTL of a deSEC domain, which also applies to the ownership marker."""
+
+from __future__ import annotations
+
+from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.http_trace import DENIED
+
+
+class DesecAdapter(Adapter):
+    def minimum_ttl(self, zone: str) -> int:
+        domains = self.instance.desec_api.get_domains()
+        return max((int(one["minimum_ttl"]) for one in domains if one["name"] == zone), default=0)
+
+    def is_refusal(self, status: int, error: BaseException) -> bool:
+        return status == 400 or status in DENIED

@@ -1,0 +1,81 @@
+"""Makes the class for Hetzner's Cloud API report failed listings and keep record comments."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from typing import Any
+
+from dnslb.errors import ProviderRefusal
+from dnslb.model.loadbalancer import address_of
+from dnslb.model.readiness import Blocker
+from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.http_trace import DENIED
+from dnslb.providers.octodns.zone import absolute
+from dnslb.providers.view import Contents
+
+TTL_MIN_S = 60
+
+
+class HetznerAdapter(Adapter):
+    timeout_s = 5.0
+
+    def __init__(self, instance: Any) -> None:
+        super().__init__(instance)
+        self._zone: Any = None
+        self._rrsets: list[Any] = []
+        self._client = instance._client
+        self.override(self._client, "_get_rrsets", self._list_rrsets)
+        self._upsert = self.override(self._client, "rrset_upsert", self._upsert_with_comments)
+        self._record_class = self._client._ZoneRecord
+
+    def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
+        if self._zone.mode == "secondary":
+            raise ProviderRefusal(
+                f"{self._zone.name} is a secondary zone at Hetzner, which accepts no changes: "
+                "configure dnslb to write to its primary server."
+            )
+        refused = dict(contents.refused)
+        comments: dict[str, dict[str, dict[str, str]]] = {}
+        for rrset in self._rrsets:
+            name = self._absolute(rrset.name)
+            if name not in names or rrset.type not in ("A", "AAAA"):
+                continue
+            for record in rrset.records:
+                address = address_of(record.value, rrset.type) or record.value
+                own = {"comment": record.comment} if record.comment else {}
+                comments.setdefault(name, {})[address] = own
+            if (rrset.protection or {}).get("change"):
+                refused[name] = Blocker(
+                    f"{name} {rrset.type} is protected against changes at Hetzner",
+                    "disable the protection of that RRset",
+                )
+        for name, present in comments.items():
+            self.remember(name, present)
+        return replace(contents, refused=refused)
+
+    def minimum_ttl(self, zone: str) -> int:
+        return TTL_MIN_S
+
+    def is_refusal(self, status: int, error: BaseException) -> bool:
+        return status in (400, 422) or status in DENIED
+
+    def _absolute(self, name: str) -> str:
+        return absolute("" if name == "@" else name, self._zone.name)
+
+    def _list_rrsets(self, zone: Any) -> list[Any]:
+        """List the RRsets. The original returns an empty list after any error."""
+        self._zone, self._rrsets = zone, zone.get_rrset_all()
+        return self._rrsets
+
+    def _upsert_with_comments(
+        self, zone_id: object, name: str, rtype: str, values: Sequence[str], ttl: int
+    ) -> Any:
+        """Write an RRset. The API replaces all its records, including their comments."""
+
+        def record(value: str) -> Any:
+            attributes = self.attributes_of(self._absolute(name), str(value)) or {}
+            return self._record_class(value=value, **attributes)
+
+        self._client._ZoneRecord = record
+        return self._upsert(zone_id, name, rtype, values, ttl)

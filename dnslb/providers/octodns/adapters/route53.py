@@ -1,0 +1,70 @@
+"""Detects Route 53 record sets with a routing policy, and keeps the class off health checks."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping
+from dataclasses import replace
+from typing import Any
+
+from dnslb.model.readiness import Blocker
+from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.http_trace import DENIED
+from dnslb.providers.view import Contents
+
+_SIMPLE = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
+"""The fields of a simple record set. AWS keeps adding others, so any other one counts."""
+_FEATURES = {
+    "TrafficPolicyInstanceId": "a traffic policy",
+    "Weight": "weighted routing",
+    "MultiValueAnswer": "multivalue answer routing",
+    "Failover": "failover routing",
+    "Region": "latency routing",
+    "GeoLocation": "geolocation routing",
+    "GeoProximityLocation": "geoproximity routing",
+    "CidrRoutingConfig": "IP-based routing",
+    "AliasTarget": "an alias target",
+    "HealthCheckId": "a Route 53 health check",
+}
+
+
+class Route53Adapter(Adapter):
+    timeout_s = 5.0
+
+    def __init__(self, instance: Any) -> None:
+        super().__init__(instance)
+        # Before each change of addresses the class lists all health checks of the account, and
+        # deletes those that it once made for the name. Simple record sets have none, and the call
+        # needs a permission that writing the marker would not show to be missing.
+        self.override(instance, "_gc_health_checks", lambda record, new: None)
+
+    def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
+        """Refuse names with routing policies: the class shows one of their sets, or none."""
+        refused = dict(contents.refused)
+        for rrset in self.instance._load_records(self.instance._get_zone_id(zone.name)):
+            name = _unescaped(rrset["Name"]).rstrip(".").lower()
+            is_ours = name in names and rrset["Type"] in ("A", "AAAA", "CNAME")
+            if is_ours and (feature := _feature(rrset)) is not None:
+                refused[name] = Blocker(
+                    f"{name} {rrset['Type']} uses {feature}, and dnslb manages only Route 53 "
+                    "record sets with simple routing",
+                    "replace its record sets with a simple one, or remove the name from the "
+                    "configuration",
+                )
+        return replace(contents, refused=refused)
+
+    def is_refusal(self, status: int, error: BaseException) -> bool:
+        # Throttling and PriorRequestNotComplete are HTTP 400, too.
+        code = getattr(error, "response", {}).get("Error", {}).get("Code")
+        return status in DENIED or code in ("InvalidChangeBatch", "InvalidInput")
+
+
+def _feature(rrset: Mapping[str, object]) -> str | None:
+    extra = rrset.keys() - _SIMPLE
+    known = (feature for field, feature in _FEATURES.items() if field in extra)
+    return next(known, ", ".join(sorted(extra)) or None)
+
+
+def _unescaped(name: str) -> str:
+    r"""Decode the octal escapes of Route 53, such as \052 for a wildcard."""
+    return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), name)

@@ -1,0 +1,55 @@
+"""Chooses the adapter and the default settings for a provider class."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Mapping
+from typing import Any
+
+from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.adapters.cloudflare import CloudflareAdapter
+from dnslb.providers.octodns.adapters.desec import DesecAdapter
+from dnslb.providers.octodns.adapters.hetzner import HetznerAdapter
+from dnslb.providers.octodns.adapters.route53 import Route53Adapter
+from dnslb.providers.octodns.foreign import definer_of, short_name
+
+_CLOUDFLARE = {
+    "min_ttl": 60,
+    "retry_period": 1,
+    # The API sporadically returns 403 for a valid token.
+    "auth_error_retry_count": 1,
+    "records_per_page": 5000,
+    "timeout": 10,
+}
+DEFAULTS: dict[str, Mapping[str, object]] = {
+    # Page rules need a permission that a DNS token lacks.
+    "octodns_cloudflare.CloudflareProvider": {**_CLOUDFLARE, "pagerules": False},
+    "octodns_cloudflare.CloudflareInternalProvider": _CLOUDFLARE,
+    "octodns_desec.DesecProvider": {"retries": 2, "backoff": 1, "max_sleep": 5, "timeout": 5},
+}
+"""By the class that defines ``__init__``: a subclass with its own constructor chooses its own.
+The classes' defaults suit a batch job, which can wait minutes for a retry."""
+
+_ADAPTERS: dict[str, type[Adapter]] = {
+    "octodns_cloudflare.CloudflareProvider": CloudflareAdapter,
+    "octodns_desec.DesecProvider": DesecAdapter,
+    "octodns_hetzner.HetznerProvider": HetznerAdapter,
+    "octodns_route53.Route53Provider": Route53Adapter,
+}
+
+
+def with_defaults(kind: type, settings: Mapping[str, Any]) -> dict[str, Any]:
+    """Return ``settings`` plus the defaults for failover that this version of the class accepts."""
+    defaults = DEFAULTS.get(definer_of(kind, "__init__"), {})
+    constructors = [vars(base)["__init__"] for base in kind.__mro__ if "__init__" in vars(base)]
+    accepted = {name for one in constructors for name in inspect.signature(one).parameters}
+    return {key: value for key, value in defaults.items() if key in accepted} | dict(settings)
+
+
+def adapter_for(kind: type, settings: Mapping[str, Any]) -> type[Adapter]:
+    """Return the adapter for ``kind`` or its nearest base class."""
+    names = map(short_name, kind.__mro__)
+    adapter = next((_ADAPTERS[name] for name in names if name in _ADAPTERS), Adapter)
+    if adapter is HetznerAdapter and settings.get("backend") != "hcloud":
+        return Adapter
+    return adapter

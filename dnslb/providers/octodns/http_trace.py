@@ -1,0 +1,98 @@
+"""Observes the HTTP requests of a provider class, independently of what the class reports.
+
+Some classes turn a failed request into an empty zone, and their exceptions share no base class.
+The status codes show what happened. requests, botocore and the SDKs built on them all send through
+urllib3, so that is where the trace is taken. A class that uses no HTTP leaves an empty trace.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import urlsplit
+
+RETRY_AFTER_S_MAX = 300.0
+DENIED = frozenset({401, 403})
+"""Status codes that mean missing credentials or permissions."""
+
+
+@dataclass(slots=True)
+class Request:
+    """One HTTP request and its result."""
+
+    method: str
+    path: str
+    """Without the query, which may contain credentials."""
+    status: int | None = None
+    """None if no response arrived."""
+    retry_after_s: float | None = None
+
+    @property
+    def has_failed(self) -> bool:
+        return self.status is None or self.status >= 400
+
+    @property
+    def may_have_written(self) -> bool:
+        """Whether it may have changed something: only a 4xx response rules that out."""
+        is_rejected = self.status is not None and 400 <= self.status < 500
+        return self.method not in ("GET", "HEAD") and not is_rejected
+
+    def __str__(self) -> str:
+        result = "got no response" if self.status is None else f"returned HTTP {self.status}"
+        return f"{self.method} {self.path} {result}"
+
+
+@dataclass(slots=True)
+class Trace:
+    """The requests of one call of a class, oldest first."""
+
+    requests: list[Request] = field(default_factory=list)
+
+    @property
+    def failures(self) -> list[Request]:
+        """The failed requests that no later attempt made up for."""
+        newest = {(request.method, request.path): request for request in self.requests}
+        return [request for request in newest.values() if request.has_failed]
+
+    @property
+    def final_failure(self) -> Request | None:
+        """The last request, if it failed."""
+        return self.requests[-1] if self.requests and self.requests[-1].has_failed else None
+
+    @property
+    def may_have_written(self) -> bool:
+        return any(request.may_have_written for request in self.requests)
+
+
+@contextmanager
+def traced(timeout_s: float | None = None) -> Iterator[Trace]:
+    """Record the HTTP requests that this process makes within the context.
+
+    ``timeout_s`` replaces the connect and read timeouts, for a class that has no setting for them.
+    """
+    from urllib3 import HTTPConnectionPool  # noqa: PLC0415 - lazy: only a worker needs it
+
+    pool_class: Any = HTTPConnectionPool
+    trace, send = Trace(), pool_class.urlopen
+
+    def urlopen(pool: object, method: str, url: str, *args: Any, **options: Any) -> Any:
+        request = Request(method.upper(), urlsplit(url).path)
+        trace.requests.append(request)
+        if timeout_s is not None:
+            options["timeout"] = timeout_s
+        response = send(pool, method, url, *args, **options)
+        request.status = response.status
+        request.retry_after_s = _seconds(response.headers.get("Retry-After", ""))
+        return response
+
+    pool_class.urlopen = urlopen
+    try:
+        yield trace
+    finally:
+        pool_class.urlopen = send
+
+
+def _seconds(header: str) -> float | None:
+    return min(float(header), RETRY_AFTER_S_MAX) if header.isdecimal() else None

@@ -1,0 +1,188 @@
+"""Turns edits into an octoDNS plan that contains the class's own changes of our RRsets only.
+
+Real writes and the readiness check share this code. Calls of the class may raise anything.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Any
+
+from dnslb.errors import ProviderConflict, ProviderRefusal
+from dnslb.model.readiness import Blocker, WriteBlocked, blocker_of
+from dnslb.model.records import RRsetKey
+from dnslb.providers.octodns.adapters.adapter import Adapter
+from dnslb.providers.octodns.zone import absolute, relative, values_of
+from dnslb.providers.view import Edit
+
+THRESHOLDS = ("update_pcent_threshold", "delete_pcent_threshold")
+"""The share of a zone's RRsets that octoDNS lets one plan update or delete. Its default of 30 %
+would stop a failover that dnslb's guard has already allowed, so only the user's value applies."""
+
+
+class ZonePlanner:
+    """Plans changes of ``zone``, which the adapter's instance has read into ``populated``."""
+
+    def __init__(
+        self, adapter: Adapter, zone: str, populated: Any, settings: Mapping[str, Any]
+    ) -> None:
+        self._adapter = adapter
+        self._instance = adapter.instance
+        self._zone = zone
+        self._populated = populated
+        self._settings = settings
+
+    @property
+    def blocker(self) -> Blocker | None:
+        """What prevents all writes, if anything."""
+        # Some classes do not pass this setting on to octoDNS.
+        if self._settings.get("apply_disabled") or getattr(self._instance, "apply_disabled", False):
+            return Blocker(
+                "apply_disabled is set, so the octoDNS class writes nothing",
+                "remove it from [octodns]",
+            )
+        return None
+
+    def plan(self, edits: Sequence[Edit]) -> Any | None:
+        """Return the plan to apply; None if there is nothing to do. The class reads the zone again.
+
+        Raises `ProviderRefusal` or `ProviderConflict` unless the class would make these edits.
+        """
+        if self.blocker is not None:
+            raise WriteBlocked(self.blocker)
+        whole = self._instance.plan(self._desired(edits, self._adapter.minimum_ttl(self._zone)))
+        changes = self._ours(whole, edits)
+        for edit in edits:
+            _check_change(changes.get(edit.key), edit)
+        if not changes:
+            return None
+        # What others changed since the zone was read is in `existing`, and stays.
+        desired = whole.existing.copy()
+        desired.apply(list(changes.values()))
+        plan = self._checked_plan(whole.existing, desired, changes.values())
+        # octoDNS deletes first, which empties a name that moves between IPv4 and IPv6.
+        plan.changes.sort(key=lambda change: change.new is None)
+        return plan
+
+    def rehearse(self, edits: Sequence[Edit]) -> dict[RRsetKey, Blocker]:
+        """Return what `plan` would refuse, without reading the zone again."""
+        own = self._records_at({edit.key for edit in edits})
+
+        def populate(zone: Any, *_: object, **__: object) -> bool:
+            for record in own.values():
+                zone.add_record(record, lenient=True)
+            return True
+
+        original = self._adapter.override(self._instance, "populate", populate)
+        try:
+            changes = self._ours(self._instance.plan(self._desired(edits, 0)), edits)
+        finally:
+            self._instance.populate = original
+        blockers = {}
+        for edit in edits:
+            try:
+                _check_change(changes.get(edit.key), edit)
+            except ProviderRefusal as refusal:
+                blockers[edit.key] = blocker_of(refusal)
+        self._check_mass_failures(changes)
+        return blockers
+
+    def _check_mass_failures(self, changes: Mapping[RRsetKey, Any]) -> None:
+        """Check the thresholds against a failure at all names, and of a whole address family."""
+        from octodns.record import Delete  # noqa: PLC0415 - lazy: it may not be installed
+
+        dual_stack = [
+            Delete(change.existing)
+            for key, change in changes.items()
+            if key.rtype == "AAAA" and RRsetKey(key.name, "A") in changes
+        ]
+        for failure in (changes.values(), dual_stack):
+            self._checked_plan(self._populated, self._populated, failure)
+
+    def _checked_plan(self, existing: Any, desired: Any, changes: Iterable[Any]) -> Any:
+        from octodns.provider.plan import Plan, UnsafePlan  # noqa: PLC0415 - lazy, as above
+
+        thresholds = {key: self._settings.get(key, 1.0) for key in THRESHOLDS}
+        # The zone is known to exist, whatever the class reports: it must not try to create it.
+        plan = Plan(existing, desired, list(changes), True, **thresholds)
+        try:
+            plan.raise_if_unsafe()
+        except UnsafePlan as error:
+            keys = " and ".join(key for key in THRESHOLDS if key in self._settings)
+            cause = f"octoDNS rejects a change of many names at once as unsafe ({error})"
+            raise WriteBlocked(Blocker(cause, f"remove {keys} from [octodns]")) from error
+        return plan
+
+    def _key(self, record: Any) -> RRsetKey:
+        return RRsetKey(absolute(record.name, self._zone), str(record._type))
+
+    def _records_at(self, keys: Collection[RRsetKey]) -> dict[RRsetKey, Any]:
+        records = self._populated.records
+        return {key: record for record in records if (key := self._key(record)) in keys}
+
+    def _desired(self, edits: Sequence[Edit], minimum_ttl: int) -> Any:
+        """Return a zone with only the edited RRsets.
+
+        A class validates every desired record, so a foreign one that it can read but not write
+        would block the whole zone.
+        """
+        from octodns.record import Record  # noqa: PLC0415 - lazy, as above
+        from octodns.zone import Zone  # noqa: PLC0415
+
+        desired = Zone(self._populated.name, [])
+        if self._populated.root_ns and getattr(self._instance, "SUPPORTS_ROOT_NS", False):
+            desired.add_record(self._populated.root_ns, lenient=True)
+        present = self._records_at({edit.key for edit in edits})
+        for edit in edits:
+            if not edit.values:
+                continue
+            # A class may keep settings of its own with a record.
+            data = copy.deepcopy(present[edit.key].data) if edit.key in present else {}
+            data.pop("value", None)
+            ttl = max(edit.ttl, minimum_ttl)
+            data |= {"type": edit.key.rtype, "ttl": ttl, "values": list(edit.values)}
+            self._adapter.adjust(edit, data)
+            name = relative(edit.key.name, self._zone)
+            record = Record.new(desired, name, data, source=self._instance, lenient=True)
+            desired.add_record(record, lenient=True)
+        return desired
+
+    def _ours(self, whole: Any | None, edits: Sequence[Edit]) -> dict[RRsetKey, Any]:
+        """Pick our changes from the class's plan, which also deletes all other records."""
+        wanted = {edit.key for edit in edits}
+        ours: dict[RRsetKey, Any] = {}
+        for change in () if whole is None else whole.changes:
+            key = self._key(change.record)
+            if key in wanted and ours.setdefault(key, change) is not change:
+                raise ProviderRefusal(f"octoDNS plans two changes of {key}: nothing was written.")
+        return ours
+
+
+def _check_change(change: Any | None, edit: Edit) -> None:
+    """Raise unless ``change`` leads from the records that ``edit`` expects to its values."""
+    before = tuple(sorted({record.value for record in edit.present}))
+    if change is None:
+        if edit.values and before == edit.values:
+            return  # only the TTL differs, and the class or the service has the last word on it
+        raise WriteBlocked(
+            Blocker(
+                f"octoDNS leaves {edit.key} out of its plan: the class does not support the type, "
+                "or the record is marked as ignored",
+                "remove the mark, or remove these addresses from the configuration",
+            )
+        )
+    if _values(change.existing) != before:
+        raise ProviderConflict(f"{edit.key} changed while its change was being planned.")
+    if (planned := _values(change.new)) != edit.values:
+        raise WriteBlocked(
+            Blocker(
+                f"the octoDNS class would write {', '.join(planned or ('nothing',))} for "
+                f"{edit.key} instead of {', '.join(edit.values or ('nothing',))}",
+                "check the settings of the class, or use another provider for this name",
+            )
+        )
+
+
+def _values(record: Any | None) -> tuple[str, ...]:
+    return () if record is None else values_of(record)
