@@ -1,7 +1,7 @@
 """``kubectl`` and ``helm`` as the guides call them, with pods that are processes.
 
-What needs no server is done by the real programs: they make, patch and render objects. Here is only
-what a server, controllers and kubelets would add, and of that just what the guides use.
+The real programs talk to the real API server, in the test's namespace instead of "dns". This module
+adds what controllers and kubelets would do, as far as the guides need it.
 """
 
 from __future__ import annotations
@@ -9,19 +9,19 @@ from __future__ import annotations
 import base64
 import json
 import re
-import subprocess
-import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from tests.deploy.api_server import PORT
 from tests.deploy.guides import Reply
-from tests.deploy.manifests import Object, Pod, documents, one
+from tests.deploy.manifests import Object, Pod
 from tests.deploy.pods import Running
 from tests.deploy.sealed import Sealed
 from tests.deploy.switch import GATEWAY, Switch
 from tests.patience import looks
+from tests.system.kube_apiserver import IN_CLUSTER_NAME
+from tests.system.kube_namespace import Namespace
 from tests.system.raft_stage import MOVING
+from tests.system.tcp_relay import TcpRelay
 
 SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 WORKLOADS = ("StatefulSet", "Deployment")
@@ -36,31 +36,31 @@ class Cluster:
     they are started; what is executed in others succeeds. ``kept``: volumes of a member that was
     there before, by its name."""
 
-    def __init__(self, seal: Callable[..., Sealed], switch: Switch, directory: Path) -> None:
+    def __init__(
+        self, kube: Namespace, seal: Callable[..., Sealed], switch: Switch, directory: Path
+    ) -> None:
+        self.kube = kube
         self._seal, self._switch, self._directory = seal, switch, directory
-        self.objects: dict[tuple[str, str], Object] = {}
         self.pods: dict[str, Running] = {}
         self.runs = True
         self.kept: Mapping[str, Mapping[str, Path]] = {}
-        self._before: Object = {}
-        self._release: list[str] = []
-        self._kubelet: dict[str, str] = {}
-        self._mounted: dict[str, bytes] = {}
+        self._templates: list[Object] = []
+        self._relay = TcpRelay(kube.server.port, switch.place(GATEWAY))
+        kube.create(
+            "ConfigMap", "kube-root-ca.crt", data={"ca.crt": kube.server.ca_file.read_text()}
+        )
 
-    # ------------------------------------------------------------------------------ kubectl
+    def close(self) -> None:
+        self._relay.close()
+
+    def helm(self, argv: list[str], directory: Path, stdin: str) -> Reply:
+        return self._run("helm", argv, directory, stdin)
 
     def kubectl(self, argv: list[str], directory: Path, stdin: str) -> Reply:
-        words = argv[2:] if argv[:2] == ["-n", "dns"] else argv
-        match words:
+        """Run the command, or emulate it if it needs a controller or a kubelet."""
+        match argv[2:] if argv[:2] == ["-n", "dns"] else argv:
             case ["create", "namespace", "dns"]:
                 pass
-            case ["create", *_]:
-                made = _real("kubectl", *words, "--dry-run=client", "-o", "json", at=directory)
-                self._apply([json.loads(made)])
-            case ["apply", "-k", folder]:
-                self._apply(documents(_real("kubectl", "kustomize", folder, at=directory)))
-            case ["apply", "-f", "-"]:
-                self._apply(documents(stdin))
             case ["exec", "-it", name, "--", _]:
                 assert name in self.pods  # and the program needs a terminal
             case ["exec", target, "--", *command]:
@@ -71,12 +71,10 @@ class Cluster:
                     pod.wait_probes(self._switch)
             case ["rollout", "undo", target]:
                 self._check(target)
-                self._apply([self._before])
-            case ["patch", "statefulset", name, "--patch-file", patch]:
-                old = self._directory / "object.json"
-                old.write_text(json.dumps(self.objects["StatefulSet", name]))
-                local = ("patch", "--local", "-f", str(old), "--patch-file", patch, "-o", "json")
-                self._apply([json.loads(_real("kubectl", *local, at=directory))])
+                (workload,) = self._workloads()
+                workload["spec"]["template"] = self._templates[-2]
+                path = self.kube.path(workload["kind"], workload["metadata"]["name"])
+                self.kube.admin.put(path, json=workload).raise_for_status()
             case ["patch", "pvc", name, "-p", patch]:
                 assert name.removeprefix("data-") in self.pods
                 json.loads(patch)
@@ -89,19 +87,24 @@ class Cluster:
                 self._start_pods()
             case ["delete", "pvc", *names, "--wait=false"]:
                 assert {name.removeprefix("data-") for name in names} < self.pods.keys()
-            case ["delete", "configmap", name, "--ignore-not-found"]:
-                self.objects.pop(("ConfigMap", name), None)
             case ["delete", "statefulset", name, "--cascade=orphan"]:
-                del self.objects["StatefulSet", name]
+                self.kube.delete("StatefulSet", name)
             case _:
-                return Reply(1, "", f"the test does not know this yet: kubectl {words}\n")
+                return self._run("kubectl", argv, directory, stdin)
         return Reply()
 
+    def _run(self, program: str, argv: list[str], directory: Path, stdin: str) -> Reply:
+        namespace = self.kube.name
+        words = [namespace if word == "dns" else word for word in argv]
+        done = self.kube.run(program, *words, stdin=stdin, cwd=directory)
+        self._reconcile()
+        printed = done.stdout.replace(f"-n {namespace} ", "-n dns ")
+        return Reply(done.returncode, printed, done.stderr)
+
     def _check(self, target: str) -> None:
-        """That there is such a workload."""
-        kind, _, name = target.partition("/")
-        kinds = {found.lower(): found for found in WORKLOADS}
-        assert (kinds[kind], name) in self.objects
+        """Assert that there is such a workload."""
+        (workload,) = self._workloads()
+        assert target == f"{workload['kind'].lower()}/{workload['metadata']['name']}"
 
     def _execute(self, target: str, command: list[str]) -> Reply:
         kind, _, name = target.rpartition("/")
@@ -116,85 +119,63 @@ class Cluster:
                 break
         return Reply(done.returncode, done.stdout, done.stderr)
 
-    # --------------------------------------------------------------------------------- helm
-
-    def helm(self, argv: list[str], directory: Path, stdin: str) -> Reply:
-        """The objects of an installation are applied, and its notes are said."""
-        if argv[0] == "template":
-            return Reply(0, _real("helm", *argv, at=directory))
-        if argv[0] == "upgrade":
-            values = [word for word in argv[1:] if word != "--reset-then-reuse-values"]
-            words = [*self._release, *values[values.index("--set") :], "--is-upgrade"]
-            self._apply(documents(_real("helm", "template", *words, at=directory)))
-            return Reply()
-        assert argv[0] == "install"
-        self._release = argv[1:]
-        self._apply(documents(_real("helm", "template", *self._release, at=directory)))
-        said = _real("helm", *argv, "--dry-run=client", at=directory)
-        return Reply(0, said.partition("NOTES:\n")[2])
-
     # ------------------------------------------------------------------------ what controllers do
 
-    def _apply(self, objects: Sequence[Object]) -> None:
-        for found in objects:
-            key = found["kind"], found["metadata"]["name"]
-            if found["kind"] in WORKLOADS:
-                self._before = self.objects.get(key, {})
-            self.objects[key] = found
-        if any(found["kind"] in WORKLOADS for found in objects) and not self.pods:
-            self._make_pods()
-            self._start_pods()
+    def _workloads(self) -> list[Object]:
+        return [found for kind in WORKLOADS for found in self.kube.all(kind)]
 
-    def _workload(self) -> Object:
-        return next(found for (kind, _), found in self.objects.items() if kind in WORKLOADS)
+    def _reconcile(self) -> None:
+        for workload in self._workloads():
+            if workload["spec"]["template"] not in self._templates[-1:]:
+                self._templates.append(workload["spec"]["template"])
+            if not self.pods:
+                self._make_pods(workload)
+                self._start_pods()
 
-    def _make_pods(self) -> None:
-        workload = self._workload()
+    def _make_pods(self, workload: Object) -> None:
         names = [f"{workload['metadata']['name']}-{i}" for i in range(workload["spec"]["replicas"])]
         addresses = {name: f"10.1.0.{number}" for number, name in enumerate(names, 1)}
         service = workload["spec"].get("serviceName", "")
         hosts = {f"{name}.{service}": address for name, address in addresses.items()}
-        if workload["kind"] == "Deployment":
-            self._start_api_server()
         for name, address in addresses.items():
+            pod = Pod(workload, name, self.kube.name)
             self.pods[name] = Running(
                 self._seal,
-                Pod(workload, name),
-                [*self.objects.values()],
+                pod,
+                self.kube.all("ConfigMap"),
                 address,
                 self._directory / f"{name}.log",
                 secrets=self._secrets(),
-                more=self._mounted,
-                names=hosts,
+                more=self._service_account(pod),
+                names={**hosts, IN_CLUSTER_NAME: GATEWAY},
                 kept=self.kept.get(name),
             )
 
     def _start_pods(self) -> None:
-        maps = {key[1]: found["data"] for key, found in self.objects.items() if "ConfigMap" in key}
+        maps = {found["metadata"]["name"]: found["data"] for found in self.kube.all("ConfigMap")}
+        (workload,) = self._workloads()
+        variables = {
+            "KUBERNETES_SERVICE_HOST": IN_CLUSTER_NAME,
+            "KUBERNETES_SERVICE_PORT": str(self._relay.port),
+            **(SHORT_LEASE if workload["kind"] == "Deployment" else {}),
+        }
         for name, pod in self.pods.items() if self.runs else ():
-            pod.pod = Pod(self._workload(), name)
-            pod.start(self._switch, config_maps=maps, more=self._kubelet)
+            pod.pod = Pod(workload, name, self.kube.name)
+            pod.start(self._switch, config_maps=maps, more=variables)
 
     def _secrets(self) -> dict[str, dict[str, bytes]]:
         return {
-            name: {key: base64.b64decode(text) for key, text in found["data"].items()}
-            for (kind, name), found in self.objects.items()
-            if kind == "Secret"
+            found["metadata"]["name"]: {k: base64.b64decode(v) for k, v in found["data"].items()}
+            for found in self.kube.all("Secret")
         }
 
-    def _start_api_server(self) -> None:
-        """It allows what the Role allows, and nothing else."""
-        rules = json.dumps(one([*self.objects.values()], "Role")["rules"])
-        at = self._directory / "api"
-        at.mkdir()
-        self._switch.start(sys.executable, "-m", "tests.deploy.api_server", str(at), rules)
-        files = (at / "serviceaccount").iterdir()
-        self._mounted = {f"{SERVICE_ACCOUNT}/{path.name}": path.read_bytes() for path in files}
-        where = {"KUBERNETES_SERVICE_HOST": GATEWAY, "KUBERNETES_SERVICE_PORT": str(PORT)}
-        self._kubelet = {**where, **SHORT_LEASE}
-
-
-def _real(*command: str, at: Path) -> str:
-    done = subprocess.run(command, cwd=at, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    def _service_account(self, pod: Pod) -> dict[str, bytes]:
+        """Return the files that a kubelet mounts for the pod's service account."""
+        if not pod.spec["automountServiceAccountToken"]:
+            return {}
+        files = {
+            "token": self.kube.token(pod.spec["serviceAccountName"]),
+            "ca.crt": self.kube.server.ca_file.read_text(),
+            "namespace": self.kube.name,
+        }
+        return {f"{SERVICE_ACCOUNT}/{name}": text.encode() for name, text in files.items()}

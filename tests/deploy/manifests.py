@@ -70,7 +70,7 @@ class Pod:
     def __init__(self, workload: Object, name: str, namespace: str = "dns") -> None:
         self.name = name
         self.spec = workload["spec"]["template"]["spec"]
-        (self.container,) = self.spec["containers"]
+        self.container = self.spec["containers"][0]
         self._fields = {"metadata.name": name, "metadata.namespace": namespace}
 
     def environ(self, config_maps: Mapping[str, Mapping[str, str]]) -> dict[str, str]:

@@ -11,7 +11,6 @@ from http.client import HTTPConnection
 from tests.deploy.hosts import Host
 from tests.deploy.sealed import WITH_US, Sealed
 from tests.system.network import Place
-from tests.tidy import ROOT
 
 GATEWAY = "10.1.0.254"
 
@@ -21,7 +20,6 @@ class Switch:
 
     def __init__(self, *addresses: str) -> None:
         self._links = 0
-        self._started: list[subprocess.Popen[str]] = []
         script = (
             "ip link add br0 type bridge && ip link set br0 up && ip link set lo up && "
             + "".join(f"ip address add {a}/24 dev br0 && " for a in addresses or (GATEWAY,))
@@ -34,11 +32,10 @@ class Switch:
         assert self._holder.stdout.readline() == "up\n"
 
     def close(self) -> None:
-        for process in (*self._started, self._holder):
-            process.kill()
-            process.wait()
-            assert process.stdout is not None
-            process.stdout.close()
+        self._holder.kill()
+        self._holder.wait()
+        assert self._holder.stdout is not None
+        self._holder.stdout.close()
 
     def place(self, address: str) -> Place:
         """For servers and sockets at one of the bridge's addresses."""
@@ -54,19 +51,6 @@ class Switch:
             ("link", "set", "eth0", "up"),
         ):
             subprocess.run(["nsenter", f"--target={to.pid}", "--net", "ip", *words], check=True)
-
-    def start(self, *command: str) -> subprocess.Popen[str]:
-        """A process of the host's that is reached at GATEWAY; returns once it printed a line."""
-        process = subprocess.Popen(
-            ["nsenter", f"--target={self._holder.pid}", "--net", *command],
-            stdout=subprocess.PIPE,
-            text=True,
-            cwd=ROOT,
-        )
-        self._started.append(process)
-        assert process.stdout is not None
-        assert process.stdout.readline()
-        return process
 
     def succeeds(self, address: str, port: int, path: str) -> bool:
         """Whether a probe is answered with 200."""

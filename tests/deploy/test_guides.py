@@ -13,6 +13,7 @@ from typing import NamedTuple
 import pytest
 
 from tests.build.raft import Configuration, Journal, Member, SqliteStore, bootstrap_entry
+from tests.deploy.admission import define_prometheus_kinds
 from tests.deploy.cluster import Cluster
 from tests.deploy.conftest import Seal
 from tests.deploy.guides import Shell, headings, section
@@ -20,6 +21,7 @@ from tests.deploy.pods import Running
 from tests.deploy.sealed import Account, Entry
 from tests.deploy.switch import GATEWAY, Switch
 from tests.system.grounds import ZONE, BindGround, StartNamed, named
+from tests.system.kube_namespace import Namespace
 from tests.tidy import ROOT
 
 __all__ = ["named"]
@@ -76,7 +78,9 @@ class Machine(NamedTuple):
 
 
 @pytest.fixture
-def machine(seal: Seal, switch: Switch, named: StartNamed, tmp_path: Path) -> Iterator[Machine]:
+def machine(
+    kube: Namespace, seal: Seal, switch: Switch, named: StartNamed, tmp_path: Path
+) -> Iterator[Machine]:
     source, work = tmp_path / "source", tmp_path / "cluster"
     shutil.copytree(ROOT / "docs/deploy", source / "docs/deploy")
     ground = BindGround(source, named, place=switch.place(GATEWAY))
@@ -97,10 +101,14 @@ def machine(seal: Seal, switch: Switch, named: StartNamed, tmp_path: Path) -> It
     with_agents = source / "docs/deploy/kubernetes/raft-with-agents/dnslb.toml"
     with_agents.write_text(f'agents = ["fra-1"]\n{toml}')
     work.mkdir()
-    cluster = Cluster(seal, switch, work)
+    for path in source.rglob("kustomization.yaml"):
+        path.write_text(path.read_text().replace("namespace: dns\n", f"namespace: {kube.name}\n"))
+    define_prometheus_kinds(kube)
+    cluster = Cluster(kube, seal, switch, work)
     shell = Shell(source, {"kubectl": cluster.kubectl, "helm": cluster.helm}, work)
     yield Machine(source, shell, cluster, ground)
     shell.close()
+    cluster.close()
 
 
 def start_agent(machine: Machine, seal: Seal, switch: Switch) -> None:
@@ -144,7 +152,7 @@ def test_three_members_and_an_agent(machine: Machine, seal: Seal, switch: Switch
         pod.wait(partial(hears_agent, pod))
     pods["dnslb-0"].wait(machine.publishes)
     machine.follow(KUBERNETES, "Monitor it")
-    assert ("PrometheusRule", "dnslb") in machine.cluster.objects
+    assert machine.cluster.kube.get("PrometheusRule", "dnslb")
     machine.follow(KUBERNETES, "Change it")
     for pod in pods.values():
         pod.terminate()
@@ -213,6 +221,7 @@ def test_the_chart(machine: Machine) -> None:
         assert f"  {command}\n" in said + "\n", "what it prints is what the guide says"
     machine.follow(HELM, "Monitor it")
     for kind in ("PrometheusRule", "ServiceMonitor"):
-        assert machine.cluster.objects[kind, "dnslb"]["metadata"]["labels"]["release"]
+        assert machine.cluster.kube.get(kind, "dnslb")["metadata"]["labels"]["release"]
+    machine.shell.run("helm uninstall dnslb -n dns")
     machine.cluster.pods.clear()
     machine.follow(HELM, "Two replicas with a Lease")

@@ -5,33 +5,30 @@ from __future__ import annotations
 import copy
 import json
 import re
-import subprocess
-import threading
 import tomllib
-from collections.abc import Callable, Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
-import kubernetes_validate
 import pytest
 import yaml
 
+from tests.deploy.admission import assert_accepted, dry_run
 from tests.deploy.manifests import (
     CHART,
     MODES,
     Object,
     Pod,
+    documents,
     helm,
     kustomized,
     one,
     rendered,
     workload,
 )
+from tests.system.kube_namespace import Namespace
 from tests.tidy import ROOT
 
 HELM_LABELS = {"app.kubernetes.io/version", "app.kubernetes.io/managed-by", "helm.sh/chart"}
-Install = Callable[..., subprocess.CompletedProcess[str]]
 ELECTIONS = ("raft", "k8s")
 VALUES = {
     "raft": "election=raft",
@@ -89,7 +86,9 @@ def test_helm_finds_nothing_wrong() -> None:
     ("given", "complaint"),
     [
         ("election=paxos", "/election"),
-        ("replicas=0", "/replicas"),
+        ("replicas=-1", "/replicas"),
+        ("replicas=0,replicaCount=3", "replicaCount"),
+        ("dnsPolicy=Cluster", "/dnsPolicy"),
         ("replicaCount=10", "/replicaCount"),
         ("replicas=3,replicaCount=5", "replicaCount"),
         ("image.digest=latest", "/image/digest"),
@@ -107,7 +106,20 @@ def test_wrong_values_are_refused(given: str, complaint: str) -> None:
 
 
 DIGEST = f"sha256:{'0a' * 32}"
+SIDECAR = {
+    "name": "sidecar",
+    "image": "r.example.org/s",
+    "volumeMounts": [{"name": "more", "mountPath": "/more"}],
+    "securityContext": {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}},
+}
+SPREAD = {"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": "ScheduleAnyway"}
 EVERYTHING: dict[str, Any] = {
+    "component": "public",
+    "extraContainers": [SIDECAR],
+    "extraInitContainers": [{**SIDECAR, "name": "init"}],
+    "dnsPolicy": "None",
+    "dnsConfig": {"nameservers": ["192.0.2.53"]},
+    "topologySpreadConstraints": [SPREAD, {**SPREAD, "topologyKey": "rack", "labelSelector": {}}],
     "replicaCount": 5,
     "commonLabels": {"team": "dns", "app.kubernetes.io/name": "not ours"},
     "image": {"repository": "r.example.org/d", "tag": "2", "digest": DIGEST},
@@ -124,7 +136,7 @@ EVERYTHING: dict[str, Any] = {
     "networkPolicy": {"enabled": False},
     "podSecurityContext": {"runAsUser": None, "runAsGroup": None, "fsGroup": None},
     "securityContext": {"readOnlyRootFilesystem": False},
-    "priorityClassName": "important",
+    "priorityClassName": "system-cluster-critical",
     "nodeSelector": {"disk": "ssd"},
     "affinity": {"nodeAffinity": {}},
     "tolerations": [{"operator": "Exists"}],
@@ -132,6 +144,7 @@ EVERYTHING: dict[str, Any] = {
     "podLabels": {"c": "d"},
 }
 AS_GIVEN = ("imagePullSecrets", "priorityClassName", "nodeSelector", "affinity", "tolerations")
+AS_GIVEN += ("dnsPolicy", "dnsConfig")
 
 
 def test_the_values_that_are_tried_are_all_that_there_are() -> None:
@@ -139,12 +152,12 @@ def test_the_values_that_are_tried_are_all_that_there_are() -> None:
     schema = json.loads((CHART / "values.schema.json").read_text())["properties"].keys()
     assert schema - {"global"} == known
     named = {"election", "config", "replicas", "resources", "nameOverride", "fullnameOverride"}
-    named |= {"serviceMonitor", "prometheusRule", "checkSecrets"}
+    named |= {"serviceMonitor", "prometheusRule", "checkSecrets", "enabled", "rbac", "hostNetwork"}
     assert known == EVERYTHING.keys() | named
 
 
 @pytest.mark.parametrize("election", ELECTIONS)
-def test_every_value_changes_what_it_says(election: str, tmp_path: Path) -> None:
+def test_every_value_changes_what_it_says(kube: Namespace, election: str, tmp_path: Path) -> None:
     """Under another name, in which all names must agree."""
     path = tmp_path / "values.yaml"
     given = copy.deepcopy({"election": election, **EVERYTHING})
@@ -153,8 +166,8 @@ def test_every_value_changes_what_it_says(election: str, tmp_path: Path) -> None
     done = helm("template", "east", str(CHART), "--values", str(path), "--namespace", "n")
     assert done.returncode == 0, done.stderr
     objects = [found for found in yaml.safe_load_all(done.stdout) if found]
+    assert_accepted(kube, objects)
     for found in objects:
-        kubernetes_validate.validate(found, "1.37", strict=True)
         assert found["metadata"]["namespace"] == "n"
         assert found["metadata"]["labels"]["team"] == "dns"
         assert found["metadata"]["labels"]["app.kubernetes.io/name"] == "dnslb"
@@ -170,6 +183,10 @@ def test_every_value_changes_what_it_says(election: str, tmp_path: Path) -> None
     assert pod.container["env"][-1] == {"name": "AUTODNS_USERNAME", "value": "u"}
     for key in AS_GIVEN:
         assert pod.spec[key] == EVERYTHING[key]
+    assert pod.spec["containers"][1:] == [SIDECAR]
+    assert pod.spec["initContainers"] == EVERYTHING["extraInitContainers"]
+    spread = [one["labelSelector"] for one in pod.spec["topologySpreadConstraints"]]
+    assert spread == [ours["spec"]["selector"], {}]
     assert pod.spec["serviceAccountName"] == "robot"
     assert not {"runAsUser", "runAsGroup", "fsGroup"} & pod.spec["securityContext"].keys()
     assert pod.spec["securityContext"]["runAsNonRoot"] is True
@@ -257,94 +274,35 @@ def test_more_flags_reach_the_daemon() -> None:
     assert flags == ["-raft-bootstrap", "-debug", "-owner-id", "two words"]
 
 
-class ApiServer(BaseHTTPRequestHandler):
-    """As much of one as Helm needs to see which objects there are. ``there``: kind/name → what is
-    specified. ``kinds``: those that it knows, with their versions."""
-
-    there: ClassVar[dict[str, object]] = {}
-    kinds: ClassVar[set[tuple[str, str]]] = set()
-
-    def do_GET(self) -> None:
-        answer = self._answer(self.path.partition("?")[0])
-        missing = {"kind": "Status", "apiVersion": "v1", "reason": "NotFound", "code": 404}
-        body = json.dumps(answer or missing).encode()
-        self.send_response(200 if answer else 404)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def _answer(self, path: str) -> object:
-        base, _, found = path.partition("/namespaces/dns/")
-        if found in self.there:
-            kind, name = found.split("/")
-            version = base.removeprefix("/apis/").removeprefix("/api/")
-            metadata = {"name": name, "namespace": "dns"}
-            spec = self.there[found]
-            return {"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec}
-        groups = []
-        for both in sorted({version for version, _ in self.kinds} - {"v1"}):
-            group, version = both.split("/")
-            served = {"groupVersion": both, "version": version}
-            groups.append({"name": group, "versions": [served], "preferredVersion": served})
-        resources = [
-            {"name": kind, "kind": kind, "singularName": "", "namespaced": True, "verbs": ["get"]}
-            for version, kind in self.kinds
-            if path in (f"/api/{version}", f"/apis/{version}")
-        ]
-        return {
-            "/version": {"major": "1", "minor": "33", "gitVersion": "v1.33.0"},
-            "/api": {"kind": "APIVersions", "versions": ["v1"]},
-            "/apis": {"kind": "APIGroupList", "apiVersion": "v1", "groups": groups},
-        }.get(path) or (resources and {"kind": "APIResourceList", "resources": resources})
-
-    def log_message(self, *_: object) -> None:
-        pass
+@pytest.mark.parametrize("election", ELECTIONS)
+def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
+    kube: Namespace, election: str
+) -> None:
+    found = workload(rendered("--set", f"election={election},hostNetwork=true"))
+    response = dry_run(kube, found)
+    assert response.is_success, response.text
+    spec = response.json()["spec"]
+    assert spec["template"]["spec"]["hostNetwork"] is True
+    assert spec["template"]["spec"]["dnsPolicy"] == "ClusterFirstWithHostNet"
+    if election == "k8s":
+        assert spec["strategy"]["rollingUpdate"] == {"maxSurge": 0, "maxUnavailable": 1}
 
 
-@pytest.fixture
-def install(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[Install]:
-    """Renders as an installation does where these objects are."""
-    monkeypatch.setenv("KUBECONFIG", "/dev/null")
-    monkeypatch.setenv("HOME", str(tmp_path))
-    server = ThreadingHTTPServer(("127.0.0.1", 0), ApiServer)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    address = f"http://127.0.0.1:{server.server_port}"
-    where = ("--dry-run=server", "--disable-openapi-validation", "--kube-apiserver", address)
-    ApiServer.kinds = {(found["apiVersion"], found["kind"]) for found in rendered()}
-    ApiServer.kinds.add(("v1", "Secret"))
-
-    def install(*words: str, **there: object) -> subprocess.CompletedProcess[str]:
-        ApiServer.there = {"ConfigMap/kube-root-ca.crt": None, **there}
-        return helm("template", "dnslb", str(CHART), "--namespace", "dns", *where, *words)
-
-    yield install
-    server.shutdown()
-    server.server_close()
+def test_replicas_rbac_and_spread_can_be_turned_off(kube: Namespace) -> None:
+    off = ("election=k8s,replicaCount=0,rbac.create=false", "topologySpreadConstraints=[]")
+    chart = rendered("--set", off[0], "--set-json", off[1])
+    assert_accepted(kube, chart)
+    assert workload(chart)["spec"]["replicas"] == 0
+    assert "topologySpreadConstraints" not in Pod(workload(chart), "dnslb-a").spec
+    kinds = {found["kind"] for found in chart}
+    assert kinds & {"Role", "RoleBinding", "ServiceAccount"} == {"ServiceAccount"}
 
 
-def test_an_installation_asks_first_for_what_it_needs(install: Install) -> None:
-    """Pods would wait for a Secret, and say so only to who looks at their events."""
-    secrets: dict[str, object] = {"Secret/dnslb-provider": None, "Secret/dnslb-tls": None}
-    for missing in secrets:
-        done = install(**{secret: None for secret in secrets if secret != missing})
-        assert done.returncode != 0
-        assert f"there is no {missing.replace('/', ' ')} in the namespace dns" in done.stderr
-    done = install(**secrets)
-    assert done.returncode == 0, done.stderr
-    assert "name: dnslb-founder\n  namespace" in done.stdout
-    done = install(**secrets, **{"ConfigMap/dnslb-founder": None})
-    assert done.returncode == 0, done.stderr
-    assert "name: dnslb-founder\n  namespace" not in done.stdout, "somebody made it by hand"
-
-
-def test_an_upgrade_says_what_kubernetes_would_refuse(install: Install) -> None:
-    claim = {"spec": {"resources": {"requests": {"storage": "1Gi"}}}}
-    there = {"StatefulSet/dnslb": {"volumeClaimTemplates": [claim]}}
-    for size in ("1Gi", "1024Mi"):
-        done = install("--is-upgrade", "--set", f"raft.storage.size={size}", **there)
-        assert done.returncode == 0, done.stderr
-    done = install("--is-upgrade", "--set", "raft.storage.size=2Gi", **there)
-    assert done.returncode != 0
-    assert "refuses to change it to 2Gi" in done.stderr
-    assert install("--is-upgrade", "--set", "raft.storage.size=2Gi").returncode == 0
+def test_values_that_look_like_other_yaml_stay_strings(kube: Namespace) -> None:
+    config = "  # indented\nowner-id = 'example'\n"
+    given = ("--set-string", "election=k8s,k8s.lockName=1", "--set-literal", f"config={config}")
+    chart = documents(helm("template", "2026", str(CHART), "--namespace", "53", *given).stdout)
+    assert {found["metadata"]["namespace"] for found in chart} == {"53"}
+    assert one(chart, "ConfigMap")["data"]["dnslb.toml"] == config
+    # The name of a Service must begin with a letter.
+    assert_accepted(kube, (found for found in chart if found["kind"] != "Service"))

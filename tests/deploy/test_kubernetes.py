@@ -1,16 +1,17 @@
-"""The manifests as written: against the schemas of the API, and what pods may do."""
+"""The manifests as written: against a real API server, and what pods may do."""
 
 from __future__ import annotations
 
 import copy
+import json
 from pathlib import Path
 
-import kubernetes_validate
 import pytest
 import yaml
 
 from tests.build.config import load_config
 from tests.build.daemon import EXIT_S_MAX
+from tests.deploy.admission import assert_accepted, dry_run
 from tests.deploy.manifests import (
     KUBERNETES,
     MODES,
@@ -21,8 +22,7 @@ from tests.deploy.manifests import (
     one,
     workload,
 )
-
-VERSIONS = ("1.31", "1.37")
+from tests.system.kube_namespace import Namespace
 
 
 @pytest.fixture(params=MODES)
@@ -30,22 +30,19 @@ def objects(request: pytest.FixtureRequest) -> list[Object]:
     return kustomized(request.param)
 
 
-@pytest.mark.parametrize("version", VERSIONS)
-def test_the_api_takes_them(objects: list[Object], version: str) -> None:
+def test_api_server_accepts_the_manifests(kube: Namespace, objects: list[Object]) -> None:
     assert {"Service", "ConfigMap"} <= {one["kind"] for one in objects}
-    for one_object in objects:
-        kubernetes_validate.validate(one_object, version, strict=True)
+    assert_accepted(kube, objects)
 
 
-@pytest.mark.parametrize("version", VERSIONS)
-def test_the_api_takes_the_secrets_which_hold_none(version: str) -> None:
-    for secret in documents((KUBERNETES / "secrets.example.yaml").read_text()):
-        kubernetes_validate.validate(secret, version, strict=True)
-        assert all("PUT" in value for value in secret["stringData"].values())
+def test_example_secrets_are_valid_and_hold_placeholders(kube: Namespace) -> None:
+    secrets = documents((KUBERNETES / "secrets.example.yaml").read_text())
+    assert_accepted(kube, secrets)
+    assert all("PUT" in value for secret in secrets for value in secret["stringData"].values())
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_each_file_alone_is_right_too(mode: str) -> None:
+def test_each_file_alone_is_right_too(kube: Namespace, mode: str) -> None:
     """But for what is only laid over others."""
     folder = KUBERNETES / mode
     listed = yaml.safe_load((folder / "kustomization.yaml").read_text())
@@ -57,15 +54,15 @@ def test_each_file_alone_is_right_too(mode: str) -> None:
         *patches,
     }
     for name in resources:
-        for found in documents((folder / name).read_text()):
-            kubernetes_validate.validate(found, VERSIONS[-1], strict=True)
+        assert_accepted(kube, documents((folder / name).read_text()))
 
 
-def test_the_api_refuses_what_is_wrong() -> None:
+def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(kube: Namespace) -> None:
     wrong = copy.deepcopy(workload(kustomized("raft")))
-    wrong["spec"]["replicass"] = 3
-    with pytest.raises(kubernetes_validate.ValidationError, match="replicass"):
-        kubernetes_validate.validate(wrong, VERSIONS[-1], strict=True)
+    assert "replicass" in dry_run(kube, {**wrong, "spec": {**wrong["spec"], "replicass": 3}}).text
+    del wrong["spec"]["template"]["spec"]["securityContext"]
+    with pytest.raises(AssertionError, match="PodSecurity"):
+        assert_accepted(kube, [wrong])
 
 
 def test_all_is_in_one_namespace_and_every_selector_meets_the_pods(objects: list[Object]) -> None:
@@ -102,22 +99,15 @@ def test_the_go_program_s_chart_may_ask_as_before(objects: list[Object]) -> None
     assert Pod(workload(objects), "dnslb-0").probe("livenessProbe") == (8080, "/healthz")
 
 
-def test_pods_meet_the_restricted_standard(objects: list[Object]) -> None:
-    """https://kubernetes.io/docs/concepts/security/pod-security-standards/, and a root that is
-    read-only."""
+def test_pods_are_confined_beyond_the_restricted_standard(objects: list[Object]) -> None:
+    """The API server checks the standard itself."""
     pod = Pod(workload(objects), "dnslb-0")
-    assert pod.spec["securityContext"]["runAsNonRoot"] is True
     assert pod.spec["securityContext"]["runAsUser"] > 0
-    assert pod.spec["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
     assert pod.container["securityContext"] == {
         "allowPrivilegeEscalation": False,
         "readOnlyRootFilesystem": True,
         "capabilities": {"drop": ["ALL"]},
     }
-    allowed = {"configMap", "emptyDir", "secret"}
-    for volume in pod.spec["volumes"]:
-        assert set(volume) - {"name"} <= allowed
-    assert not {"hostNetwork", "hostPID", "hostIPC"} & pod.spec.keys()
     assert pod.spec["terminationGracePeriodSeconds"] > EXIT_S_MAX
     assert pod.spec["enableServiceLinks"] is False
 
@@ -140,6 +130,31 @@ def test_a_role_of_just_what_is_needed() -> None:
     raft = kustomized("raft")
     assert not [found for found in raft if found["kind"].startswith("Role")]
     assert Pod(workload(raft), "dnslb-0").spec["automountServiceAccountToken"] is False
+
+
+def test_role_allows_the_lease_and_the_configmap_only(kube: Namespace) -> None:
+    for found in kustomized("lease"):
+        if found["kind"] in ("ServiceAccount", "Role", "RoleBinding"):
+            fields = json.loads(json.dumps(found).replace('"dns"', f'"{kube.name}"'))
+            kube.create(fields.pop("kind"), "dnslb", **fields)
+    kube.wait_allowed({"verb": "create", "resource": "configmaps"})
+    with kube.server.client(kube.token()) as pod:
+        for kind in ("Lease", "ConfigMap"):
+            collection, ours = kube.path(kind), kube.path(kind, "dnslb")
+            created = pod.post(collection, json={"metadata": {"name": "dnslb"}})
+            assert created.status_code == 201, created.text
+            assert pod.get(ours).status_code == 200
+            assert pod.put(ours, json=created.json()).status_code == 200
+            assert pod.get(f"{collection}?fieldSelector=metadata.name=dnslb").status_code == 200
+            for forbidden in (
+                pod.get(collection),
+                pod.get(kube.path(kind, "other")),
+                pod.get(ours.replace(kube.name, "default")),
+                pod.delete(ours),
+                pod.patch(ours, json={}),
+            ):
+                assert forbidden.status_code == 403
+        assert pod.get(kube.path("Secret")).status_code == 403
 
 
 def test_the_daemon_has_no_settings_that_the_tools_beside_it_lack(objects: list[Object]) -> None:

@@ -24,6 +24,7 @@ from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S, looks
 from tests.system.ports import HOST, free_port
 
+IN_CLUSTER_NAME = "kubernetes.default.svc"
 # Also ends the servers when pytest is killed.
 _EXIT_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
 _SERVER = pytest.StashKey["KubeApiServer"]()
@@ -55,7 +56,7 @@ class KubeApiServer:
         ]
 
     def _flags(self, authority: Authority, etcd_url: str) -> dict[str, object]:
-        serving = authority.issue(HOST, name="server")
+        serving = authority.issue(HOST, IN_CLUSTER_NAME, name="server")
         signing_key = authority.issue(name="service-accounts").key
         users = self.directory / "users.csv"
         users.write_text(f"{self.admin_token},admin,1,system:masters\n")
@@ -68,7 +69,7 @@ class KubeApiServer:
             "tls-private-key-file": serving.key,
             "token-auth-file": users,
             "authorization-mode": "RBAC",
-            "service-account-issuer": "https://kubernetes.default.svc",
+            "service-account-issuer": f"https://{IN_CLUSTER_NAME}",
             "service-account-key-file": signing_key,
             "service-account-signing-key-file": signing_key,
             "service-cluster-ip-range": "10.96.0.0/16",
@@ -96,8 +97,11 @@ class KubeApiServer:
             timeout=PATIENCE_S,
         )
 
-    def write_kubeconfig(self, path: Path, token: str, namespace: str) -> Path:
-        cluster = {"server": self.url, "certificate-authority": str(self.ca_file)}
+    def write_kubeconfig(self, path: Path, token: str, namespace: str, url: str = "") -> Path:
+        """Write a kubeconfig, and the token beside it. ``url`` names a relay to the server."""
+        token_file = path.with_suffix(".token")
+        token_file.write_text(token)
+        cluster = {"server": url or self.url, "certificate-authority": str(self.ca_file)}
         context = {"cluster": "test", "user": "test", "namespace": namespace}
         config = {
             "apiVersion": "v1",
@@ -105,7 +109,7 @@ class KubeApiServer:
             "current-context": "test",
             "contexts": [{"name": "test", "context": context}],
             "clusters": [{"name": "test", "cluster": cluster}],
-            "users": [{"name": "test", "user": {"token": token}}],
+            "users": [{"name": "test", "user": {"tokenFile": str(token_file)}}],
         }
         path.write_text(json.dumps(config))
         path.chmod(0o600)

@@ -30,8 +30,10 @@ _API_VERSIONS = {
     "Lease": "coordination.k8s.io/v1",
     "NetworkPolicy": "networking.k8s.io/v1",
     "PodDisruptionBudget": "policy/v1",
+    "PrometheusRule": "monitoring.coreos.com/v1",
     "Role": f"{_RBAC}/v1",
     "RoleBinding": f"{_RBAC}/v1",
+    "ServiceMonitor": "monitoring.coreos.com/v1",
     "StatefulSet": "apps/v1",
 }
 """Kinds that are not listed belong to the core group."""
@@ -68,6 +70,11 @@ class Namespace:
     def get(self, kind: str, name: str) -> Object | None:
         response = self.admin.get(self.path(kind, name))
         return None if response.status_code == 404 else _body(response)
+
+    def all(self, kind: str) -> list[Object]:
+        return [
+            {**found, "kind": kind} for found in _body(self.admin.get(self.path(kind)))["items"]
+        ]
 
     def create(self, kind: str, name: str, **fields: Any) -> Object:
         """Create an object from its top-level fields, such as ``spec``, ``data``, ``metadata``."""
@@ -121,7 +128,7 @@ class Namespace:
         pytest.fail(f"the service account {account} is not allowed {attributes}")
 
     def run(
-        self, program: str, *arguments: str, stdin: str = ""
+        self, program: str, *arguments: str, stdin: str = "", cwd: Path | None = None
     ) -> subprocess.CompletedProcess[str]:
         """Run kubectl or helm as the administrator, with this namespace as the default."""
         if shutil.which(program) is None:
@@ -137,6 +144,7 @@ class Namespace:
         return subprocess.run(
             [program, *arguments],
             input=stdin,
+            cwd=cwd,
             env=environ,
             capture_output=True,
             text=True,

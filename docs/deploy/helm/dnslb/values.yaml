@@ -1,7 +1,11 @@
+# For a parent chart's `condition: dnslb.enabled`. This chart does not read it.
+enabled: true
+
 # raft: members that elect among themselves (StatefulSet, volumes, certificates).
 # k8s: replicas, of which the holder of a Lease writes (Deployment, no volumes).
 election: raft
 # Default: three with raft, two with k8s. With raft, use an odd number. `replicas` means the same.
+# 0 stops dnslb and keeps its state; DNS records stay as they are.
 replicaCount: null
 replicas: null
 
@@ -9,6 +13,9 @@ replicas: null
 # change them later: the pods would start with new, empty volumes.
 nameOverride: ""
 fullnameOverride: ""
+# Adds the label app.kubernetes.io/component to all selectors. If one release contains this chart
+# several times (aliases), give each a different value. It cannot be changed after the installation.
+component: ""
 # For all objects.
 commonLabels: {}
 
@@ -38,11 +45,16 @@ providerSecret: dnslb-provider
 # Refuse an installation whose Secrets are missing. Set this to false if something else makes them
 # at the same time.
 checkSecrets: true
-# More settings as variables: the flag in capitals, with _ instead of -.
+# More settings as variables: the flag in capitals, with _ instead of -. An entry replaces the
+# chart's variable of the same name.
 extraEnv: []
 # More flags. Only the daemon sees them, not `dnslb check` and `dnslb plan` in the pod.
 extraArgs: []
+# Sidecars and init containers. They can mount extraVolumes.
+extraContainers: []
+extraInitContainers: []
 extraVolumes: []
+# Mounts of the dnslb container.
 extraVolumeMounts: []
 
 raft:
@@ -71,9 +83,13 @@ k8s:
 
 serviceAccount:
   create: true
-  # Empty: that of the other objects. With `create: false`, you make it, with k8s also its role.
+  # Empty: that of the other objects. With `create: false`, an existing account (empty: `default`).
   name: ""
   annotations: {}
+
+rbac:
+  # With k8s: create the Role and the RoleBinding for the Lease and its ConfigMap.
+  create: true
 
 networkPolicy:
   enabled: true
@@ -108,6 +124,16 @@ securityContext:
   readOnlyRootFilesystem: true
   capabilities:
     drop: [ALL]
+# Use the node's network. Ports 8080 (metrics and probes, not authenticated), 3648 (raft) and 8443
+# (agents) are then open on the node, and most network plugins do not apply the NetworkPolicy.
+hostNetwork: false
+# Empty: ClusterFirst, or ClusterFirstWithHostNet with hostNetwork. Raft members find each other
+# through the cluster's DNS.
+dnsPolicy: ""
+dnsConfig: {}
+# null: spread over nodes (required with raft, preferred with k8s). A list replaces that default;
+# an entry without a labelSelector selects these pods.
+topologySpreadConstraints: null
 priorityClassName: ""
 nodeSelector: {}
 affinity: {}

@@ -1,6 +1,6 @@
 {{/* The release's name, with that of the program where it lacks it; fullnameOverride instead. */}}
 {{- define "dnslb.name" -}}
-{{- $program := .Values.nameOverride | default .Chart.Name -}}
+{{- $program := .Values.nameOverride | default .Chart.Name | lower -}}
 {{- if .Values.fullnameOverride -}}
 {{- .Values.fullnameOverride | trunc 50 | trimSuffix "-" -}}
 {{- else if contains $program .Release.Name -}}
@@ -10,15 +10,23 @@
 {{- end -}}
 {{- end }}
 
-{{/* Kubernetes refuses to change it later: no label that a user chooses belongs here. */}}
+{{/* Workload selectors are immutable: the same values must give the same labels in every release. */}}
 {{- define "dnslb.selector" -}}
 app.kubernetes.io/name: dnslb
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- with .Values.component }}
+app.kubernetes.io/component: {{ . | quote }}
+{{- end }}
+{{- end }}
+
+{{/* A version as a label value. Flux appends +REVISION, and a label may not contain "+". */}}
+{{- define "dnslb.labelValue" -}}
+{{- . | replace "+" "_" | trunc 63 | trimAll "-_." -}}
 {{- end }}
 
 {{- define "dnslb.labels" -}}
-{{- $chart := dict "helm.sh/chart" (printf "%s-%s" .Chart.Name .Chart.Version) -}}
-{{- $_ := set $chart "app.kubernetes.io/version" .Chart.AppVersion -}}
+{{- $chart := dict "helm.sh/chart" (include "dnslb.labelValue" (printf "%s-%s" .Chart.Name .Chart.Version)) -}}
+{{- $_ := set $chart "app.kubernetes.io/version" (include "dnslb.labelValue" .Chart.AppVersion) -}}
 {{- $_ := set $chart "app.kubernetes.io/managed-by" .Release.Service -}}
 {{- merge (include "dnslb.selector" . | fromYaml) $chart .Values.commonLabels | toYaml -}}
 {{- end }}
@@ -35,11 +43,41 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- .Values.raft.founderConfigMap | default (printf "%s-founder" (include "dnslb.name" .)) -}}
 {{- end }}
 
+{{/* Tests for null, because `default` would also replace 0. */}}
 {{- define "dnslb.replicas" -}}
-{{- if and .Values.replicas .Values.replicaCount (ne (int .Values.replicas) (int .Values.replicaCount)) -}}
+{{- $given := list -}}
+{{- range list .Values.replicaCount .Values.replicas -}}
+{{- if not (kindIs "invalid" .) -}}
+{{- $given = append $given (int .) | uniq -}}
+{{- end -}}
+{{- end -}}
+{{- if gt (len $given) 1 -}}
 {{- fail "replicas and replicaCount mean the same, and differ: set one of them" -}}
 {{- end -}}
-{{- .Values.replicaCount | default .Values.replicas | default (eq .Values.election "raft" | ternary 3 2) -}}
+{{- append $given (eq .Values.election "raft" | ternary 3 2) | first -}}
+{{- end }}
+
+{{/* Non-empty if the Raft cluster has yet to be bootstrapped. That is also the case in an upgrade
+that enables this chart as a dependency, or scales up an installation that never had a pod. A member's
+volume rules it out, and so does a lookup that cannot see the namespace (`helm template`). */}}
+{{- define "dnslb.needsBootstrap" -}}
+{{- $name := include "dnslb.name" . -}}
+{{- $namespace := .Release.Namespace -}}
+{{- $new := .Release.IsInstall -}}
+{{- if and (not $new) (lookup "v1" "ConfigMap" $namespace "kube-root-ca.crt") -}}
+{{- $new = not (dig "spec" "replicas" 0 (lookup "apps/v1" "StatefulSet" $namespace $name)) -}}
+{{- if $new -}}
+{{- $selector := include "dnslb.selector" . | fromYaml -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" $namespace "").items -}}
+{{- /* By its labels too, which stay the same when a name override changes. */ -}}
+{{- $labels := pick (.metadata.labels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" -}}
+{{- if or (deepEqual $labels $selector) (regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name) -}}
+{{- $new = false -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- if $new }}true{{ end -}}
 {{- end }}
 
 {{/* Of a size such as 1Gi, which Kubernetes may write as 1024Mi. */}}

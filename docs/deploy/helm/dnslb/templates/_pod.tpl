@@ -18,23 +18,47 @@ enableServiceLinks: false
 terminationGracePeriodSeconds: 15
 securityContext:
   {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with include "dnslb.spread" . | fromYamlArray }}
 topologySpreadConstraints:
-  - maxSkew: 1
-    topologyKey: kubernetes.io/hostname
-    # Two raft members on one node are lost together: then the third cannot elect.
-    whenUnsatisfiable: {{ eq .Values.election "raft" | ternary "DoNotSchedule" "ScheduleAnyway" }}
-    labelSelector:
-      matchLabels:
-        {{- include "dnslb.selector" . | nindent 8 }}
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- if .Values.hostNetwork }}
+hostNetwork: true
+{{- end }}
+{{- /* With the default policy, a pod on the host's network cannot resolve the other members. */}}
+{{- with .Values.dnsPolicy | default (empty .Values.hostNetwork | ternary "" "ClusterFirstWithHostNet") }}
+dnsPolicy: {{ . }}
+{{- end }}
+{{- with .Values.extraInitContainers }}
+initContainers:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 {{- with .Values.priorityClassName }}
 priorityClassName: {{ . }}
 {{- end }}
-{{- range $key := list "imagePullSecrets" "nodeSelector" "affinity" "tolerations" }}
+{{- range $key := list "imagePullSecrets" "nodeSelector" "affinity" "tolerations" "dnsConfig" }}
 {{- with index $.Values $key }}
 {{ $key }}:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}
+{{- end }}
+
+{{/* The topology spread constraints. One without a labelSelector selects these pods. */}}
+{{- define "dnslb.spread" -}}
+{{- $constraints := .Values.topologySpreadConstraints -}}
+{{- if kindIs "invalid" $constraints -}}
+{{- /* Two Raft members on one node fail together, and the third has no quorum. */ -}}
+{{- $when := eq .Values.election "raft" | ternary "DoNotSchedule" "ScheduleAnyway" -}}
+{{- $constraints = list (dict "maxSkew" 1 "topologyKey" "kubernetes.io/hostname" "whenUnsatisfiable" $when) -}}
+{{- end -}}
+{{- $constraints = deepCopy $constraints -}}
+{{- range $constraints -}}
+{{- if not (hasKey . "labelSelector") -}}
+{{- $_ := set . "labelSelector" (dict "matchLabels" (include "dnslb.selector" $ | fromYaml)) -}}
+{{- end -}}
+{{- end -}}
+{{- toYaml $constraints -}}
 {{- end }}
 
 {{- define "dnslb.container" -}}
@@ -64,27 +88,6 @@ resources:
   {{- toYaml .Values.resources | nindent 2 }}
 securityContext:
   {{- toYaml .Values.securityContext | nindent 2 }}
-{{- end }}
-
-{{/* Settings are variables, since `kubectl exec` has these too: so `dnslb plan` and others see what
-the daemon sees. */}}
-{{- define "dnslb.env" -}}
-- name: POD_NAME
-  valueFrom:
-    fieldRef:
-      fieldPath: metadata.name
-- name: CFG
-  value: /etc/dnslb/dnslb.toml
-- name: ELECTION
-  value: {{ .Values.election }}
-- name: INSTANCE_ID
-  value: $(POD_NAME)
-- name: LISTEN
-  value: 0.0.0.0
-- name: PORT
-  value: "8080"
-- name: JSON_LOGGING
-  value: "true"
 {{- end }}
 
 {{- define "dnslb.mounts" -}}

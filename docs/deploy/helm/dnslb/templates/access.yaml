@@ -3,7 +3,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ include "dnslb.serviceAccount" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "dnslb.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
@@ -12,7 +12,8 @@ metadata:
   {{- end }}
 automountServiceAccountToken: false
 {{- end }}
-{{- if eq .Values.election "k8s" }}
+{{- /* `helm upgrade --reuse-values` from a chart without `rbac` leaves it unset. */}}
+{{- if and (eq .Values.election "k8s") (dig "create" true (.Values.rbac | default dict)) }}
 ---
 # Just what is needed: one Lease and one ConfigMap. `create` cannot be bound to a name, since the
 # server decides before it reads one.
@@ -20,20 +21,20 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: {{ include "dnslb.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "dnslb.labels" . | nindent 4 }}
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
-    resourceNames: [{{ include "dnslb.lock" . }}]
+    resourceNames: [{{ include "dnslb.lock" . | quote }}]
     verbs: [get, list, watch, update]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]
   - apiGroups: [""]
     resources: [configmaps]
-    resourceNames: [{{ include "dnslb.lock" . }}]
+    resourceNames: [{{ include "dnslb.lock" . | quote }}]
     verbs: [get, list, watch, update]
   - apiGroups: [""]
     resources: [configmaps]
@@ -43,7 +44,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: {{ include "dnslb.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "dnslb.labels" . | nindent 4 }}
 roleRef:
@@ -53,5 +54,5 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: {{ include "dnslb.serviceAccount" . }}
-    namespace: {{ .Release.Namespace }}
+    namespace: {{ .Release.Namespace | quote }}
 {{- end }}

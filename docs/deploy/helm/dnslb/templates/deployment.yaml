@@ -3,7 +3,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: {{ include "dnslb.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "dnslb.labels" . | nindent 4 }}
 spec:
@@ -11,7 +11,12 @@ spec:
   minReadySeconds: 15
   strategy:
     type: RollingUpdate
+    {{- if .Values.hostNetwork }}
+    # An additional pod would need a spare node, since its port is taken on the others.
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
+    {{- else }}
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+    {{- end }}
   selector:
     matchLabels:
       {{- include "dnslb.selector" . | nindent 6 }}
@@ -29,20 +34,14 @@ spec:
           {{- end }}
           env:
             {{- include "dnslb.env" . | nindent 12 }}
-            - name: K8S_LOCK_NAME
-              value: {{ include "dnslb.lock" . }}
-            - name: K8S_LOCK_NAMESPACE
-              valueFrom:
-                fieldRef:
-                  fieldPath: metadata.namespace
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
           ports:
             - name: http
               containerPort: 8080
           volumeMounts:
             {{- include "dnslb.mounts" . | nindent 12 }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       # What must last is in the ConfigMap beside the Lease.
       volumes:
         {{- include "dnslb.volumes" . | nindent 8 }}

@@ -1,13 +1,13 @@
-{{- /* For `helm install` alone, and valid for a day: so a mistake in it can be mended by an upgrade.
-An object of this name that was made by hand stays as it is. */}}
-{{- if and .Release.IsInstall (eq .Values.election "raft") (not .Values.raft.founderConfigMap) }}
+{{- /* Valid for a day, so that an upgrade can still fix a failed first start. A ConfigMap of this name
+that was created by hand is left unchanged. */}}
+{{- if and (eq .Values.election "raft") (not .Values.raft.founderConfigMap) (include "dnslb.needsBootstrap" .) }}
 {{- $found := lookup "v1" "ConfigMap" .Release.Namespace (include "dnslb.founder" .) }}
 {{- if or (not $found) (eq .Release.Name (dig "metadata" "annotations" "meta.helm.sh/release-name" "" $found)) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ include "dnslb.founder" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "dnslb.labels" . | nindent 4 }}
   annotations:

@@ -3,7 +3,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "dnslb.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- merge (include "dnslb.labels" . | fromYaml) .Values.serviceMonitor.labels | toYaml | nindent 4 }}
 spec:
@@ -16,7 +16,7 @@ spec:
       relabelings:
         # The alerts take a job for one installation.
         - targetLabel: job
-          replacement: dnslb/{{ .Release.Namespace }}/{{ .Release.Name }}
+          replacement: dnslb/{{ .Release.Namespace }}/{{ .Release.Name }}{{ with .Values.component }}/{{ . }}{{ end }}
         - sourceLabels: [__meta_kubernetes_pod_name]
           targetLabel: instance
 {{- end }}
@@ -26,7 +26,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "dnslb.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- merge (include "dnslb.labels" . | fromYaml) .Values.prometheusRule.labels | toYaml | nindent 4 }}
 spec:

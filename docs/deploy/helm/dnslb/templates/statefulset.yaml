@@ -3,7 +3,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ include "dnslb.name" . }}
-  namespace: {{ .Release.Namespace }}
+  namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "dnslb.labels" . | nindent 4 }}
 spec:
@@ -45,43 +45,6 @@ spec:
             {{- end }}
           env:
             {{- include "dnslb.env" . | nindent 12 }}
-            - name: RAFT_ADDRESS
-              value: $(POD_NAME).{{ include "dnslb.name" . }}-raft:3648
-            - name: RAFT_LISTEN
-              value: 0.0.0.0:3648
-            - name: RAFT_DIR
-              value: /var/lib/dnslb
-            - name: RAFT_CA
-              value: /etc/dnslb/tls/ca.crt
-            - name: RAFT_CRT
-              value: /etc/dnslb/tls/$(POD_NAME).crt
-            - name: RAFT_KEY
-              value: /etc/dnslb/tls/$(POD_NAME).key
-            - name: FOUNDER
-              valueFrom:
-                configMapKeyRef:
-                  name: {{ include "dnslb.founder" . }}
-                  key: pod
-                  optional: true
-            - name: FOUNDER_UNTIL
-              valueFrom:
-                configMapKeyRef:
-                  name: {{ include "dnslb.founder" . }}
-                  key: until
-                  optional: true
-            {{- if .Values.agents.enabled }}
-            - name: HEALTHD_LISTEN
-              value: 0.0.0.0:8443
-            - name: HEALTHD_CA
-              value: /etc/dnslb/tls/ca.crt
-            - name: HEALTHD_CRT
-              value: /etc/dnslb/tls/$(POD_NAME).crt
-            - name: HEALTHD_KEY
-              value: /etc/dnslb/tls/$(POD_NAME).key
-            {{- end }}
-            {{- with .Values.extraEnv }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
           ports:
             - name: raft
               containerPort: 3648
@@ -94,6 +57,9 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/dnslb}
             {{- include "dnslb.mounts" . | nindent 12 }}
+        {{- with .Values.extraContainers }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
         {{- include "dnslb.volumes" . | nindent 8 }}
   # Kubernetes refuses to change anything below this line.

@@ -1,0 +1,66 @@
+"""Checks rendered objects against the real API server: schema, validation and pod admission."""
+
+from __future__ import annotations
+
+import copy
+import json
+from collections.abc import Iterable
+
+import httpx
+
+from tests.patience import looks
+from tests.system.kube_namespace import Namespace, Object
+
+
+def dry_run(kube: Namespace, found: Object) -> httpx.Response:
+    """Submit an object to the test's namespace by server-side apply, as Helm 4 and Flux do."""
+    metadata = {**found["metadata"], "namespace": kube.name}
+    return kube.admin.patch(
+        kube.path(found["kind"], metadata["name"]),
+        content=json.dumps({**found, "metadata": metadata}),
+        params={"dryRun": "All", "fieldManager": "tests", "fieldValidation": "Strict"},
+        headers={"Content-Type": "application/apply-patch+yaml"},
+    )
+
+
+def assert_accepted(kube: Namespace, objects: Iterable[Object]) -> None:
+    """Assert that the server accepts the objects, and their pods, without a warning."""
+    for found in objects:
+        pods = [_pod_of(kube, found)] if "template" in found.get("spec", {}) else []
+        for submitted in (found, *pods):
+            response = dry_run(kube, submitted)
+            assert response.is_success, response.text
+            assert "Warning" not in response.headers, response.headers["Warning"]
+
+
+def _pod_of(kube: Namespace, workload: Object) -> Object:
+    """Return the pod that the workload's controller would create; create its service account."""
+    pod = {"apiVersion": "v1", "kind": "Pod", **copy.deepcopy(workload["spec"]["template"])}
+    pod["metadata"]["name"] = f"{workload['metadata']['name']}-0"
+    for claim in workload["spec"].get("volumeClaimTemplates", ()):
+        name = claim["metadata"]["name"]
+        pod["spec"]["volumes"].append({"name": name, "persistentVolumeClaim": {"claimName": name}})
+    account = pod["spec"]["serviceAccountName"]
+    if kube.get("ServiceAccount", account) is None:
+        kube.create("ServiceAccount", account)
+    return pod
+
+
+def define_prometheus_kinds(kube: Namespace) -> None:
+    """Register the Prometheus operator's kinds, without their schemas. Tests may share them."""
+    group = "monitoring.coreos.com"
+    schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    for kind in ("PrometheusRule", "ServiceMonitor"):
+        plural = f"{kind.lower()}s"
+        spec = {
+            "group": group,
+            "scope": "Namespaced",
+            "names": {"kind": kind, "plural": plural},
+            "versions": [{"name": "v1", "served": True, "storage": True, "schema": schema}],
+        }
+        response = kube.admin.post(
+            "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
+            json={"metadata": {"name": f"{plural}.{group}"}, "spec": spec},
+        )
+        assert response.status_code in (201, 409), response.text
+        assert any(kube.admin.get(kube.path(kind)).is_success for _ in looks())

@@ -1,0 +1,169 @@
+"""The chart installed and upgraded by Helm on a real API server, alone and as a dependency."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.deploy.manifests import CHART, Pod
+from tests.system.kube_namespace import Namespace
+
+PREVIOUS = Path(__file__).with_name("charts") / "dnslb-0.3.0.tgz"
+"""Made by `helm package` from the chart of that release."""
+WORKLOADS = {"raft": "StatefulSet", "k8s": "Deployment"}
+
+
+@pytest.fixture(autouse=True)
+def _prerequisites(kube: Namespace) -> None:
+    """Create the guide's Secrets, and the ConfigMap that a controller puts in every namespace."""
+    kube.create("ConfigMap", "kube-root-ca.crt")
+    for name in ("dnslb-provider", "dnslb-tls"):
+        kube.create("Secret", name)
+
+
+def deploy(kube: Namespace, *arguments: str, chart: Path = CHART) -> str:
+    """Install or upgrade the release "dnslb", and return what Helm printed."""
+    done = kube.run("helm", "upgrade", "--install", "dnslb", str(chart), *arguments)
+    assert done.returncode == 0, done.stderr
+    assert "PodSecurity" not in done.stderr
+    return done.stdout
+
+
+def refusal(kube: Namespace, *arguments: str) -> str:
+    done = kube.run("helm", "upgrade", "--install", "dnslb", str(CHART), *arguments)
+    assert done.returncode != 0
+    return done.stderr
+
+
+def parent_chart(directory: Path, *dependencies: dict[str, str]) -> Path:
+    shutil.copytree(CHART, directory / "charts/dnslb")
+    listed = [{"name": "dnslb", "version": "*", **dependency} for dependency in dependencies]
+    chart = {"apiVersion": "v2", "name": "platform", "version": "1.0.0", "dependencies": listed}
+    (directory / "Chart.yaml").write_text(json.dumps(chart))
+    return directory
+
+
+def create_volume(kube: Namespace, pod: str) -> None:
+    """Create a member's claim as the StatefulSet controller does."""
+    labels = kube.get("StatefulSet", "dnslb")["spec"]["selector"]["matchLabels"]
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
+    kube.create("PersistentVolumeClaim", f"data-{pod}", metadata={"labels": labels}, spec=spec)
+
+
+@pytest.mark.parametrize(
+    ("election", "reuse"), [("raft", "--reset-then-reuse-values"), ("k8s", "--reuse-values")]
+)
+def test_upgrade_from_the_previous_chart_keeps_the_workload(
+    kube: Namespace, election: str, reuse: str
+) -> None:
+    """With --reuse-values, the defaults of values that were added since are not set."""
+    values = f"election={election},replicas=5,nameOverride=dns,commonLabels.team=a,image.tag=t"
+    deploy(kube, "--set", values, chart=PREVIOUS)
+    before = kube.get(WORKLOADS[election], "dnslb")
+    deploy(kube, reuse)
+    after = kube.get(WORKLOADS[election], "dnslb")
+    assert (after["metadata"]["uid"], after["spec"]) == (before["metadata"]["uid"], before["spec"])
+    assert (kube.get("Role", "dnslb") is not None) == (election == "k8s")
+
+
+def test_upgrade_keeps_a_variable_that_the_previous_chart_rendered_twice(kube: Namespace) -> None:
+    """Only client-side apply accepted that; it is what Helm 3 always uses."""
+    has_flag = "--server-side" in kube.run("helm", "upgrade", "--help").stdout
+    given = ("--set-json", 'extraEnv=[{"name": "LISTEN", "value": "::"}]')
+    deploy(kube, *given, *["--server-side=false"] * has_flag, chart=PREVIOUS)
+    deploy(kube, *given)
+    assert Pod(kube.get("StatefulSet", "dnslb"), "dnslb-0").environ({})["LISTEN"] == "::"
+
+
+def test_chart_version_with_build_metadata_installs(kube: Namespace, tmp_path: Path) -> None:
+    """Flux appends the revision. This one is so long that the label is cut after a dot."""
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    version = f"1.2.3+{'a' * 50}.b"
+    text = (chart / "Chart.yaml").read_text()
+    (chart / "Chart.yaml").write_text(re.sub(r"(?m)^version: .*", f"version: {version}", text))
+    deploy(kube, chart=chart)
+    labels = kube.get("StatefulSet", "dnslb")["metadata"]["labels"]
+    assert labels["helm.sh/chart"] == f"dnslb-1.2.3_{'a' * 50}"
+
+
+def test_extra_env_replaces_the_charts_variables(kube: Namespace) -> None:
+    extra = [
+        {"name": "ANY", "value": "::"},
+        {"name": "LISTEN", "value": "$(ANY)"},
+        {"name": "RAFT_LISTEN", "value": "[::]:3648"},
+        {"name": "POD_NAME", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
+    ]
+    deploy(kube, "--set-json", f"extraEnv={json.dumps(extra)}")
+    pod = Pod(kube.get("StatefulSet", "dnslb"), "dnslb-0")
+    environ = pod.environ({})
+    names = [variable["name"] for variable in pod.container["env"]]
+    assert len(names) == len(set(names))
+    assert (environ["LISTEN"], environ["RAFT_LISTEN"]) == ("::", "[::]:3648")
+    assert environ["INSTANCE_ID"] == "dnslb-0"
+
+
+def test_dependency_enabled_by_an_upgrade_bootstraps(kube: Namespace, tmp_path: Path) -> None:
+    parent = parent_chart(tmp_path, {"condition": "dnslb.enabled"})
+    deploy(kube, "--set", "dnslb.enabled=false,global.region=eu", chart=parent)
+    assert kube.get("StatefulSet", "dnslb") is None
+    deploy(kube, "--set", "dnslb.enabled=true,global.region=eu", chart=parent)
+    assert kube.get("StatefulSet", "dnslb")["spec"]["replicas"] == 3
+    assert kube.get("ConfigMap", "dnslb-founder")["data"]["pod"] == "dnslb-0"
+
+
+def test_aliases_with_components_select_only_their_own_pods(
+    kube: Namespace, tmp_path: Path
+) -> None:
+    parent = parent_chart(tmp_path, {"alias": "internalZones"}, {"alias": "public"})
+    deploy(kube, "--set", "internalZones.component=a,public.component=b", chart=parent)
+    names = ("dnslb-internalzones", "dnslb-public")
+    pods = {n: kube.get("StatefulSet", n)["spec"]["template"]["metadata"]["labels"] for n in names}
+    for name in names:
+        for selector in (
+            kube.get("PodDisruptionBudget", name)["spec"]["selector"]["matchLabels"],
+            kube.get("Service", f"{name}-metrics")["spec"]["selector"],
+        ):
+            assert [n for n in names if selector.items() <= pods[n].items()] == [name]
+
+
+def test_scaling_up_from_zero_bootstraps_only_without_volumes(kube: Namespace) -> None:
+    notes = deploy(kube, "--set", "replicaCount=0")
+    assert kube.get("StatefulSet", "dnslb")["spec"]["replicas"] == 0
+    assert "has no replicas" in notes
+    kube.delete("ConfigMap", "dnslb-founder")
+    deploy(kube, "--set", "replicaCount=3")
+    assert kube.get("ConfigMap", "dnslb-founder") is not None
+
+    create_volume(kube, "dnslb-2")
+    kube.delete("ConfigMap", "dnslb-founder")
+    deploy(kube, "--set", "replicas=0")
+    assert kube.get("StatefulSet", "dnslb")["spec"]["replicas"] == 0
+    deploy(kube, "--set", "replicas=3")
+    assert kube.get("ConfigMap", "dnslb-founder") is None
+    deploy(kube, "--set", "fullnameOverride=renamed")
+    assert kube.get("ConfigMap", "renamed-founder") is None
+
+
+@pytest.mark.parametrize("secret", ["dnslb-provider", "dnslb-tls"])
+def test_installation_without_a_secret_is_refused(kube: Namespace, secret: str) -> None:
+    """The pods would wait for it, and report that only in their events."""
+    kube.delete("Secret", secret)
+    assert f"there is no Secret {secret} in the namespace {kube.name}" in refusal(kube)
+
+
+def test_bootstrap_configmap_created_by_hand_is_left_unchanged(kube: Namespace) -> None:
+    created = kube.create("ConfigMap", "dnslb-founder", data={"pod": "dnslb-1"})
+    deploy(kube)
+    assert kube.get("ConfigMap", "dnslb-founder") == created
+
+
+def test_upgrade_refuses_another_volume_size(kube: Namespace) -> None:
+    deploy(kube)
+    deploy(kube, "--set", "raft.storage.size=1024Mi")
+    assert "refuses to change it to 2Gi" in refusal(kube, "--set", "raft.storage.size=2Gi")
+    kube.delete("StatefulSet", "dnslb")
+    deploy(kube, "--set", "raft.storage.size=2Gi")
