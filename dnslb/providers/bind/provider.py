@@ -15,6 +15,7 @@ from functools import partial
 from typing import NoReturn
 
 import dns.rcode
+import trio
 
 from dnslb.errors import (
     FenceLost,
@@ -58,10 +59,13 @@ from dnslb.providers.bind.server import (
     update_error,
 )
 from dnslb.providers.bind.watch import ZoneWatch
+from dnslb.providers.bind.wildcards import WildcardFinder
 
 BATCH_MAX = 200
 REFUSED_S_MAX = 10.0
 """No answer tells that a zone was thawed or its `update-policy` corrected, so updates are tried."""
+TTL_PAUSES_S = (0.0, 0.02, 0.1, 0.3)
+"""Before each attempt to read a raised TTL back."""
 TRANSFER_NAMES_MIN = 16
 TRANSFER_BYTES_A_NAME = 8_192
 """Stepping over so much costs what it costs to ask for one name: 0.8 ms."""
@@ -152,11 +156,15 @@ class Rfc2136Provider:
                     if records.rdatas:
                         values = (str(ipaddress.ip_address(rdata)) for rdata in records.rdatas)
                         rrsets[key] = RRset(key, records.ttl, tuple(sorted(values)))
+            absent = names.difference(cnames, elsewhere, (key.name for key in rrsets))
+            wildcards = await WildcardFinder(self._link, self._reader, zone).find(absent)
         known = self._elsewhere.setdefault(zone, {})
         for name in names & known.keys():
             del known[name]
         known.update(elsewhere)
-        return ZoneReading(zone, names, rrsets, cnames, hidden=frozenset(elsewhere))
+        return ZoneReading(
+            zone, names, rrsets, cnames, hidden=frozenset(elsewhere), wildcards=wildcards
+        )
 
     async def _observe(self, zone: str, names: frozenset[str]) -> Observed:
         await self._watch.begin_reading(zone, names)
@@ -312,7 +320,10 @@ class PreparedUpdate:
         after = (change.after for change in self._plan.changes)
         rrsets = tuple(replace(rrset, basis=None) for rrset in after if rrset is not None)
         notices = await self._check_kept(self._checkout)
-        return Receipt(rrsets, notices=notices + await self._ttl_notices(self._checkout))
+        limit, ttl_notices = await self._ttl_limit(self._checkout)
+        if limit is not None:
+            rrsets = tuple(replace(rrset, ttl=min(rrset.ttl, limit)) for rrset in rrsets)
+        return Receipt(rrsets, notices=notices + ttl_notices)
 
     async def _check_kept(self, checkout: Checkout) -> tuple[str, ...]:
         """BIND drops the records that a policy such as A(1) has no room for, without a word. Asked
@@ -344,27 +355,39 @@ class PreparedUpdate:
         update.require(*(Prerequisite(*rrset.key, _rdatas(rrset)) for rrset in rrsets))
         return update
 
-    async def _ttl_notices(self, checkout: Checkout) -> tuple[str, ...]:
-        """BIND reduces a TTL beyond the zone's limit without a word. The highest new one is looked
-        at; one that is as it was may come from a signed copy that lags behind."""
+    async def _ttl_limit(self, checkout: Checkout) -> tuple[int | None, tuple[str, ...]]:
+        """Return the TTL to which the server has silently reduced higher ones, and notices.
+
+        The highest new TTL is read back. An unchanged one may come from a signed copy that lags
+        behind, so it counts only if it stays.
+        """
         changes = [c for c in self._plan.changes if c.after and _ttl_before(c) != c.after.ttl]
         if not changes:
-            return ()
+            return None, ()
         highest = max(changes, key=lambda change: change.after.ttl if change.after else 0)
         (name, rtype), wanted = highest.key, highest.after
         assert wanted is not None
-        try:
-            answer = await checkout.ask(partial(query, name, rtype))
-            found = found_at(self._link.server, self._plan.zone, name, rtype, answer).records
-        except ProviderError as e:
-            return (f"The TTL of {highest.key} was written and could not be read back: {e}",)
-        if not found.rdatas or found.ttl in (wanted.ttl, _ttl_before(highest)):
-            return ()
+        for pause_s in TTL_PAUSES_S:
+            await trio.sleep(pause_s)
+            try:
+                answer = await checkout.ask(partial(query, name, rtype))
+                found = found_at(self._link.server, self._plan.zone, name, rtype, answer).records
+            except ProviderError as e:
+                notice = f"The TTL of {highest.key} was written and could not be read back: {e}"
+                return None, (notice,)
+            if not found.rdatas or found.ttl >= wanted.ttl:
+                return None, ()
+            if set(found.rdatas) != set(_rdatas(wanted)):
+                continue
+            if found.ttl != _ttl_before(highest) or highest.added or highest.withdrawn:
+                break
+        if set(found.rdatas) != set(_rdatas(wanted)):
+            return None, ()
         notice = (
             f"{highest.key} was written with a TTL of {wanted.ttl} s and has {found.ttl} s: set "
             f"the ttl of the load balancer to that, or raise 'max-zone-ttl' of {self._plan.zone}."
         )
-        return (notice,)
+        return found.ttl, (notice,)
 
     async def aclose(self) -> None:
         """Gives place and connection back; safe to repeat."""

@@ -56,6 +56,7 @@ from dnslb.providers.zonefile.served import (
 )
 from dnslb.providers.zonefile.text import ZoneText, parse
 from dnslb.providers.zonefile.versions import IgnoredFiles, Versions
+from dnslb.providers.zonefile.wildcards import wildcards_of
 
 FULL_CHECK_BYTES_MAX = 256 * 1024
 """Up to this size the new text is parsed whole again, which takes 10 ms. Beyond it the new lines
@@ -455,6 +456,7 @@ class ZoneFileProvider:
             names=names,
             rrsets=rrsets_of(known.text, located),
             cnames=cnames_of(known.text, located),
+            wildcards=wildcards_of(known.text, names, known.snapshot.path),
             basis=known.snapshot.digest,
             serial_fell=self._serial_in_the_way(zone) is not None,
         )

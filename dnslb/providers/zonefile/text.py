@@ -154,6 +154,15 @@ def parse_all(text: str, zone: str, place: str, include: Include | None = None) 
     return _whole(_RecordScan(zone, _AnyName(), place, include), text)
 
 
+def owners_and_types(
+    text: str, zone: str, place: str, names: Collection[str], include: Include
+) -> set[tuple[str, str]]:
+    """Return the name and type of every record; of those from $GENERATE, only at ``names``."""
+    scan = _OwnerScan(zone, frozenset(names), place, include)
+    scan.read(text)
+    return scan.owners | {(record.owner, record.rtype) for record in scan.made}
+
+
 def _whole(scan: _Scan, text: str) -> ZoneText:
     scan.read(text)
     if not scan.soas and "\0" in text:
@@ -195,6 +204,9 @@ class _Scan:
     """One pass over a text. Names have their final dot in here, so a name can be looked up as it is
     written."""
 
+    notes_owners = False
+    """Whether ``owners`` is filled, which slows the scan down."""
+
     def __init__(
         self,
         zone: str,
@@ -211,6 +223,7 @@ class _Scan:
         self.made: list[Record] = []
         self.cuts: dict[str, str] = {}
         self.servers: list[str] = []
+        self.owners: set[tuple[str, str]] = set()
         self.signed = ""
         self.soas = 0
         self.owner = f"{zone}."
@@ -243,7 +256,7 @@ class _Scan:
     def _read_on(self, position: int) -> int:
         """Reads from ``position`` to an entry whose end the pattern does not find, and that one;
         returns where it has come to. This loop runs for every record of a large zone."""
-        wanted, owner = self._wanted, self.owner
+        wanted, owner, notes_owners = self._wanted, self.owner, self.notes_owners
         suffix = "." + self._origin.removeprefix(".")
         is_ours = owner in wanted
         for found in _ENTRY.finditer(self._text, position):
@@ -256,7 +269,7 @@ class _Scan:
                     else:
                         owner = (name if name[-1] == "." else name + suffix).lower()
                     is_ours = owner in wanted
-                if is_ours or self.may_borrow or rtype.upper() in _LOOKED_AT:
+                if is_ours or self.may_borrow or notes_owners or rtype.upper() in _LOOKED_AT:
                     self.owner = owner
                     ttl = first_ttl or second_ttl
                     self._add_record(found.start(), found.end(), ttl, rtype, found.end(4))
@@ -315,6 +328,8 @@ class _Scan:
         """One that may matter. ``data``: where its data begins, after the type."""
         rtype = _GENERIC_TYPES.get(rtype.upper(), rtype.upper())
         owner = self.owner[:-1]
+        if self.notes_owners:
+            self.owners.add((owner, rtype))
         is_ours, is_soa = self.owner in self._wanted, rtype == "SOA" and owner == self.zone
         if is_ours:
             self._check_owner(start)
@@ -463,6 +478,7 @@ class _Scan:
         self.made += inner.made
         self.cuts.update(inner.cuts)
         self.servers += inner.servers
+        self.owners |= inner.owners
         self.signed = self.signed or inner.signed
         self.default_ttl, self.last_ttl = inner.default_ttl, inner.last_ttl
         self.may_borrow = inner.may_borrow
@@ -502,6 +518,12 @@ class _AnyName(frozenset[str]):
 
     def __contains__(self, name: object) -> bool:
         return True
+
+
+class _OwnerScan(_Scan):
+    """A scan that notes the name and type of every record."""
+
+    notes_owners = True
 
 
 class _RecordScan(_Scan):

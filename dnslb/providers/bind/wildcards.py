@@ -1,0 +1,78 @@
+"""Finds the wildcards that answer for names without records, by asking the primary.
+
+A zone transfer may not be allowed, and an answer alone does not show that it came from a wildcard.
+It did if the server answers with records that, by the prerequisites of an update, are not in the
+zone. The server itself applies the rules for empty non-terminals.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import partial
+
+import dns.rcode
+import dns.rdatatype
+
+from dnslb.model.wildcards import SIGNING_TYPES, Wildcard, wildcards_above
+from dnslb.net.dns_wire import RTYPES, name_wire, query
+from dnslb.providers.bind.connections import AT_ONCE, ServerLink
+from dnslb.providers.bind.messages import Prerequisite
+from dnslb.providers.bind.reading import NAMES_AT_ONCE, ZoneReader
+from dnslb.providers.bind.server import query_error
+
+_ASKED_TYPES = ("ANY", "A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
+"""Some servers answer ANY with one RRset only (RFC 8482), so the usual types are asked for, too."""
+
+
+class WildcardFinder:
+    """Looks for wildcards in one zone. Without any, that takes one message for 150 parent names."""
+
+    def __init__(self, link: ServerLink, reader: ZoneReader, zone: str) -> None:
+        self._link = link
+        self._reader = reader
+        self._zone = zone
+
+    async def find(self, names: Collection[str]) -> dict[str, Wildcard]:
+        """Return the wildcard that answers for each of ``names``. Raises `ProviderError`."""
+        above = {name: wildcards_above(name, self._zone) for name in names}
+        owners = await self._in_use(sorted({one for each in above.values() for one in each}))
+        served: dict[str, list[str]] = {}
+        for name, candidates in above.items():
+            if owner := next((one for one in candidates if one in owners), None):
+                served.setdefault(owner, []).append(name)
+        found: dict[str, Wildcard] = {}
+        for owner, below in served.items():
+            answers = await self._answered([(owner, rtype) for rtype in _ASKED_TYPES])
+            wildcard = Wildcard(owner, tuple(sorted(set().union(*answers))))
+            rtype = next((one for one in wildcard.rtypes if one in RTYPES), "ANY")
+            answers = await self._answered([(name, rtype) for name in below])
+            answered = [name for name, rtypes in zip(below, answers, strict=True) if rtypes]
+            if wildcard.rtypes:
+                found |= dict.fromkeys(set(answered) - await self._in_use(answered), wildcard)
+        return found
+
+    async def _in_use(self, names: Sequence[str]) -> set[str]:
+        """Return those of ``names`` that have records of any type, found by halving."""
+        if len(names) <= NAMES_AT_ONCE:
+            unused = [Prerequisite(name, "ANY") for name in names]
+            # A server that does not evaluate our prerequisites would refuse our updates, too.
+            if not names or await self._reader.holds(self._zone, unused) is not False:
+                return set()
+            if len(names) == 1:
+                return set(names)
+        half = len(names) // 2
+        return await self._in_use(names[:half]) | await self._in_use(names[half:])
+
+    async def _answered(self, questions: Sequence[tuple[str, str]]) -> list[set[str]]:
+        """Return, for each name and type, the types that the answer has at that name."""
+        found: list[set[str]] = []
+        for start in range(0, len(questions), AT_ONCE):
+            part = questions[start : start + AT_ONCE]
+            responses = await self._link.ask_all([partial(query, *one) for one in part])
+            for (name, _), response in zip(part, responses, strict=True):
+                if response.rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
+                    raise query_error(self._link.server, self._zone, response.rcode)
+                codes = (one.rtype for one in response.answer if one.owner == name_wire(name))
+                rtypes = {dns.rdatatype.RdataType.to_text(code) for code in codes}
+                found.append(rtypes - SIGNING_TYPES)
+        return found
