@@ -5,27 +5,19 @@ Whether a change may go out now is decided by the planner.
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from dnslb.decide.endpoint import Balancer
 from dnslb.decide.people import messages
-from dnslb.decide.zones.quarantine import doubled_s
 from dnslb.decide.zones.zone import Zone
 from dnslb.model.checkpoint import EARLIER_MAX, Owned
 from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.names import is_within
 from dnslb.model.records import Cause, Change, RRset, RRsetKey
 
 Relation = Literal["ours", "new", "foreign", "drifted"]
 """``new``: there is no RRset. ``foreign``: there is one that is not known as ours, and not what we
 want. ``drifted``: it was ours, and somebody else changed it (`safety.md` 3.3)."""
-
-_RIVAL_EDITS = 3
-_RIVAL_WINDOW_S = 600.0
-_RIVAL_WAIT_S = 10.0
-_RIVAL_WAIT_S_MAX = 300.0
 
 
 def relation(
@@ -38,6 +30,9 @@ def relation(
             return "new"
         return "ours" if values == tuple(wanted) and existing.ttl == ttl else "foreign"
     if is_as_left(existing, owned) and (existing is None or existing.ttl in (owned.ttl, ttl)):
+        return "ours"
+    if is_as_left(existing, owned) and values != owned.values:
+        # A write of ours whose result was never stored: the provider may have set any TTL.
         return "ours"
     if values == tuple(wanted) and (existing is None or existing.ttl == ttl):
         return "ours"
@@ -60,41 +55,18 @@ def earlier_than(
     return tuple(one for one in listed if one not in (values, intended))[:EARLIER_MAX]
 
 
-class RivalWatch:
-    """Counts foreign edits of each RRset. If another writer insists, we restore it ever more
-    slowly."""
+def as_written(zone: str, stored: RRset, asked_ttl: int) -> Owned:
+    """Return what is ours after a write that asked for ``asked_ttl`` and left ``stored``."""
+    if stored.ttl == asked_ttl:
+        return Owned(zone, stored.ttl, stored.values)
+    return Owned(zone, stored.ttl, stored.values, asked_ttl=asked_ttl)
 
-    def __init__(self) -> None:
-        self._edits: dict[RRsetKey, deque[float]] = {}
-        self._seen: dict[RRsetKey, tuple[str, ...]] = {}
 
-    def note(self, key: RRsetKey, values: tuple[str, ...], mono: float) -> bool:
-        """Notes a drifted RRset; True when this edit was not seen before."""
-        if self._seen.get(key) == values:
-            return False
-        self._seen[key] = values
-        edits = self._edits.setdefault(key, deque(maxlen=16))
-        edits.append(mono)
-        return True
-
-    def settled(self, key: RRsetKey) -> None:
-        """The RRset is ours again; the same edit would be a new one."""
-        self._seen.pop(key, None)
-
-    def forgive(self, names: Collection[str]) -> None:
-        """A person wants the RRsets at or below ``names`` put right now."""
-        for key in [k for k in self._edits if any(is_within(k.name, name) for name in names)]:
-            del self._edits[key]
-
-    def wait_until(self, key: RRsetKey, mono: float) -> float | None:
-        """Until when to leave the RRset alone, because somebody else keeps writing it; or None."""
-        edits = self._edits.get(key)
-        if not edits:
-            return None
-        recent = sum(mono - at <= _RIVAL_WINDOW_S for at in edits)
-        if recent < _RIVAL_EDITS:
-            return None
-        return edits[-1] + doubled_s(recent - _RIVAL_EDITS + 1, _RIVAL_WAIT_S, _RIVAL_WAIT_S_MAX)
+def as_found(zone: str, existing: RRset, known: Owned | None) -> Owned:
+    """Return what is ours when ``existing`` is as wanted."""
+    if known is None or known.ttl != existing.ttl:
+        return Owned(zone, existing.ttl, existing.values)
+    return Owned(zone, existing.ttl, existing.values, asked_ttl=known.asked_ttl)
 
 
 class Difference(NamedTuple):
@@ -107,6 +79,8 @@ class Difference(NamedTuple):
     ttl: int
     relation: Relation
     owned: Owned | None
+    asked_ttl: int | None = None
+    """The TTL to write, if the provider is known to store it as ``ttl``."""
 
     @property
     def before(self) -> tuple[str, ...]:
@@ -162,11 +136,15 @@ def differences(
         standing = mine or existing
         kept_ttl = standing.ttl if standing and policy.keeps_ttl else 0
         ttl = max(kept_ttl or policy.ttl, ttl_min)
+        asked_ttl = None
+        if mine and mine.asked_ttl == ttl and not (existing and existing.ttl == ttl):
+            # What the provider made of this TTL is ours, and writing it again changes nothing.
+            asked_ttl, ttl = ttl, mine.ttl
         if existing is not None and existing.values == wanted and existing.ttl == ttl:
             equal.append(key)
             continue
         relates = relation(existing, wanted, ttl, mine)
-        different.append(Difference(balancer, key, existing, wanted, ttl, relates, mine))
+        different.append(Difference(balancer, key, existing, wanted, ttl, relates, mine, asked_ttl))
     return different, equal
 
 
@@ -185,6 +163,9 @@ def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -
     after = RRset(d.key, d.ttl, values) if values else None
     if after == d.existing:
         return None
+    if after is not None and d.asked_ttl is not None:
+        # The provider may accept it by now.
+        after = RRset(d.key, d.asked_ttl, values)
     added = [v for v in values if v not in d.before]
     withdrawn = [v for v in d.before if v not in values]
     text = messages.change(added, withdrawn, _why_now(d, added, withdrawn))

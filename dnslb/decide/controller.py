@@ -389,6 +389,7 @@ class Controller:
             self._resign_if_fenced(result, now)
             return
         self._zones.note_answer(zone.name, None, None)
+        self._zones.pacing.record_read(zone.name, result.calls, now.mono)
         names: Iterable[str] = self._zones.names_in(zone.name)
         if zone.is_confirmed_by(result):
             names = [n for n in names if n in self._balancers and not self._balancers[n].is_at_rest]

@@ -17,16 +17,16 @@ from collections.abc import (
 )
 from dataclasses import dataclass, field
 
-from dnslb.decide.compare import Difference, RivalWatch, differences, is_as_left, to_change
+from dnslb.decide.compare import Difference, as_found, differences, is_as_left, to_change
 from dnslb.decide.endpoint import Balancer, pause_on
 from dnslb.decide.guard import Episode, Withdrawal, held_id, is_approved, return_id
 from dnslb.decide.people import attention, messages, questions
 from dnslb.decide.people.questions import Question, QuestionKind
+from dnslb.decide.rewrites import RewriteWatch, can_wait
 from dnslb.decide.sites import SiteLosses
 from dnslb.decide.state.precedent import ActiveConfiguration
 from dnslb.decide.state.store import Decisions
 from dnslb.decide.zones.zone import Zone
-from dnslb.model.checkpoint import Owned
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator import OperatorState, Pause
@@ -54,6 +54,8 @@ class ZonePlan:
     open: set[str] = field(default_factory=set)
     deleted_names: list[str] = field(default_factory=list)
     due_mono: float = float("inf")
+    repairs: set[RRsetKey] = field(default_factory=set)
+    """RRsets whose change only undoes somebody else's edit, so that it may be delayed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +97,7 @@ class Planner:
     so that other tasks run in between."""
 
     def __init__(self) -> None:
-        self.rivals = RivalWatch()
+        self.rewrites = RewriteWatch()
         self._asked: dict[str, tuple[_Standing, list[Question]]] = {}
 
     def draft(
@@ -108,7 +110,9 @@ class Planner:
         for balancer in balancers:
             found = self._differences(zone, balancer, under_way, inputs, out)
             ours = [d for d in found if self._is_ours_to_change(zone, d, inputs, out)]
+            ours = self._without_shadowing(zone, ours, inputs, out)
             different += self._by_active_configuration(zone, ours, inputs, out)
+            self._report_contested(zone, balancer, inputs, out)
             yield
         for d in different if inputs.operator.approvals else ():
             _note_returns(d, inputs, out)
@@ -201,13 +205,12 @@ class Planner:
             if key in under_way:
                 # Until the write has ended, what it intends must stay known as ours.
                 continue
-            self.rivals.settled(key)
+            self.rewrites.note_undone(key)
             if existing is not None:
                 decisions.guard.outages.let_in(name, existing.values)
                 decisions.guard.note_published(name, existing.values)
-            decisions.remember(
-                key, Owned(zone.name, existing.ttl, existing.values) if existing else None
-            )
+            known = decisions.owned.get(key)
+            decisions.remember(key, as_found(zone.name, existing, known) if existing else None)
         for d in different:
             if d.key not in under_way:
                 decisions.guard.note_published(name, frozenset(d.before).intersection(d.wanted))
@@ -238,20 +241,57 @@ class Planner:
         if d.relation != "drifted":
             self._note_adoption(zone, d, inputs, out)
             return True
-        self.rivals.note(d.key, d.before, now.mono)
+        self.rewrites.note_drift(d.key, d.existing, now.mono)
         if settings.drift == "report":
             out.troubles.append(attention.drift(d.key, d.before, d.wanted))
             return False
         if settings.drift == "hold":
             return self._ask(zone, d, "drift", inputs, out)
-        wait = self.rivals.wait_until(d.key, now.mono)
-        if wait is None:
+        episode = inputs.decisions.guard.episode(d.key)
+        held = episode.addresses if episode else frozenset()
+        exempt = self._exempt(zone, d, inputs, out)
+        if not (d.withdrawn.isdisjoint(exempt) and can_wait(d, held)):
             return True
-        pause = inputs.pause_on(zone.name, d.key.name)
-        out.troubles.append(attention.rival(d.key, pause, dry_run=settings.dry_run))
+        out.repairs.add(d.key)
+        wait = self.rewrites.wait_until(d.key)
         if now.mono < wait:
             out.due_mono = min(out.due_mono, wait)
         return now.mono >= wait
+
+    def _report_contested(
+        self, zone: Zone, balancer: Balancer, inputs: PlanningInputs, out: ZonePlan
+    ) -> None:
+        """Alert on RRsets that keep being edited, also while they are as wanted in between."""
+        name, settings = balancer.lb.name, inputs.settings
+        for rtype in balancer.lb.rtypes if settings.drift == "restore" else ():
+            key = RRsetKey(name, rtype)
+            if (until_mono := self.rewrites.contested_until(key, inputs.now.mono)) is not None:
+                pause = inputs.pause_on(zone.name, name)
+                out.troubles.append(attention.rival(key, pause, dry_run=settings.dry_run))
+                out.open.add(name)
+                out.due_mono = min(out.due_mono, until_mono)
+
+    def _without_shadowing(
+        self, zone: Zone, different: list[Difference], inputs: PlanningInputs, out: ZonePlan
+    ) -> list[Difference]:
+        """Hold the first records at a name that a wildcard answers for, unless they are approved.
+
+        ``different``: the differences at one name. Records that dnslb has had there before are
+        restored without approval.
+        """
+        if not different or (wildcard := zone.wildcards.get(different[0].key.name)) is None:
+            return different
+        lb, decisions = different[0].balancer.lb, inputs.decisions
+        question = questions.shadows_wildcard(zone.name, different, wildcard)
+        if is_approved(inputs.operator, question.id, inputs.now):
+            out.approvals[question.id] = (different[0].key, frozenset())
+            return different
+        if any(RRsetKey(lb.name, rtype) in decisions.owned for rtype in lb.rtypes):
+            return different
+        if lb.policy.when_all_down == "none" and lb.name in decisions.emptied:
+            return different
+        out.held.append(question)
+        return []
 
     def _by_active_configuration(
         self, zone: Zone, different: list[Difference], inputs: PlanningInputs, out: ZonePlan

@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import NamedTuple
 
-from dnslb.decide.compare import differences, earlier_than, is_as_left
+from dnslb.decide.compare import as_found, as_written, differences, earlier_than, is_as_left
 from dnslb.decide.endpoint import Balancer
 from dnslb.decide.events import Action, Apply, Recall
 from dnslb.decide.guard import StartupGate, Withdrawal
@@ -22,6 +22,7 @@ from dnslb.decide.people.history import ChangeHistory
 from dnslb.decide.plan import Draft, Kept, Planner, PlanningInputs, ZonePlan
 from dnslb.decide.state.precedent import ActiveConfiguration
 from dnslb.decide.state.store import Store
+from dnslb.decide.zones.pacing import WAITS_FOR_BUDGET
 from dnslb.decide.zones.schedule import Backlog, Schedule
 from dnslb.decide.zones.search import Zones
 from dnslb.decide.zones.verification import Verification
@@ -34,6 +35,7 @@ from dnslb.model.records import (
     Change,
     Failure,
     Plan,
+    Receipt,
     RRsetKey,
     Sighting,
     WriteOutcome,
@@ -147,7 +149,7 @@ class Writer:
 
     def restore_soon(self, names: Collection[str]) -> None:
         """Also what a rival writer left there."""
-        self._planner.rivals.forgive(names)
+        self._planner.rewrites.forgive(names)
 
     def _forget(self, zones: Collection[str]) -> None:
         """Drops the plans of these zones."""
@@ -211,13 +213,14 @@ class Writer:
             zone, plan = draft.zone, (yield from self._planner.finish(draft, kept, inputs))
             self._keep(zone, plan)
             zone.blocked = self._blocked(zone, context) if plan.changes else None
+            changes = self._select(zone, plan, now) if zone.blocked is None else []
             self.history.record_plan(zone.name, plan, zone.blocked, now)
             self._store.settle(names=plan.deleted_names)
             if not (plan.changes or plan.waiting):
                 zone.nothing_to_write()
                 if zone.outstanding:
                     actions.append(Recall(zone.name))
-            if zone.blocked is None and (changes := zone.quarantine.select(plan.changes, now)):
+            if changes:
                 planned.append((zone, plan, changes))
             else:
                 self._replanned.pop(zone.name, None)
@@ -244,6 +247,19 @@ class Writer:
             actions += self._send(ready, context, lease)
             yield
         return actions
+
+    def _select(self, zone: Zone, plan: ZonePlan, now: Now) -> list[Change]:
+        """Return the changes that go out now: not those set aside, nor repairs without budget."""
+        changes = zone.quarantine.select(plan.changes, now)
+        repairs: set[str] = set()
+        if plan.repairs:
+            paced = plan.repairs - zone.keys_under_way()
+            urgent = {change.key.name for change in changes if change.key not in paced}
+            repairs = {key.name for key in paced} - urgent
+        admitted = self._zones.pacing.admit(zone.name, changes, repairs, now.mono)
+        if changes and not admitted:
+            zone.blocked = WAITS_FOR_BUDGET
+        return admitted
 
     def _look_at_configuration(self, lease: Lease | None, now: Now) -> None:
         waited = self.active_configuration.due
@@ -313,7 +329,7 @@ class Writer:
         return not different and all(
             decisions.guard.episode(key) is None
             and (rrset := zone.rrsets.get(key)) is not None
-            and decisions.owned.get(key) == Owned(zone.name, rrset.ttl, rrset.values)
+            and (known := decisions.owned.get(key)) == as_found(zone.name, rrset, known)
             for key in equal
         )
 
@@ -366,6 +382,15 @@ class Writer:
                 ]
                 room -= 1 + len(here)
                 yield zone, [balancers[one] for one in here]
+            elif self._zones.pacing.has_unfinished_read(name) and any(
+                self._has_other_addresses(balancers[one]) for one in names if one in balancers
+            ):
+                self._zones.hurry(name)
+
+    def _has_other_addresses(self, balancer: Balancer) -> bool:
+        """Return whether the wanted addresses differ from those last read or written."""
+        published = self._zones.published(balancer.lb.name) or ()
+        return set(balancer.desired.addresses) != set(published)
 
     def _judge(
         self, drafts: list[Draft], inputs: PlanningInputs, *, is_whole: bool
@@ -459,7 +484,10 @@ class Writer:
                 ttl = known.ttl
             intended = change.after.values if change.after else ()
             earlier = () if known is None else earlier_than(intended, values, known)
-            decisions.remember(change.key, Owned(zone.name, ttl, values, intended, earlier))
+            owned = Owned(zone.name, ttl, values, intended, earlier)
+            if known is not None:
+                owned = replace(owned, asked_ttl=known.asked_ttl)
+            decisions.remember(change.key, owned)
         before = self._replanned.pop(zone.name, None)
         if before is not None and before.changes_the_same(changes):
             # One more vote must not cost another round of heartbeats (`safety.md` 1.8).
@@ -481,6 +509,7 @@ class Writer:
             plan.troubles.append(attention.refused(zone.name, e))
             return []
         zone.outstanding[outgoing.id] = outgoing
+        self._zones.pacing.record_write(zone.name)
         capabilities = context.settings.provider_of(zone.name).capabilities
         zone.note_write(capabilities.pause_s, context.now.mono)
         self._approvals[outgoing.id] = dict(plan.approvals)
@@ -498,6 +527,9 @@ class Writer:
                 zone.left_behind.remove(plan.id)
                 self.history.superseded(plan)
                 return
+        if not isinstance(result, Failure) or result.kind == "conflict":
+            for change in plan.changes:
+                self._planner.rewrites.note_undone(change.key)
         if isinstance(result, Failure):
             if result.kind == "gated":
                 self.history.superseded(plan)
@@ -519,21 +551,29 @@ class Writer:
             self._settle(plan, zone)
             self.verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
         self.history.applied(plan, now)
-        decisions = self._store.decisions
-        under_way = set() if zone is None else zone.keys_under_way()
-        for change in plan.changes:
-            after, known = change.after, decisions.owned.get(change.key)
-            owned = Owned(plan.zone, after.ttl, after.values) if after else None
-            if change.key in under_way and known is not None:
-                # A later write is under way; the next leader must know its values, too.
-                ttl, values = (after.ttl, after.values) if after else (known.ttl, ())
-                earlier = earlier_than(known.intended, values, known)
-                owned = Owned(plan.zone, ttl, values, known.intended, earlier)
-            decisions.remember(change.key, owned)
+        self._remember_written(plan, result, set() if zone is None else zone.keys_under_way())
         changed = {change.key for change in plan.changes}
         for id_, (key, addresses) in approvals.items():
             if key in changed:
                 self._use_up(id_, key, addresses)
+
+    def _remember_written(
+        self, plan: Plan, receipt: Receipt, under_way: Collection[RRsetKey]
+    ) -> None:
+        """Record as ours what the provider stored, which may have another TTL than the plan."""
+        decisions = self._store.decisions
+        stored = {rrset.key: rrset for rrset in receipt.rrsets}
+        for change in plan.changes:
+            after, known = change.after, decisions.owned.get(change.key)
+            owned = None
+            if after is not None:
+                owned = as_written(plan.zone, stored.get(change.key, after), after.ttl)
+            if change.key in under_way and known is not None:
+                # A later write is under way; the next leader must know its values, too.
+                owned = owned or Owned(plan.zone, known.ttl, ())
+                earlier = earlier_than(known.intended, owned.values, known)
+                owned = replace(owned, intended=known.intended, earlier=earlier)
+            decisions.remember(change.key, owned)
 
     def _use_up(self, approval: str, key: RRsetKey, addresses: frozenset[str]) -> None:
         """What a person approved is done."""
@@ -565,7 +605,10 @@ class Writer:
             done = next((one for one in sent if one.change.has_led_to(existing)), None)
             if done is None:
                 continue
-            if known is not None and not is_as_left(existing, known):
+            after = done.change.after
+            if known is not None and existing and after and existing.ttl != after.ttl:
+                decisions.remember(key, as_written(zone.name, existing, after.ttl))
+            elif known is not None and not is_as_left(existing, known):
                 ttl, values = (existing.ttl, existing.values) if existing else (known.ttl, ())
                 decisions.remember(key, Owned(zone.name, ttl, values))
             for id_, addresses in done.approvals.items():

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
+from msgspec import UNSET, UnsetType
+
 from dnslb.model.discovery import Found, Target
 from dnslb.model.incident import Incident
 from dnslb.model.operator import OperatorChange, OperatorState
@@ -36,6 +38,9 @@ class Owned:
     values: tuple[str, ...]
     intended: tuple[str, ...] | None = None
     earlier: tuple[tuple[str, ...], ...] = ()
+    asked_ttl: int | UnsetType = UNSET
+    """The TTL that our write asked for, if the provider stored ``ttl`` instead. Otherwise it is
+    left out of the stored state. Releases before 0.4.0 ignore it."""
 
     @property
     def newest(self) -> tuple[str, ...]:

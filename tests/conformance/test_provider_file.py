@@ -41,7 +41,8 @@ class FileBench:
 
     async def edit(self, key: RRsetKey, rrset: RRset | None) -> None:
         lines = self.file.read_text().splitlines(keepends=True)
-        ours = re.compile(rf"({re.escape(key.name.split('.')[0])})?\s.*\b{key.rtype}\s")
+        owners = "|".join(map(re.escape, (key.name.split(".")[0], f"{key.name}.")))
+        ours = re.compile(rf"({owners})?\s.*\b{key.rtype}\s")
         kept = "".join(line for line in lines if not ours.match(line))
         new = [f"{key.name}. {rrset.ttl} {key.rtype} {v}\n" for v in rrset.values] if rrset else []
         self.file.write_text(kept + "".join(new))

@@ -236,6 +236,8 @@ def of_questions(questions: Iterable[Question], settings: Settings) -> list[Atte
         step = f"dnslbctl approve {id_}, or dnslbctl drop {id_} to leave it"
         if question.kind == "configuration":
             step = f"give all voters the same configuration and reload them; or {step}"
+        elif question.kind == "wildcard":
+            step = f"add the records that must stay to the zone first; or {step}"
         rows.append(Attention.new(severity, f"held-{question.kind}", id_, change.reason, step))
     for subject, addresses in returning.items():
         text = f"{subject}: {messages.awaiting_approval(sorted(addresses))}"

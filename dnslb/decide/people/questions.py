@@ -11,11 +11,15 @@ from dnslb.decide.guard import Episode, held_id, return_id
 from dnslb.decide.people import messages
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
+from dnslb.model.names import plain_name
 from dnslb.model.operator import OperatorState
 from dnslb.model.records import Cause, RRset, RRsetKey
 from dnslb.model.status import ChangeView
+from dnslb.model.wildcards import Wildcard
 
-QuestionKind = Literal["withdrawal", "first-contact", "drift", "configuration", "return"]
+QuestionKind = Literal[
+    "withdrawal", "first-contact", "wildcard", "drift", "configuration", "return"
+]
 _CAUSES: Mapping[QuestionKind, Cause] = {"drift": "drift", "configuration": "configuration"}
 
 
@@ -98,6 +102,26 @@ def needs_approval(zone: str, d: Difference, kind: QuestionKind) -> Question:
         sentence = f"{d.key} was changed by somebody else{edited}; {would}"
     id_ = held_id(kind, zone, d.key, shown, 0)
     return _question(kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.withdrawn, sentence)
+
+
+def shadows_wildcard(zone: str, different: Sequence[Difference], wildcard: Wildcard) -> Question:
+    """Ask about the first records at a name that ``wildcard`` answers for, in both families."""
+    key, ttl = different[0].key, different[0].ttl
+    name, wanted = plain_name(key.name), [value for d in different for value in d.wanted]
+    branch = wildcard.branch(name)
+    others = f"all names below {name}"
+    if branch != name:
+        others = f"{branch} and all other names below it"
+    effect = f"ends the wildcard's answers for {others}"
+    if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
+        effect = f"ends its {', '.join(lost)} answers, and the wildcard's answers for {others}"
+    sentence = (
+        f"{key.name} is answered by the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}); "
+        f"publishing {messages.listed(wanted)} there {effect}"
+    )
+    shown = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in wanted)]
+    id_ = held_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)
+    return _question("wildcard", id_, zone, key, (), wanted, ttl, (), sentence)
 
 
 def beyond_budget(

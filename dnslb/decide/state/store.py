@@ -89,6 +89,8 @@ class Decisions:
         self.names_revision = 0
         self.committed = 0
         self.loads = 0
+        self.emptied: set[str] = set()
+        """Names that lost an RRset of ours while this process ran."""
 
     @property
     def owned(self) -> Mapping[RRsetKey, Owned]:
@@ -108,6 +110,7 @@ class Decisions:
         if checkpoint.places != self._places:
             self._settings = self._settings.named_by(checkpoint.places)
         self.loads += 1
+        self.emptied.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
         self._owned = dict(checkpoint.owned)
         self._places = dict(checkpoint.places)
         self._aside = {}
@@ -229,6 +232,7 @@ class Decisions:
             self.names_revision += 1
         if owned is None:
             self._owned.pop(key, None)
+            self.emptied.add(key.name)
         else:
             self._owned[key] = owned
         self._changed[key] = owned

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable, Set as AbstractSet
 from dataclasses import dataclass, field
 
 from dnslb.decide.events import Action, FindZones, ReadZone, TakeFence
+from dnslb.decide.zones.pacing import Pacing, Routine
 from dnslb.decide.zones.quarantine import FailureStreak, add_failure, backoff_s, doubled_s
 from dnslb.decide.zones.schedule import NEVER, Backlog, Schedule
 from dnslb.decide.zones.zone import Zone
@@ -75,11 +76,13 @@ class Zones:
         self.news: set[str] = set()
         self.to_ask: set[str] = set()
         self._due = Schedule()
+        self.pacing = Pacing()
 
     def configure(self, settings: Settings) -> list[str]:
         """Returns the zones that are written at another place now. How writes end that are under
         way at the old one does not matter any more."""
         before, self._settings = self._settings, settings
+        self.pacing.configure(settings)
         if before.providers == settings.providers:
             return []
         old, new = before.provider_of, settings.provider_of
@@ -94,7 +97,7 @@ class Zones:
 
     def look(self, mono: float) -> None:
         """Adds the zones that are due now to ``news``."""
-        self.news.update(self._due.pop_due(mono))
+        self.news.update(self._due.pop_due(mono), self.pacing.serve(mono))
         self.to_ask |= self.news
         for contact in self._contacts.values():
             self.to_ask.update(contact.waiting.pop_due(mono if contact.searches else NEVER))
@@ -189,6 +192,7 @@ class Zones:
         for zone in [z for z, owners in self._members.items() if not owners]:
             if not self.by_name[zone].outstanding:
                 del self._members[zone], self.by_name[zone]
+                self.pacing.forget(zone)
                 self.news.add(zone)
 
     def check_owner(self, name: str, result: str | Failure | None) -> str | Failure | None:
@@ -232,7 +236,8 @@ class Zones:
         self._unfound.add(name)
         if result is None:
             search.missing, search.trouble = True, None
-            search.not_before_mono = now.mono + _UNSERVED_RETRY_S
+            wait_s = max(_UNSERVED_RETRY_S, self.pacing.search_interval_s(name))
+            search.not_before_mono = now.mono + wait_s
         else:
             search.missing, search.trouble = False, add_failure(search.trouble, result, now)
             self._note_missed(name, search.trouble, result)
@@ -306,6 +311,8 @@ class Zones:
                 contact.read_from_mono = now.mono + _SEARCH_S_MAX
             if names:
                 actions.append(FindZones(tuple(names)))
+                repeated = [name for name in names if self._searches[name].missing]
+                self.pacing.record_searches(repeated, now.mono)
             self._search_due_mono = min(
                 (s.not_before_mono for s in self._searches.values() if s.asked is None),
                 default=float("inf"),
@@ -328,11 +335,25 @@ class Zones:
                     names = sorted(members, key=lambda one: (one in settings.by_name, one))
                     actions.append(TakeFence(name, token, tuple(names)))
             elif zone.needs_reading(members, self._download_s(zone), now.mono):
+                if not self.pacing.may_read(name, self._routine(zone, members), now.mono):
+                    continue
                 scan = not (zone.touched or zone.is_unread(members))
                 zone.begin_reading()
                 actions.append(ReadZone(name, frozenset(members), scan))
                 self.news.add(name)
         return actions
+
+    def _routine(self, zone: Zone, members: AbstractSet[str]) -> Routine | None:
+        """Return which kind of routine work the next read is; None if a write may depend on it."""
+        if not zone.is_unread(members):
+            return Routine.RECHECK if zone.touched else Routine.SCAN
+        is_retry = zone.read_trouble is not None and self.pacing.has_unfinished_read(zone.name)
+        return Routine.RECHECK if is_retry and members <= zone.names_read else None
+
+    def hurry(self, zone: str) -> None:
+        """Exempt the zone's next read from the budget, since a change is waiting for it."""
+        self.pacing.exempt_read(zone)
+        self.to_ask.add(zone)
 
     def _waits_for_names(self, zone: Zone) -> float:
         """Until when more of its names may be found, so that it is not marked or read yet."""
@@ -440,7 +461,7 @@ class Zones:
         return not zone.is_unread(frozenset())
 
     def next_due(self, mono: float) -> float:
-        due = [self._due.soonest]
+        due = [self._due.soonest, self.pacing.due_mono]
         due += [contact.waiting.soonest for contact in self._contacts.values()]
         if self._search_due_mono > mono:
             due.append(self._search_due_mono)

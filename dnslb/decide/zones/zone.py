@@ -9,6 +9,7 @@ from typing import NamedTuple
 from dnslb.decide.zones.quarantine import FailureStreak, Quarantine, add_failure, backoff_s
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
+from dnslb.model.names import is_within, plain_name
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import (
     PAUSE_S_MAX,
@@ -23,6 +24,7 @@ from dnslb.model.records import (
 )
 from dnslb.model.settings import ProviderSettings
 from dnslb.model.status import ZoneView
+from dnslb.model.wildcards import Wildcard
 
 _UNANSWERED_MAX = 4
 """Writes to one RRset that are remembered beside the newest: few can be under way at once."""
@@ -100,6 +102,8 @@ class Zone:
     came_from: dict[str, str] = field(default_factory=dict)
     missing: bool = False
     serial_fell: bool = False
+    wildcards: dict[str, Wildcard] = field(default_factory=dict)
+    """See `ZoneReading.wildcards`."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The result of the last readiness check; the same object until it changes."""
     blocked_readings: int = 0
@@ -140,6 +144,7 @@ class Zone:
         self.rrsets = {key: rrset for key, rrset in self.rrsets.items() if key.name != name}
         self.unanswered = {key: sent for key, sent in self.unanswered.items() if key.name != name}
         self.cnames.pop(name, None)
+        self.wildcards.pop(name, None)
         self.hidden -= {name}
         self._note_blockers({k: one for k, one in self.blockers.items() if k.name != name})
         self.came_from.pop(name, None)
@@ -175,6 +180,8 @@ class Zone:
     def is_confirmed_by(self, reading: ZoneReading) -> bool:
         """Whether it shows only what is known and trusted."""
         known = (self.names_read, self.rrsets, self.cnames, self.hidden)
+        if self.wildcards != reading.wildcards:
+            return False
         is_in_doubt = self.stale or self.missing or self.serial_fell or reading.serial_fell
         return not (is_in_doubt or self.came_from or self.unanswered) and known == (
             reading.names,
@@ -191,6 +198,7 @@ class Zone:
         self.revision += 1
         self.rrsets = dict(reading.rrsets)
         self.cnames = dict(reading.cnames)
+        self.wildcards = dict(reading.wildcards)
         self.hidden = reading.hidden
         self.names_read = reading.names
         self.basis = reading.basis
@@ -219,6 +227,8 @@ class Zone:
                 self.rrsets.pop(change.key, None)
             else:
                 self.rrsets[change.key] = new.get(change.key, change.after)
+        if self.wildcards:
+            self._end_wildcards([plain_name(c.key.name) for c in plan.changes if c.after])
         if receipt.basis is not None:
             self.basis = receipt.basis
         self.serial_fell = False
@@ -226,6 +236,13 @@ class Zone:
         self.quarantine.record_success(plan.changes)
         if not self.outstanding:
             self.write_trouble = None
+
+    def _end_wildcards(self, written: list[str]) -> None:
+        """Forget the wildcards that no longer answer, now that the ``written`` names exist."""
+        for name, wildcard in list(self.wildcards.items()):
+            branch = wildcard.branch(plain_name(name))
+            if any(is_within(one, branch) for one in written):
+                del self.wildcards[name]
 
     def record_unanswered(
         self, plan: Plan, approvals: Mapping[str, tuple[RRsetKey, frozenset[str]]]

@@ -1,0 +1,224 @@
+"""Paces the lease holder's routine calls, so that they stay within each provider's budget.
+
+Routine work waits here, before it is given to a zone worker. So nothing that a withdrawal needs
+ever queues behind it.
+
+A zone that asks for a turn and cannot have it at once joins its provider's queue. When the budget
+allows it, the first in the queue is charged and gets a *grant*, and the zone is looked at again.
+If it asks again, it uses the grant; a grant that is not used soon expires.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Sequence
+from enum import IntEnum
+from typing import NamedTuple
+
+from dnslb.model.rate_limit import CallLimits, Cost, RoutineBudget
+from dnslb.model.records import Change
+from dnslb.model.settings import Settings
+
+WAITS_FOR_BUDGET = "drift repair is waiting, to stay within half of the provider's rate limit"
+_GRANT_S = 10.0
+_SEARCH_SHARE = 0.25
+"""Of the budget, for repeated searches for zones that the provider does not have."""
+
+
+class Routine(IntEnum):
+    """The kinds of routine work, in the order in which they get their turn."""
+
+    RECHECK = 0
+    """Reading a zone that may have changed, for example because a name server lacks a name."""
+    REPAIR = 1
+    """Undoing somebody else's edit."""
+    SCAN = 2
+    """The periodic comparison of a zone."""
+
+
+class _Grant(NamedTuple):
+    cost: Cost
+    until_mono: float
+
+
+class _Account:
+    """The budget of one provider, and the zones that wait for it."""
+
+    def __init__(self, limits: CallLimits) -> None:
+        self.limits = limits
+        self.budget = RoutineBudget(limits)
+        self.queues: dict[Routine, dict[str, Cost]] = {kind: {} for kind in Routine}
+        self.grants: dict[tuple[str, Routine], _Grant] = {}
+
+    def _first(self) -> tuple[str, Routine, Cost] | None:
+        for kind, queue in self.queues.items():
+            for zone, cost in queue.items():
+                return zone, kind, cost
+        return None
+
+    @property
+    def due_mono(self) -> float:
+        first = self._first()
+        return math.inf if first is None else self.budget.ready_mono(first[2])
+
+    def serve(self, mono: float) -> list[str]:
+        """Give all grants that the budget allows now, and return their zones."""
+        served = []
+        while (first := self._first()) and self.budget.ready_mono(first[2]) <= mono:
+            zone, kind, cost = first
+            del self.queues[kind][zone]
+            self._grant(zone, kind, cost, mono)
+            served.append(zone)
+        return served
+
+    def _grant(self, zone: str, kind: Routine, cost: Cost, mono: float) -> None:
+        self.budget.spend(cost, mono)
+        self.grants[zone, kind] = _Grant(cost, mono + _GRANT_S)
+
+    def ask(self, zone: str, kind: Routine, cost: Cost, mono: float) -> Cost | None:
+        """Return what the zone's grant covers, or None if it has to wait for its turn."""
+        grant = self.grants.get((zone, kind))
+        if grant is not None and mono <= grant.until_mono:
+            return grant.cost
+        self.queues[kind][zone] = cost
+        if self._first() != (zone, kind, cost) or self.budget.ready_mono(cost) > mono:
+            return None
+        del self.queues[kind][zone]
+        self._grant(zone, kind, cost, mono)
+        return cost
+
+    def drop(self, zone: str, *kinds: Routine) -> None:
+        for kind in kinds:
+            self.queues[kind].pop(zone, None)
+            self.grants.pop((zone, kind), None)
+
+
+class Pacing:
+    """Decides which routine work may begin. At a provider without rate limits, all of it may."""
+
+    def __init__(self) -> None:
+        self._settings = Settings()
+        self._accounts: dict[str, _Account] = {}
+        self._read_calls: dict[str, int] = {}
+        """By zone: the calls of its last read that made any."""
+        self._estimates: dict[str, int] = {}
+        """By zone: what was charged for a routine read that has not succeeded yet."""
+
+    def configure(self, settings: Settings) -> None:
+        """Use these providers. What was spent stays spent."""
+        self._settings, before = settings, self._accounts
+        self._accounts = {}
+        for provider in settings.providers:
+            if (limits := provider.capabilities.call_limits) is not None:
+                known = before.get(provider.name)
+                is_same = known is not None and known.limits == limits
+                self._accounts[provider.name] = known if known and is_same else _Account(limits)
+
+    def _account(self, name: str) -> _Account | None:
+        if not self._accounts:
+            return None
+        return self._accounts.get(self._settings.provider_of(name).name)
+
+    @property
+    def due_mono(self) -> float:
+        """When the next waiting zone gets its turn."""
+        return min((account.due_mono for account in self._accounts.values()), default=math.inf)
+
+    def serve(self, mono: float) -> list[str]:
+        """Return the zones whose turn has come."""
+        return [zone for account in self._accounts.values() for zone in account.serve(mono)]
+
+    def forget(self, zone: str) -> None:
+        """Drop everything about a zone that has no names any more."""
+        self._read_calls.pop(zone, None)
+        self._estimates.pop(zone, None)
+        for account in self._accounts.values():
+            account.drop(zone, *Routine)
+
+    def may_read(self, zone: str, kind: Routine | None, mono: float) -> bool:
+        """Return whether a read may begin now. ``kind`` is None for one that is not routine."""
+        account = self._account(zone)
+        if account is None:
+            return True
+        self._estimates.pop(zone, None)
+        if kind is not None:
+            cost = Cost(self._read_calls.get(zone, 1))
+            self._estimates[zone] = cost.calls
+            if account.ask(zone, kind, cost, mono) is None:
+                return False
+        account.drop(zone, Routine.RECHECK, Routine.SCAN)
+        return True
+
+    def has_unfinished_read(self, zone: str) -> bool:
+        """Return whether a routine read of the zone is waiting or under way, or has failed."""
+        return zone in self._estimates
+
+    def exempt_read(self, zone: str) -> None:
+        """Stop treating retries of the zone's failed read as routine."""
+        self._estimates.pop(zone, None)
+
+    def record_read(self, zone: str, calls: int, mono: float) -> None:
+        """Replace the estimate of a successful read by the ``calls`` that it made."""
+        estimate = self._estimates.pop(zone, None)
+        if (account := self._account(zone)) is None:
+            return
+        if calls:
+            self._read_calls[zone] = calls
+        if estimate is not None:
+            account.budget.spend(Cost(calls - estimate), mono)
+
+    def admit(
+        self, zone: str, changes: Sequence[Change], repairs: Collection[str], mono: float
+    ) -> list[Change]:
+        """Return those of ``changes`` that may go out now.
+
+        Only changes at the names in ``repairs`` can be left out. The A and AAAA changes of a name
+        stay together, and a large repair is made in several writes.
+        """
+        account = self._account(zone)
+        if account is None:
+            return list(changes)
+        records: dict[str, int] = {}
+        for change in changes:
+            if change.key.name in repairs:
+                records[change.key.name] = records.get(change.key.name, 0) + _records(change)
+        if not records:
+            account.drop(zone, Routine.REPAIR)
+            return list(changes)
+        costs: dict[str, Cost] = {}
+        read_calls, total = self._read_calls.get(zone, 1), 0
+        wanted = account.limits.write_cost(read_calls, next(iter(records.values())))
+        for name, count in records.items():
+            total += count
+            costs[name] = cost = account.limits.write_cost(read_calls, total)
+            if account.budget.fits_burst(cost.calls):
+                wanted = cost
+        granted = account.ask(zone, Routine.REPAIR, wanted, mono)
+        left_out = {name for name, cost in costs.items() if granted is None or cost > granted}
+        if granted is not None and len(left_out) == len(costs):
+            # The records changed while the zone waited, and its grant covers none of them.
+            account.drop(zone, Routine.REPAIR)
+            return self.admit(zone, changes, repairs, mono)
+        return [change for change in changes if change.key.name not in left_out]
+
+    def record_write(self, zone: str) -> None:
+        """Use up the zone's grant for a repair, if it has one."""
+        if (account := self._account(zone)) is not None:
+            account.grants.pop((zone, Routine.REPAIR), None)
+
+    def search_interval_s(self, name: str) -> float:
+        """Return the shortest time between two searches for a zone that does not exist."""
+        account = self._account(name)
+        return 0.0 if account is None else account.budget.interval_s(Cost(1)) / _SEARCH_SHARE
+
+    def record_searches(self, names: Collection[str], mono: float) -> None:
+        """Charge repeated searches for these names: each provider lists its zones once."""
+        for account in {self._account(name) for name in names}:
+            if account is not None:
+                account.budget.spend(Cost(1), mono)
+
+
+def _records(change: Change) -> int:
+    """Return how many records a change may add, remove or rewrite."""
+    before, after = (rrset.values if rrset else () for rrset in (change.before, change.after))
+    return len({*before, *after})
