@@ -89,6 +89,14 @@ class StoreUncertain(StoreError):
     """The change may be in force, now or soon, or never."""
 
 
+class StoreImmutable(StoreError):
+    """The ConfigMap ``name`` is marked immutable, which only deleting it can undo."""
+
+    def __init__(self, message: str, name: str) -> None:
+        super().__init__(message)
+        self.name = name
+
+
 class SourceError(DnslbError):
     """A health source gives nothing usable."""
 
@@ -108,6 +116,10 @@ class KubernetesRefusal(KubernetesError):
     def __init__(self, message: str, status: int | None = None) -> None:
         super().__init__(message)
         self.status = status
+
+
+class KubernetesAdmissionRefusal(KubernetesRefusal):
+    """A write was refused with 403 by a quota, policy or webhook, rather than by RBAC."""
 
 
 class KubernetesTemporary(KubernetesError):

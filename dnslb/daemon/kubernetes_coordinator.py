@@ -39,7 +39,15 @@ class KubernetesCoordinator(Coordinator):
         namespace, name = kubernetes.lock_namespace, kubernetes.lock_name
         self._client = client = KubernetesClient(namespace, connector(kubernetes.kubeconfig))
         store = KubernetesStateStore(
-            client, namespace, name, clock, daemon.alerts, self._lease, daemon.newest_epoch
+            client,
+            namespace,
+            name,
+            clock,
+            daemon.alerts,
+            self._lease,
+            daemon.newest_epoch,
+            note=daemon.note,
+            hand_over=self._step_aside,
         )
         place = LeaseIdentity(
             namespace=namespace,
@@ -71,6 +79,9 @@ class KubernetesCoordinator(Coordinator):
 
     def _lease(self) -> Lease | None:
         return self._elector.lease
+
+    async def _step_aside(self, reason: str) -> None:
+        await self._elector.step_aside(reason)
 
     async def open(self) -> None:
         """Loads how the API server is reached; asks it nothing yet. Raises `ConfigError`."""

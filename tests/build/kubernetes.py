@@ -19,6 +19,16 @@ from dnslb.election.kubernetes.codec import (
     to_new,
     to_replacement,
 )
+from dnslb.election.kubernetes.configmap import (
+    ADDITIONS,
+    CLAIM,
+    PACKED,
+    STATE,
+    STATE_BYTES_MAX,
+    ClaimedState,
+    from_object,
+    to_data,
+)
 from dnslb.election.kubernetes.elector import ElectorContext, KubernetesElector, LeaseIdentity
 from dnslb.election.kubernetes.lease import (
     Holding,
@@ -33,16 +43,5 @@ from dnslb.election.kubernetes.lease import (
     micro_time,
     to_spec,
 )
-from dnslb.election.kubernetes.state import (
-    ADDITIONS,
-    CLAIM,
-    NOTICE,
-    PACKED,
-    STATE,
-    STATE_BYTES_MAX,
-    ClaimedState,
-    KubernetesStateStore,
-    from_object,
-    to_data,
-)
+from dnslb.election.kubernetes.state import NOTICE, KubernetesStateStore
 from dnslb.election.kubernetes.threads import CancellableCall

@@ -11,6 +11,7 @@ from tests.build.kubernetes import KubernetesStateStore
 from tests.build.model import FencingToken, Lease, Severity
 from tests.build.net import FakeClock
 from tests.doubles.kubernetes_api.direct import DirectObjects
+from tests.doubles.kubernetes_api.kinds import LEASES, Refused
 from tests.doubles.kubernetes_api.objects import Objects
 
 NAME, NAMESPACE = "dnslb", "dns"
@@ -20,12 +21,14 @@ NAME, NAMESPACE = "dnslb", "dns"
 class Alerts:
     rows: dict[str, tuple[Severity, str]] = field(default_factory=dict)
     steps: dict[str, str] = field(default_factory=dict)
+    raised: list[tuple[Severity, str]] = field(default_factory=list)
 
     def put(
         self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str
     ) -> None:
         self.rows[kind] = (severity, sentence)
         self.steps[kind] = next_step
+        self.raised.append((severity, kind))
 
     def clear(self, kind: str, subject: str | None = None) -> None:
         self.rows.pop(kind, None)
@@ -48,20 +51,26 @@ class Holder:
             self.alerts,
             lambda: self.lease,
             self.newest_epoch,
+            hand_over=self._hand_over,
         )
+        self.hand_overs = 0
         self.epoch = self.surveys = 0
 
-    async def take(self, *, uid: str | None = None, for_s: float = math.inf) -> None:
+    async def take(self, *, for_s: float = math.inf) -> None:
         ground = self.ground
         ground.term += 1
         term = ground.term
-        self.epoch = await self.store.begin_term(uid or ground.uid, term, self.name)
+        self.epoch = await self.store.begin_term(ground.give_lease(self.name), term, self.name)
         token = FencingToken("ours", self.epoch, term, self.name)
         self.lease = Lease(self.name, token, ground.clock.now().boot + for_s)
 
     async def newest_epoch(self) -> int:
         self.surveys += 1
         return self.ground.newest_epoch
+
+    async def _hand_over(self, reason: str) -> None:
+        self.hand_overs += 1
+        self.lose()
 
     def lose(self) -> None:
         self.lease = None
@@ -72,9 +81,19 @@ class Ground:
     def __init__(self) -> None:
         self.objects = Objects()
         self.clock = FakeClock()
-        self.uid = "uid-1"
         self.term = self.newest_epoch = 0
         self.holders: list[Holder] = []
+
+    def give_lease(self, name: str) -> str:
+        """Write the Lease as the elector of ``name`` would in the current term; return its uid."""
+        spec = {"holderIdentity": f"pod_{name}", "leaseTransitions": self.term}
+        try:
+            lease = self.objects.get(LEASES, NAMESPACE, NAME)
+        except Refused:
+            new = {"kind": "Lease", "apiVersion": "coordination.k8s.io/v1"}
+            lease = self.objects.create(LEASES, NAMESPACE, new | {"metadata": {"name": NAME}}, 0)
+        self.objects.replace(LEASES, NAMESPACE, NAME, lease | {"spec": spec}, 0)
+        return str(lease["metadata"]["uid"])
 
     def holder(self, name: str) -> Holder:
         self.holders.append(Holder(self, name))

@@ -71,7 +71,7 @@ async def test_what_others_added_to_an_object_stays(tmp_path: Path) -> None:
         assert found is not None
         await client.replace(found, {"state": "y"})
         stored = world.api.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
-        assert stored["metadata"]["labels"] == {"team": "dns"}
+        assert stored["metadata"]["labels"]["team"] == "dns"
         assert (stored["binaryData"], stored["data"]) == ({"other": "AAAA"}, {"state": "y"})
 
 

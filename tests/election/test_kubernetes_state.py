@@ -43,7 +43,7 @@ from tests.conformance.state_store import (
     running,
 )
 from tests.doubles.kubernetes_api.direct import Mishap
-from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, Document
+from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document
 from tests.election.kubernetes_ground import NAME, NAMESPACE, Ground, settle
 from tests.election.large_decision import all_withdrawn
 
@@ -116,10 +116,12 @@ async def test_the_holder_is_not_told_its_own_news(ground: Ground) -> None:
     holder = ground.holder("a")
     async with running(holder.store) as published:
         await holder.take()
+        await settle()
+        holder.door.calls.clear()
         await holder.store.propose((DRAIN,))
         await settle()
         assert published == [(StoredState(), 0.0)]
-        assert [c.verb for c in holder.door.calls] == ["get", "get", "create", "update"]
+        assert [c.verb for c in holder.door.calls] == ["update"]
 
 
 # --------------------------------------------------------------------------- nothing late lands
@@ -134,7 +136,7 @@ async def test_a_former_holder_can_change_nothing(ground: Ground) -> None:
         await now.take()
         before = stored(ground)
         for _ in range(2):
-            with pytest.raises(StoreError, match="claimed by another holder") as caught:
+            with pytest.raises(StoreError, match="no longer holds the Lease") as caught:
                 await former.store.propose((PAUSE,))
             assert not isinstance(caught.value, StoreUncertain)
         assert stored(ground) == before
@@ -152,20 +154,27 @@ async def test_what_a_former_holder_sent_late_does_not_land(ground: Ground) -> N
         assert await now.store.propose((DRAIN,)) == applied(DRAIN)
 
 
+async def test_former_holder_adopts_the_successors_state_when_its_term_ends(ground: Ground) -> None:
+    former, now = ground.holder("a"), ground.holder("b")
+    async with running(former.store) as published, running(now.store):
+        await former.take()
+        await now.take()
+        await now.store.propose((DRAIN,))
+        await settle()
+        former.lose()
+        await published.wait_state(applied(DRAIN))
+
+
 async def test_an_earlier_term_claims_nothing(ground: Ground) -> None:
     late, now = ground.holder("a"), ground.holder("b")
     async with running(late.store), running(now.store):
+        uid = ground.give_lease("a")
         await now.take()
-        ground.term = 0
-        with pytest.raises(StoreError, match="term 1 of the Lease already, so term 1 is over"):
-            await late.take()
         before = stored(ground)
-        ground.term = -1
-        with pytest.raises(StoreError, match="`kubectl delete lease dnslb -n dns` helps"):
-            await late.take()
+        for term in (0, 1):
+            with pytest.raises(StoreError, match="no longer holds the Lease"):
+                await late.store.begin_term(uid, term, "a")
         assert stored(ground) == before
-        ground.uid = "uid-2"
-        await late.take()
 
 
 # --------------------------------------------------------------------------------- the epoch
@@ -180,7 +189,8 @@ async def test_another_lease_raises_the_epoch_and_the_same_one_keeps_it(ground: 
         await second.take()
         assert second.epoch == first.epoch
         ground.clock.jump_wall(-100_000.0)
-        ground.uid, ground.term = "uid-2", 0
+        ground.objects.delete(LEASES, NAMESPACE, NAME)
+        ground.term = 0
         await third.take()
         assert third.epoch == first.epoch + 1, "a clock that was set back lowers no epoch"
 
@@ -288,7 +298,7 @@ async def test_labels_of_a_person_are_no_obstacle_and_stay(ground: Ground) -> No
         document["metadata"]["labels"] = {"team": "dns"}
         ground.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, document, 0)
         assert await holder.store.propose((DRAIN,)) == applied(DRAIN)
-        assert stored(ground)["metadata"]["labels"] == {"team": "dns"}
+        assert stored(ground)["metadata"]["labels"]["team"] == "dns"
 
 
 async def test_storms_of_conflicts_end(ground: Ground) -> None:
@@ -333,6 +343,7 @@ async def test_damage_is_told_with_a_way_out(ground: Ground, damage: dict[str, s
     async with running(holder.store), running(other.store) as published:
         await holder.take()
         await published.wait_state(await holder.store.propose((DRAIN, DECISIONS)))
+        holder.lose()
         good = stored(ground)["data"]
         digit = {STATE: good[STATE].replace("192.0.2.1", "192.0.2.9")}
         edit(ground, **(digit if damage[next(iter(damage))] == "edited" else damage))
@@ -342,8 +353,6 @@ async def test_damage_is_told_with_a_way_out(ground: Ground, damage: dict[str, s
         assert f"kubectl get -n {NAMESPACE} configmap {NAME} -o yaml" in sentence
         assert f"kubectl delete -n {NAMESPACE} configmap {NAME}" in sentence
         assert published[-1][0] == applied(DRAIN, DECISIONS), "what was known stays in force"
-        with pytest.raises(StoreError, match="dns/dnslb"):
-            await holder.store.propose((PAUSE,))
         with pytest.raises(StoreError, match="dns/dnslb"):
             await other.take()
         edit(ground, **good)
@@ -457,4 +466,4 @@ async def test_a_term_begins_only_once_the_state_is_loaded(
     with trio.move_on_after(30.0) as scope:
         await ground.holder("a").take()
     assert scope.cancelled_caught
-    assert ground.objects.stored == {}
+    assert ground.holders[0].door.calls == []

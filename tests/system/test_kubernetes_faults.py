@@ -144,20 +144,14 @@ def edit_the_state_all_the_time(scene: Scene) -> None:
 
 
 def damage_the_state(scene: Scene) -> None:
-    """Nothing is written any more, and everybody says why; put right, all goes on."""
+    """The holder rewrites the state from memory, and failover goes on."""
     fleet, person = scene.fleet, scene.person
     good = person.get(STATE_MAP)["data"][STATE]
-    serial = scene.ground.version()
     person.edit_data(**{STATE: good.replace("192.0.2.1", "192.0.2.9", 1)})
+    fleet.wait(lambda: "was damaged; rewritten" in fleet[scene.holder].log)
     fleet.endpoints[0].down()
-    (other,) = fleet.replicas.keys() - {scene.holder}
-    fleet.wait(lambda: "kubectl delete" in fleet.row(other, "kubernetes-state"))
-    said = "say down"
-    fleet.wait(lambda: said in fleet.ctl(scene.holder, "events").stdout)
-    fleet.wait(lambda: "kubectl get -n dns configmap dnslb" in fleet[scene.holder].log)
-    assert scene.ground.version() == serial
-    person.edit_data(**{STATE: good})
     scene.wait_values(SECOND)
+    (other,) = fleet.replicas.keys() - {scene.holder}
     fleet.wait(partial(lambda: fleet.row(other, "kubernetes-state") == ""))
     assert json.loads(person.get(STATE_MAP)["data"][STATE])["format"] == 1
 

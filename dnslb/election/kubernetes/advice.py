@@ -16,12 +16,14 @@ from pathlib import Path
 from dnslb.election.kubernetes.codec import one_line
 from dnslb.errors import (
     DnslbError,
+    KubernetesAdmissionRefusal,
     KubernetesError,
     KubernetesNonsense,
     KubernetesRefusal,
     KubernetesTemporary,
     KubernetesThrottled,
     StoreError,
+    StoreImmutable,
 )
 
 _CREDENTIALS = "check the credentials in the kubeconfig or of the service account"
@@ -36,6 +38,16 @@ _OTHERWISE_REFUSED = "check the namespace {namespace}, and what the API server s
 def next_step(error: DnslbError, namespace: str) -> str:
     """Without a full stop, as it stands in a row."""
     match error:
+        case KubernetesAdmissionRefusal():
+            return (
+                "lift the limit that the API server names, such as a quota (kubectl describe "
+                f"resourcequota -n {namespace}) or an admission policy"
+            )
+        case StoreImmutable(name=name):
+            return (
+                f"run kubectl delete configmap {name} -n {namespace} while this instance is "
+                "running, which recreates it with the same state"
+            )
         case KubernetesRefusal(status=status):
             return _REFUSED.get(status, _OTHERWISE_REFUSED).format(namespace=namespace)
         case KubernetesThrottled():

@@ -18,6 +18,7 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from dnslb.errors import (
+    KubernetesAdmissionRefusal,
     KubernetesConflict,
     KubernetesError,
     KubernetesNonsense,
@@ -110,13 +111,15 @@ class _Resource(NamedTuple):
     path: str
     plural: str
     payload_key: str
+    component: str
+    """Its ``app.kubernetes.io/component`` label."""
 
 
 _RESOURCES: Mapping[Kind, _Resource] = {
     Kind.LEASE: _Resource(
-        "coordination.k8s.io/v1", "/apis/coordination.k8s.io/v1", "leases", "spec"
+        "coordination.k8s.io/v1", "/apis/coordination.k8s.io/v1", "leases", "spec", "lease"
     ),
-    Kind.CONFIG_MAP: _Resource("v1", "/api/v1", "configmaps", "data"),
+    Kind.CONFIG_MAP: _Resource("v1", "/api/v1", "configmaps", "data", "state"),
 }
 
 
@@ -163,6 +166,19 @@ _decoder = msgspec.json.Decoder(dict[str, Any])
 _encoder = msgspec.json.Encoder()
 
 
+def _labels(kind: Kind) -> dict[str, JsonValue]:
+    """Return the recommended labels for an object of ours.
+
+    ``app.kubernetes.io/instance`` is left out on purpose: Argo CD can track an application's
+    resources by that label, and would prune these objects because they are not in Git.
+    """
+    return {
+        "app.kubernetes.io/name": "dnslb",
+        "app.kubernetes.io/component": _RESOURCES[kind].component,
+        "app.kubernetes.io/managed-by": "dnslb",
+    }
+
+
 def to_new(call: Call, payload: Payload) -> bytes:
     """The body of a `create`."""
     resource = _RESOURCES[call.kind]
@@ -170,7 +186,11 @@ def to_new(call: Call, payload: Payload) -> bytes:
         {
             "apiVersion": resource.api_version,
             "kind": call.kind.value,
-            "metadata": {"name": call.name, "namespace": call.namespace},
+            "metadata": {
+                "name": call.name,
+                "namespace": call.namespace,
+                "labels": _labels(call.kind),
+            },
             resource.payload_key: dict(payload),
         }
     )
@@ -185,7 +205,10 @@ def to_replacement(call: Call, existing: KubernetesObject, payload: Payload) -> 
     metadata = dict(held) if isinstance(held, dict) else {}
     # Left out, the server keeps what it has: they are its own notes on who set which field.
     metadata.pop("managedFields", None)
+    labels = metadata.get("labels")
     metadata |= {
+        # Labels that others have set win, so that no deployment tool sees drift.
+        "labels": _labels(call.kind) | (labels if isinstance(labels, dict) else {}),
         "name": call.name,
         "namespace": call.namespace,
         "uid": existing.uid,
@@ -307,11 +330,32 @@ def raise_failure(call: Call, answer: Answer) -> NoReturn:
     if status in _TEMPORARY or status >= 500:
         # An etcd behind the server that is late to answer has mostly done what it was told.
         raise (KubernetesUnknown if call.writes else KubernetesTemporary)(what)
+    if status == 403 and call.writes and not _is_denied_by_rbac(call, answer.body):
+        raise KubernetesAdmissionRefusal(what, status)
     if 400 <= status < 500:
         raise KubernetesRefusal(f"{what} {_advice(call, status)}".rstrip(), status)
     if call.writes:
         raise KubernetesUnknown(f"{what} It may be in force.")
     raise KubernetesNonsense(what)
+
+
+def _is_denied_by_rbac(call: Call, body: bytes) -> bool:
+    """Tell a 403 of the authorizer from one of admission control, by the details of its Status.
+
+    The authorizer names the resource and gives no causes. For a `create` it names no object, since
+    it runs before the body is read. A quota names the object, a policy or a terminating namespace
+    gives causes, and a webhook gives no details.
+    """
+    try:
+        details = _document(body).get("details")
+    except KubernetesNonsense:
+        return False
+    return (
+        isinstance(details, dict)
+        and details.get("kind") == _RESOURCES[call.kind].plural
+        and not details.get("causes")
+        and (call.verb != "create" or not details.get("name"))
+    )
 
 
 def _advice(call: Call, status: int) -> str:

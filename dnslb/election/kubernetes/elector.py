@@ -14,7 +14,7 @@ from typing import Protocol
 
 import trio
 
-from dnslb.election.giving_up import Resignations, was_clock_set
+from dnslb.election.giving_up import PAUSE_S_MIN, Resignations, was_clock_set
 from dnslb.election.kubernetes.advice import next_step
 from dnslb.election.kubernetes.codec import Kind, KubernetesObject, KubernetesObjects
 from dnslb.election.kubernetes.lease import (
@@ -49,7 +49,7 @@ class TermStore(Protocol):
 
     async def begin_term(self, lease_uid: str, term: int, nonce: str) -> int:
         """Claims the state for this holding of the Lease, publishes what it says, and returns the
-        epoch: the recorded one, or a greater one where ``lease_uid`` is not the recorded one.
+        epoch: the recorded one, or a greater one if the Lease is new or its term was set back.
 
         To be called after each acquiring, before the lease is published, within the time that
         the Lease is ours; not again for a renewal. Where it fails, nothing may be published, and
@@ -213,26 +213,28 @@ class KubernetesElector:
             deadline = self._clock.now().mono + self._contest.timing.deadline_s
             while not await self._claim_once(holding):
                 if self._clock.now().mono > deadline:
-                    await self.resign("the state beside the Lease cannot be claimed")
+                    await self.step_aside("the state beside the Lease cannot be claimed")
                     break
                 await trio.sleep(self._contest.timing.retry_s / 2)
             self._publish_lease()
 
     async def _claim_once(self, holding: Holding) -> bool:
         """False: another try may help."""
-        where = self._identity.subject
+        within_s = max(self._contest.timing.deadline_s, CLAIM_S_MIN)
         try:
-            with trio.move_on_after(max(self._contest.timing.deadline_s, CLAIM_S_MIN)) as scope:
+            with trio.move_on_after(within_s) as scope:
                 epoch = await self._context.term_store.begin_term(
                     holding.uid, holding.term, self._identity.nonce
                 )
-        except StoreError as error:
-            sentence = f"the Lease is held, but nothing is written: {error}"
+            if scope.cancelled_caught:
+                raise KubernetesUnknown(f"The ConfigMap was not claimed within {within_s:g} s.")
+        except (StoreError, KubernetesUnknown) as error:
+            if not self._still(holding):
+                return True
+            sentence = f"this instance took the Lease, but cannot write: {error}"
             step = f"{next_step(error, self._identity.namespace)}; DNS stays as it is meanwhile"
-            self._context.alerts.put("critical", STATE, where, sentence, step)
-            return not self._still(holding)
-        if scope.cancelled_caught:
-            return not self._still(holding)
+            self._context.alerts.put("critical", STATE, self._identity.subject, sentence, step)
+            return False
         self._context.alerts.clear(STATE)
         # The next look finds out whether it still holds the Lease.
         self._epoch, self._claimed = epoch, (holding.uid, holding.term)
@@ -345,12 +347,26 @@ class KubernetesElector:
     async def resign(self, reason: str) -> None:
         """Gives the lease up, and with it the Lease, so that another instance may try; this one
         stands again a while later."""
+        await self._give_up(reason, backs_off=True)
+
+    async def step_aside(self, reason: str) -> None:
+        """Release the Lease because the state cannot be stored, and compete again shortly.
+
+        The pause does not grow: a retry sends nothing to a provider, and failover must resume soon
+        after the cause is fixed.
+        """
+        await self._give_up(reason, backs_off=False)
+
+    async def _give_up(self, reason: str, *, backs_off: bool) -> None:
         await trio.lowlevel.checkpoint()
         now = self._clock.now()
         contest = self._contest
         if not contest.is_candidate or (contest.holding(now.boot) is None and contest.has_left):
             return
-        pause_s, text = self._resignations.add(reason, now.mono)
+        if backs_off:
+            pause_s, text = self._resignations.add(reason, now.mono)
+        else:
+            pause_s, text = PAUSE_S_MIN, f"releasing the Lease for {PAUSE_S_MIN:g} s: {reason}"
         self._context.note("resigned", text)
         token = None if self._published is None else self._published.token
         self._contest.give_up(now.boot + pause_s)

@@ -5,27 +5,24 @@ former holder sends late meets another version, and is refused. A change is in f
 confirms it, or when reading shows it. A watch only says that there is something to read: of two
 ways to hear of an object the older news could come last.
 
-The data of the ConfigMap:
+While an instance has the claim, its memory is authoritative. If the ConfigMap is deleted, emptied,
+damaged or replaced, the holder rewrites it in three steps: read it, confirm the Lease, write over
+the version that was read. A successor takes the Lease before it claims the state, so either the
+confirmation fails, or the write conflicts, or the successor reads what was written.
 
-    state.json      the state, as a state file holds it: with format and digest
-    additions.json  what newer releases added to it; may be missing
-    state.json.xz   instead of both, where they are too large: all of it by xz and base64
-    claim           "<uid of the Lease> <term> <nonce>"
-
-What cannot be trusted is refused with the commands that show it and that begin anew. It is never
-read as an empty state.
+The other instances keep the newest state that they have seen if the ConfigMap is deleted, emptied
+or replaced by an earlier copy, and write it back when they take over.
 """
 
 from __future__ import annotations
 
-import base64
-import binascii
-import lzma
+import math
 import random
-from collections.abc import Callable, Iterator, Mapping
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, replace
-from typing import NamedTuple
+from typing import Literal
 
 import trio
 
@@ -37,178 +34,88 @@ from dnslb.election.kubernetes.codec import (
     Payload,
     version_of,
 )
-from dnslb.election.state_codec import Saved, from_bytes, join, split, to_bytes
-from dnslb.election.surroundings import NewestEpoch
+from dnslb.election.kubernetes.configmap import (
+    Claim,
+    ClaimedState,
+    from_object,
+    is_immutable,
+    own_data,
+    to_data,
+)
+from dnslb.election.state_codec import Saved
+from dnslb.election.surroundings import NewestEpoch, Note
 from dnslb.errors import (
     DnslbError,
     KubernetesConflict,
     KubernetesError,
+    KubernetesRefusal,
+    KubernetesTemporary,
     KubernetesUnknown,
     StoreError,
+    StoreImmutable,
     StoreUncertain,
 )
-from dnslb.model.checkpoint import Flaps, StateChange, StoredState
+from dnslb.model.checkpoint import StateChange, StoredState
 from dnslb.model.lease import Lease, next_epoch
 from dnslb.model.status import Severity
 from dnslb.net.clock import Backoff, Clock
 from dnslb.ports import Alerts, PublishState
-
-STATE, ADDITIONS, CLAIM = "state.json", "additions.json", "claim"
-PACKED = "state.json.xz"
-STATE_BYTES_MAX = 1024 * 1024
-"""Of all values of a ConfigMap, which the API server holds to."""
-UNPACKED_BYTES_MAX = 64 * 1024 * 1024
-_XZ = [{"id": lzma.FILTER_LZMA2, "preset": 1, "dict_size": 16 * 1024 * 1024}]
-"""Names come again megabytes later, which gzip does not notice."""
-
-
-class Claim(NamedTuple):
-    """Who may change the state: one holding of one Lease by one process."""
-
-    lease_uid: str
-    term: int
-    nonce: str
-
-    def follows(self, other: Claim) -> bool:
-        """Whether this one may take over from ``other``. Within one Lease terms count; another
-        Lease can only be newer, since it is taken only when nobody can rely on the old one."""
-        return self.lease_uid != other.lease_uid or self.term > other.term or self == other
-
-    def is_on_new_ground(self, before: Claim | None) -> bool:
-        """Nobody held this Lease before, or none that is remembered: an epoch is to be minted."""
-        return before is None or before.lease_uid != self.lease_uid
-
-
-class ClaimedState(NamedTuple):
-    """What the ConfigMap says. ``claim``: None before the first."""
-
-    saved: Saved
-    claim: Claim | None
-
-
-def to_data(kept: ClaimedState, where: str) -> Payload:
-    """Raises `StoreError` where it would be too large, or could not be read back. Takes a
-    second or two for 20,000 names."""
-    claim = kept.claim
-    plain, additions = split(kept.saved)
-    data = {STATE: to_bytes(plain).decode()}
-    if additions != Saved():
-        data[ADDITIONS] = to_bytes(additions).decode()
-    if _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # Releases that do not know this key refuse the ConfigMap, since it has no `STATE`.
-        data = {PACKED: _packed(_in_whole_seconds(kept.saved))}
-    has_flaps = bool(kept.saved.state.checkpoint.guard.flaps)
-    if has_flaps and _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # Without them, what comes and goes returns sooner after a change of the holder.
-        data = {PACKED: _packed(_in_whole_seconds(kept.saved, with_flaps=False))}
-    if claim is not None:
-        data[CLAIM] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
-    if (size := _size(data)) > STATE_BYTES_MAX:
-        raise StoreError(
-            f"{where} would be {size} bytes, and a ConfigMap holds {STATE_BYTES_MAX}: nothing was "
-            "changed. Ending some of what `dnslbctl overrides` shows makes room, and so do fewer "
-            "load balancers per installation, or -election raft."
-        )
-    return data
-
-
-_CLAIM_BYTES_MAX = 1024
-
-
-def _size(data: Mapping[str, str]) -> int:
-    return sum(len(value.encode()) for value in data.values())
-
-
-def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedState:
-    """Raises `StoreError`."""
-    target = f"-n {namespace} configmap {found.name}"
-    way_out = (
-        f"`kubectl get {target} -o yaml` shows it; put a copy from before in its place, or stop "
-        f"all instances and `kubectl delete {target}` to begin anew"
-    )
-    state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM)
-    packed = _payload_text(found.payload, PACKED)
-    if packed is not None and state is None:
-        saved = from_bytes(_unpacked(packed, where, way_out), where, way_out)
-        return ClaimedState(saved, _claim(claim, where, way_out))
-    if state is None:
-        raise StoreError(f"{where} has no {STATE}. dnslb does not start over by itself; {way_out}.")
-    saved = from_bytes(state.encode(), where, way_out)
-    additions = _payload_text(found.payload, ADDITIONS)
-    if additions is not None:
-        saved = join(saved, from_bytes(additions.encode(), f"{ADDITIONS} in {where}", way_out))
-    return ClaimedState(saved, _claim(claim, where, way_out))
-
-
-def _in_whole_seconds(saved: Saved, *, with_flaps: bool = True) -> Saved:
-    """Fractions take more room than all else, and the guard's ages are of minutes."""
-    checkpoint = saved.state.checkpoint
-    guard = checkpoint.guard
-    flaps = {
-        member: Flaps(
-            one.count,
-            None if one.returned_age_s is None else round(one.returned_age_s),
-            round(one.changed_age_s),
-        )
-        for member, one in guard.flaps.items()
-        if with_flaps
-    }
-    lost = {member: float(round(age_s)) for member, age_s in guard.lost.items()}
-    checkpoint = replace(checkpoint, guard=replace(guard, flaps=flaps, lost=lost))
-    return replace(saved, state=replace(saved.state, checkpoint=checkpoint))
-
-
-def _packed(saved: Saved) -> str:
-    return base64.b64encode(lzma.compress(to_bytes(saved), filters=_XZ)).decode()
-
-
-def _unpacked(text: str, where: str, way_out: str) -> bytes:
-    try:
-        stream = lzma.LZMADecompressor(lzma.FORMAT_XZ)
-        data = stream.decompress(base64.b64decode(text, validate=True), UNPACKED_BYTES_MAX)
-    except (binascii.Error, ValueError, lzma.LZMAError) as e:
-        raise StoreError(f"{PACKED} in {where} is damaged: {e}; {way_out}.") from e
-    if not stream.eof:
-        raise StoreError(f"{PACKED} in {where} is cut off, or far too large; {way_out}.")
-    return data
-
-
-def _claim(text: str | None, where: str, way_out: str) -> Claim | None:
-    if text is None:
-        return None
-    match text.split(" "):
-        case [uid, term, nonce] if uid and nonce and term.isascii() and term.isdigit():
-            return Claim(uid, int(term), nonce)
-        case _:
-            raise StoreError(f"The claim in {where} cannot be read; {way_out}.")
-
-
-def _payload_text(payload: Mapping[str, object], key: str) -> str | None:
-    value = payload.get(key)
-    return value if isinstance(value, str) else None
-
 
 CONFLICTS_MAX = 5
 ENCODED_HERE_MAX = 500
 """RRsets; a larger state is encoded in a thread, so that it does not hold up the event loop."""
 LOOK_S_MAX = 5.0
 """For the look after a write without an answer."""
+CHECK_S_MAX = 10.0
+PROBE_EVERY_S = 30.0
+"""How often the holder tests that it can still update the ConfigMap."""
+RETRY_S = 2.0
+"""Between checks after a failure, and while the watch is down."""
+CHECKS_APART_S = 0.5
+"""Between two rewrites, in case another controller keeps reverting the ConfigMap."""
+HAND_OVER_AFTER_S = 10.0
+"""How long the holder retries an intact ConfigMap before it lets another instance try."""
 NOTICE = "kubernetes-state"
 _STAYS = "DNS stays as it is"
 _AGAIN = Backoff(first_s=0.5, max_s=30.0)
 
+_Loss = Literal["deleted", "emptied", "damaged", "replaced"]
+_Alert = tuple[Severity, str, str]
+"""Severity, sentence and next step."""
+
+
+class _Superseded(StoreError):
+    """The Lease no longer names the claim under which a write was to be made."""
+
 
 @dataclass(frozen=True, slots=True)
 class _LastSeen:
-    """What was read or written last. ``found``: None where there is no ConfigMap."""
+    """The newest known state, and the ConfigMap as it was last read or written."""
 
     kept: ClaimedState
     found: KubernetesObject | None
+    """None if there is no ConfigMap."""
+    loss: _Loss | None = None
+    """Why ``found`` does not contain ``kept``; None if it does, or if nothing was ever stored."""
+
+    def is_intact_in(self, found: KubernetesObject) -> bool:
+        """Return whether ``found`` still has the data that ``kept`` was read from or written as."""
+        if self.loss is not None or self.found is None or self.kept.claim is None:
+            return False
+        return own_data(found) == own_data(self.found)
+
+
+def _no_note(kind: str, message: str, **fields: object) -> None:
+    """Discard an event, for a store that has no event log."""
 
 
 class KubernetesStateStore:
-    """``name``: of the ConfigMap, in ``namespace``; ``lease``: the one in force;
-    ``newest_epoch``: of the markers of ours, asked when an epoch is minted."""
+    """Implements `dnslb.ports.StateStore` and the elector's `TermStore`.
+
+    ``name``: of the ConfigMap and the Lease, in ``namespace``. ``lease``: the one in force.
+    ``newest_epoch``: of our markers, called when an epoch is minted. ``hand_over``: gives up the
+    Lease, with a reason; None if there is no elector.
+    """
 
     def __init__(
         self,
@@ -219,6 +126,9 @@ class KubernetesStateStore:
         alerts: Alerts,
         lease: Callable[[], Lease | None],
         newest_epoch: NewestEpoch,
+        *,
+        note: Note = _no_note,
+        hand_over: Callable[[str], Awaitable[None]] | None = None,
     ) -> None:
         self._objects = objects
         self._namespace = namespace
@@ -227,13 +137,24 @@ class KubernetesStateStore:
         self._alerts = alerts
         self._lease = lease
         self._newest_epoch = newest_epoch
+        self._note = note
+        self._hand_over = hand_over
         self._where = f"The ConfigMap {namespace}/{name}"
         self._turn = trio.Lock()
         self._loaded = trio.Event()
+        self._woken = trio.Event()
         self._publish: PublishState | None = None
+        self._published: StoredState | None = None
         self._claim: Claim | None = None
         self._last_seen: _LastSeen | None = None
         self._must_read = True
+        # The watch reports our own writes, too, and may lag behind them.
+        self._own_versions: deque[tuple[str, str] | None] = deque(maxlen=16)
+        self._has_news = False
+        self._probe_at = math.inf
+        self._failing_since: float | None = None
+        self._alert: _Alert | None = None
+        self._watch_alert: _Alert | None = None
 
     # --------------------------------------------------------------------------------- its life
 
@@ -241,20 +162,9 @@ class KubernetesStateStore:
         self._publish = publish_state
         await self._load()
         self._loaded.set()
-        failures = 0
-        while True:
-            try:
-                async with self._objects.watch(Kind.CONFIG_MAP, self._name) as changes:
-                    async for found in changes:
-                        if failures:
-                            failures = 0
-                            self._alerts.clear(NOTICE)
-                        await self._on_watch_event(found)
-            except KubernetesError as error:
-                failures += 1
-                sentence = f"{self._where} cannot be followed: {error}"
-                self._put("warning", sentence, error, "it is read when this instance takes over")
-            await trio.sleep(_AGAIN.delay_s(max(1, failures), random.random()))
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch)
+            await self._keep_checking()
 
     async def _load(self) -> None:
         """Until it is known what there is: an API server that does not answer has not said that
@@ -263,54 +173,204 @@ class KubernetesStateStore:
         while True:
             try:
                 async with self._turn:
-                    self._publish_saved((await self._read()).kept)
-                self._alerts.clear(NOTICE)
+                    await self._read()
+                    self._publish_if_changed()
+                self._set_alert(None)
                 return
             except KubernetesError as error:
                 failures += 1
                 sentence = f"{self._where} cannot be read: {error}"
-                self._put("critical", sentence, error, f"unless another instance writes, {_STAYS}")
+                step = self._step(error, f"unless another instance writes, {_STAYS}")
+                self._set_alert(("critical", sentence, step))
             await trio.sleep(_AGAIN.delay_s(failures, random.random()))
 
-    async def _on_watch_event(self, found: KubernetesObject | None) -> None:
-        async with self._turn:
-            before = self._last_seen
-            known = None if before is None else before.found
-            if version_of(found) == version_of(known) or (self._claim and not self._must_read):
-                return
+    async def _watch(self) -> None:
+        """Request a check whenever the ConfigMap has a version that is not known here."""
+        failures = 0
+        while True:
             try:
-                await self._read()
-            except StoreError as error:
-                self._put("critical", str(error), error, f"{_STAYS} meanwhile")
-                return
-            self._alerts.clear(NOTICE)
-            self._publish_if_changed(before)
+                async with self._objects.watch(Kind.CONFIG_MAP, self._name) as changes:
+                    async for found in changes:
+                        failures, self._watch_alert = 0, None
+                        self._set_alert(self._alert)
+                        # After a write in progress, so that its own event is recognized.
+                        async with self._turn:
+                            known = (version_of(self._seen.found), *self._own_versions)
+                            if version_of(found) not in known:
+                                self._check_soon()
+            except KubernetesError as error:
+                failures += 1
+                sentence = f"{self._where} cannot be watched: {error}"
+                step = self._step(error, f"it is polled every {RETRY_S:g} s meanwhile")
+                self._watch_alert = ("warning", sentence, step)
+                self._set_alert(self._alert)
+                self._check_soon()
+            await trio.sleep(_AGAIN.delay_s(max(1, failures), random.random()))
 
-    def _publish_if_changed(self, before: _LastSeen | None) -> None:
-        """What differs from what was told before."""
+    def _check_soon(self) -> None:
+        self._has_news = True
+        self._woken.set()
+
+    @property
+    def _seen(self) -> _LastSeen:
         assert self._last_seen is not None
-        kept = self._last_seen.kept
-        if before is None or kept.saved.state != before.kept.saved.state:
-            self._publish_saved(kept)
+        return self._last_seen
 
-    def _publish_saved(self, kept: ClaimedState) -> None:
-        if self._publish is not None:
-            self._publish(kept.saved.state, kept.saved.guard_age_s(self._clock.now().wall))
+    def _publish_if_changed(self) -> None:
+        saved = self._seen.kept.saved
+        if self._publish is not None and saved.state != self._published:
+            self._published = saved.state
+            self._publish(saved.state, saved.guard_age_s(self._clock.now().wall))
+
+    # ---------------------------------------------------------------------------------- checking
+
+    async def _keep_checking(self) -> None:
+        """Check the ConfigMap when it changed, after a failure, and when a probe is due."""
+        while True:
+            is_polling = self._failing_since is not None or self._watch_alert is not None
+            due = self._clock.now().mono + RETRY_S if is_polling else self._probe_at
+            with trio.move_on_at(due):
+                await self._woken.wait()
+            self._woken = trio.Event()
+            if not (is_polling or self._has_news or self._clock.now().mono >= self._probe_at):
+                continue
+            self._has_news = False
+            if self._claim is None:
+                self._probe_at = math.inf
+            try:
+                async with self._turn:
+                    was_rewritten = await self._check()
+            except _Superseded:
+                # The elector reads the same Lease, and ends the term.
+                self._probe_at = self._clock.now().mono + RETRY_S
+            except (StoreError, KubernetesError) as error:
+                await self._check_failed(error)
+            else:
+                self._failing_since = None
+                self._set_alert(None)
+                if was_rewritten:
+                    await trio.sleep(CHECKS_APART_S)
+
+    async def _check(self) -> bool:
+        """Read the ConfigMap; as the holder, also rewrite or probe it. Return whether it was lost.
+
+        Raises `StoreError` and `KubernetesError`.
+        """
+        with trio.move_on_after(CHECK_S_MAX):
+            for _ in range(CONFLICTS_MAX):
+                seen = await self._read()
+                self._publish_if_changed()
+                if self._claim is None:
+                    return False
+                try:
+                    if seen.loss is None:
+                        await self._probe(seen)
+                    else:
+                        await self._write(seen, seen.kept)
+                except KubernetesConflict:
+                    continue
+                return seen.loss is not None
+            raise StoreError("Another client keeps changing it.")
+        raise KubernetesTemporary(f"No answer from the API server within {CHECK_S_MAX:g} s.")
+
+    async def _probe(self, seen: _LastSeen) -> None:
+        """Send an update that changes nothing, so that a refusal shows before a failover needs it.
+
+        The API server authorizes and admits such an update, but does not store it.
+        """
+        assert seen.found is not None
+        self._refuse_immutable(seen.found)
+        if self._failing_since is not None or self._clock.now().mono >= self._probe_at:
+            found = await self._objects.replace(seen.found, seen.found.payload)
+            self._last_seen = replace(seen, found=found)
+            self._postpone_probe()
+
+    def _probe_soon(self) -> None:
+        self._probe_at = min(self._probe_at, self._clock.now().mono + RETRY_S)
+        self._woken.set()
+
+    def _postpone_probe(self) -> None:
+        self._probe_at = self._clock.now().mono + PROBE_EVERY_S if self._claim else math.inf
+
+    async def _check_failed(self, error: StoreError | KubernetesError) -> None:
+        now, loss = self._clock.now().mono, self._seen.loss
+        is_first = self._failing_since is None
+        if self._failing_since is None:
+            self._failing_since = now
+        if is_first and not (loss or isinstance(error, StoreError | KubernetesRefusal)):
+            return
+        if self._claim is None:
+            if isinstance(error, StoreError):
+                self._set_alert(("critical", str(error), self._step(error, f"{_STAYS} meanwhile")))
+            else:
+                step = self._step(error, "it is read again when this instance takes over")
+                self._set_alert(("warning", f"{self._where} cannot be read: {error}", step))
+            return
+        problem = f"was {loss} and cannot be rewritten" if loss else "cannot be updated"
+        sentence = f"{self._where} {problem}, so overrides are refused and {_STAYS}: {error}"
+        meanwhile = "dnslb keeps retrying"
+        if loss:
+            meanwhile += "; do not restart this instance, which has the state in memory"
+        self._set_alert(("critical", sentence, self._step(error, meanwhile)))
+        # A successor cannot write an immutable ConfigMap either, and may not know a lost state.
+        may_help = loss is None and not isinstance(error, StoreImmutable)
+        if may_help and self._hand_over and now - self._failing_since >= HAND_OVER_AFTER_S:
+            await self._hand_over("this instance cannot update the ConfigMap")
+
+    # ----------------------------------------------------------------------------------- reading
 
     async def _read(self) -> _LastSeen:
-        """Reads what stands there. Raises `KubernetesError`, and `StoreError` where it cannot be
-        trusted; what was known before stays known then."""
+        """Read the ConfigMap. If that fails, the known state is kept.
+
+        Raises `KubernetesError`, and `StoreError` if its content cannot be trusted.
+        """
         found = await self._objects.read(Kind.CONFIG_MAP, self._name)
-        if found is not None:
-            kept = from_object(found, self._where, self._namespace)
-        elif self._last_seen is not None:
-            # It was deleted while we knew what it said, and nothing of that is forgotten.
-            kept = self._last_seen.kept
+        before = self._last_seen
+        if found is None or not found.payload:
+            kept = ClaimedState(Saved(), None) if before is None else before.kept
+            loss: _Loss = "deleted" if found is None else "emptied"
+            seen = _LastSeen(kept, found, None if kept.claim is None else loss)
+        elif before is not None and before.is_intact_in(found):
+            seen = replace(before, found=found)
         else:
-            kept = ClaimedState(Saved(), None)
-        self._last_seen = _LastSeen(kept, found)
-        self._must_read = False
-        return self._last_seen
+            seen = self._compared(found, before)
+        self._last_seen, self._must_read = seen, False
+        return seen
+
+    def _compared(self, found: KubernetesObject, before: _LastSeen | None) -> _LastSeen:
+        """Decide whether changed data or the known state counts. Raises `StoreError`."""
+        try:
+            stored = from_object(found, self._where, self._namespace)
+        except StoreError:
+            # Without the claim, the unreadable data may be newer than ours. Without any of our
+            # keys, the ConfigMap belongs to somebody else.
+            if before is None or self._claim is None or not own_data(found):
+                raise
+            return _LastSeen(before.kept, found, "damaged")
+        if before is None:
+            return _LastSeen(stored, found)
+        known = before.kept
+        if self._claim is None:
+            is_current = not stored.predates(known)
+        else:
+            # One of our own writes that arrived although its response did not.
+            is_late = stored.saved.saved_wall > known.saved.saved_wall
+            is_current = stored == known or (stored.claim == self._claim and is_late)
+        return _LastSeen(stored, found) if is_current else _LastSeen(known, found, "replaced")
+
+    async def _confirm(self, claim: Claim) -> None:
+        """Read the Lease, and raise `_Superseded` unless it is still that of ``claim``."""
+        lease = await self._objects.read(Kind.LEASE, self._name)
+        if (
+            lease is None
+            or lease.uid != claim.lease_uid
+            or lease.payload.get("leaseTransitions") != claim.term
+            or not str(lease.payload.get("holderIdentity")).endswith(f"_{claim.nonce}")
+        ):
+            raise _Superseded(
+                f"{self._where} is unchanged: this instance no longer holds the Lease; "
+                "`dnslbctl status` names who does."
+            )
 
     # ---------------------------------------------------------------------------- taking it over
 
@@ -318,41 +378,34 @@ class KubernetesStateStore:
         await self._loaded.wait()
         claim, newest = Claim(lease_uid, term, nonce), None
         async with self._turn:
-            before = self._last_seen
             with self._translated("is not claimed"):
                 for _ in range(CONFLICTS_MAX):
-                    last_seen = await self._read()
-                    if newest is None and claim.is_on_new_ground(last_seen.kept.claim):
-                        newest = await self._newest_epoch()
-                    kept = self._claimed(last_seen.kept, claim, newest or 0)
+                    seen = await self._read()
+                    saved, before = seen.kept
+                    if not claim.continues(before):
+                        if before is not None:
+                            # That claim is either a successor's, or of a Lease that was recreated
+                            # or restored.
+                            await self._confirm(claim)
+                        newest = await self._newest_epoch() if newest is None else newest
+                        epoch = next_epoch(self._clock.now().wall, saved.epoch, newest)
+                        saved = replace(saved, epoch=epoch)
                     try:
-                        await self._write(last_seen, kept)
+                        await self._write(seen, ClaimedState(saved, claim))
                     except KubernetesConflict:
                         continue
-                    self._claim = claim
-                    self._alerts.clear(NOTICE)
-                    self._publish_if_changed(before)
-                    return kept.saved.epoch
+                    self._claim, self._failing_since = claim, None
+                    self._postpone_probe()
+                    self._woken.set()
+                    self._set_alert(None)
+                    self._publish_if_changed()
+                    return saved.epoch
         raise StoreError(f"{self._where} is not claimed: others change it all the time.")
 
-    def _claimed(self, kept: ClaimedState, claim: Claim, newest: int) -> ClaimedState:
-        """``newest``: the newest epoch in a marker of ours."""
-        saved, before = kept.saved, kept.claim
-        if before is not None and not claim.follows(before):
-            raise StoreError(
-                f"{self._where} is claimed for term {before.term} of the Lease already, so term "
-                f"{claim.term} is over: another instance has taken over. If nobody writes, "
-                f"somebody lowered leaseTransitions: `kubectl delete lease {self._name} -n "
-                f"{self._namespace}` helps."
-            )
-        if claim.is_on_new_ground(before):
-            epoch = next_epoch(self._clock.now().wall, saved.epoch, newest)
-            saved = replace(saved, epoch=epoch)
-        return ClaimedState(replace(saved, saved_wall=self._clock.now().wall), claim)
-
     def end_term(self) -> None:
-        self._claim = None
+        self._claim, self._probe_at = None, math.inf
         self._must_read = True
+        self._check_soon()
 
     # --------------------------------------------------------------------------------- proposing
 
@@ -361,20 +414,24 @@ class KubernetesStateStore:
             claim, remaining_s = self._held()
             with trio.move_on_after(remaining_s), self._translated("is unchanged"):
                 for _ in range(CONFLICTS_MAX):
-                    last_seen = self._last_seen if self._last_seen and not self._must_read else None
-                    if last_seen is None:
-                        last_seen = await self._read()
-                    self._check_claim(last_seen, claim)
-                    kept = ClaimedState(
-                        last_seen.kept.saved.changed(changes, self._clock.now().wall), claim
-                    )
+                    seen = await self._read() if self._must_read else self._seen
+                    if seen.kept.claim != claim:
+                        # The term ended while we waited, and a successor's state was read.
+                        await self._confirm(claim)
+                    saved = seen.kept.saved.changed(changes, self._clock.now().wall)
                     try:
-                        await self._write(last_seen, kept)
+                        await self._write(seen, ClaimedState(saved, claim))
                     except KubernetesConflict:
-                        self._must_read = True
                         continue
-                    return kept.saved.state
+                    except (KubernetesError, StoreUncertain):
+                        self._probe_soon()
+                        raise
+                    self._published = saved.state
+                    self._failing_since = None
+                    self._set_alert(None)
+                    return saved.state
                 raise StoreError(f"{self._where} is unchanged: others change it all the time.")
+            self._probe_soon()
             raise StoreUncertain(
                 f"{self._where} may be changed or not: the lease ended before the API server "
                 "answered."
@@ -391,29 +448,40 @@ class KubernetesStateStore:
             )
         return claim, lease.good_until_boot - now.boot
 
-    def _check_claim(self, last_seen: _LastSeen, claim: Claim) -> None:
-        if last_seen.kept.claim != claim:
-            raise StoreError(
-                f"{self._where} is claimed by another holder of the Lease: nothing was changed."
-            )
-
     # ----------------------------------------------------------------------------------- writing
 
-    async def _write(self, last_seen: _LastSeen, kept: ClaimedState) -> None:
-        """Over exactly what is known to stand there. Where no answer came, a look decides; what
-        that shows may still be on its way, but then over a version that is no more, once anything
-        else is written."""
+    async def _write(self, seen: _LastSeen, kept: ClaimedState) -> None:
+        """Write over exactly the version in ``seen``.
+
+        If no response comes, a read decides. The write may still arrive later, but conflicts as
+        soon as anything else has been written.
+        """
+        claim = kept.claim
+        assert claim is not None
+        # Strictly increasing even if the clock is set back, so that copies can be ordered.
+        wall = max(self._clock.now().wall, seen.kept.saved.saved_wall + 0.001)
+        kept = ClaimedState(replace(kept.saved, saved_wall=wall), claim)
         data = await self._encoded(kept)
         self._must_read = True
+        if seen.loss is not None:
+            await self._confirm(claim)
         try:
-            if last_seen.found is None:
+            if seen.found is None:
                 found = await self._objects.create(Kind.CONFIG_MAP, self._name, data)
             else:
-                found = await self._objects.replace(last_seen.found, data)
+                self._refuse_immutable(seen.found)
+                found = await self._objects.replace(seen.found, data)
         except KubernetesUnknown as error:
             found = await self._seen_after(data, error)
-        self._last_seen = _LastSeen(kept, found)
-        self._must_read = False
+        self._last_seen, self._must_read = _LastSeen(kept, found), False
+        self._own_versions.append(version_of(found))
+        self._postpone_probe()
+        if seen.loss is not None:
+            self._note("state-rewritten", f"{self._where} was {seen.loss}; rewritten from memory")
+
+    def _refuse_immutable(self, found: KubernetesObject) -> None:
+        if is_immutable(found):
+            raise StoreImmutable(f"{self._where} is immutable.", self._name)
 
     async def _encoded(self, kept: ClaimedState) -> Payload:
         if len(kept.saved.state.checkpoint.owned) <= ENCODED_HERE_MAX:
@@ -438,7 +506,16 @@ class KubernetesStateStore:
         except KubernetesError as error:
             raise StoreError(f"{self._where} {outcome}: {error}") from error
 
-    def _put(self, severity: Severity, sentence: str, error: DnslbError, meanwhile: str) -> None:
-        where = f"{self._namespace}/{self._name}"
-        step = f"{next_step(error, self._namespace)}; {meanwhile}"
-        self._alerts.put(severity, NOTICE, where, sentence, step)
+    # ------------------------------------------------------------------------------------ alerts
+
+    def _step(self, error: DnslbError, meanwhile: str) -> str:
+        return f"{next_step(error, self._namespace)}; {meanwhile}"
+
+    def _set_alert(self, alert: _Alert | None) -> None:
+        """Show ``alert``, or else the failure of the watch, if any."""
+        self._alert = alert
+        if (shown := alert or self._watch_alert) is None:
+            self._alerts.clear(NOTICE)
+        else:
+            severity, sentence, step = shown
+            self._alerts.put(severity, NOTICE, f"{self._namespace}/{self._name}", sentence, step)
