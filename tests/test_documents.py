@@ -65,7 +65,7 @@ def test_what_is_named_exists(document: Path) -> None:
 def test_examples_have_keys_that_exist(document: Path) -> None:
     for example in re.findall(r"(?ms)^ *```toml\n(.*?)^ *```$", document.read_text()):
         keys = tomllib.loads(example).keys()
-        assert keys - {*FLAGS_BY_KEY, *TABLES} == set()
+        assert keys - {*FLAGS_BY_KEY, *TABLES, "ttl"} == set()
 
 
 def is_test(name: str) -> bool:

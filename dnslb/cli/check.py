@@ -217,7 +217,7 @@ def _agents(config: Config) -> str:
 
 def _sites(config: Config) -> list[tuple[str, str]]:
     """How many endpoints each site has, if there are sites."""
-    sites = Counter(e.site for lb in config.loadbalancers for e in lb.endpoints if e.site)
+    sites = Counter(e.site for lb in config.loadbalancers for e in lb.as_written if e.site)
     text = ", ".join(f"{site} ({_count(n, 'endpoint')})" for site, n in sorted(sites.items()))
     return [("sites", text)] if text else []
 

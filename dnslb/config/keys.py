@@ -30,6 +30,7 @@ from dnslb.config.kinds import (
     integer,
     listed,
     number_or_share,
+    whole_seconds,
 )
 from dnslb.config.toml import FromFile
 from dnslb.errors import InvalidValue
@@ -190,9 +191,10 @@ class PolicyKeys:
 
     ttl = Flag[Any](
         "ttl",
-        integer(1, 86400),
+        whole_seconds(1, 86400),
         None,
-        "TTL of the records, in seconds. Without it, one that exists keeps its TTL",
+        "TTL of the records",
+        "the top-level `ttl`; without that, an existing record keeps its TTL and a new one gets 60",
     )
     up_after_s = Flag[Any](
         "up-after",
@@ -307,6 +309,9 @@ LB_KEYS = by_key(CheckKeys, HttpCheckKeys, RequestKeys, CommandKeys, PolicyKeys,
 FROM = "endpoints-from"
 KEYS = ("endpoints", FROM, *LB_KEYS)
 """Of a load balancer."""
+DEFAULT_KEYS = {PolicyKeys.ttl.key: PolicyKeys.ttl}
+"""Keys of a load balancer that the top of a file may set for all. They have no flag and no
+environment variable, since an unrelated variable such as ``TTL`` must not take effect."""
 ENDPOINT_KEYS = ("monitor", "address", "priority", "site")
 GUARD_KEYS = by_key(GuardKeys)
 NOTIFY_KEYS = by_key(NotifyKeys)

@@ -139,6 +139,22 @@ def duration(low_s: float, high_s: float) -> Kind[float]:
     return Kind("D", f"{EXPECTED_DURATION}, {bounds}", read, (int, float, str))
 
 
+def whole_seconds(low: int, high: int) -> Kind[int]:
+    """Return the kind of a duration without fractions of a second, such as a TTL."""
+
+    def read(text: str) -> int:
+        try:
+            seconds = round(parse_duration(text), 6)  # "1.1h" is not exact in binary
+        except InvalidValue as error:
+            raise ValueError from error
+        if not low <= seconds <= high or seconds % 1:
+            raise ValueError
+        return int(seconds)
+
+    expected = f'whole seconds from {low} to {high}, such as 60, "30s" or "5m"'
+    return Kind("D", expected, read, (int, str))
+
+
 SHARE: Kind[float] = Kind("N%", EXPECTED_SHARE, parse_share)
 
 

@@ -12,7 +12,7 @@ from dnslb.config.arguments import read_arguments
 from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, BindConfig, Config
 from dnslb.config.findings import Findings, FromVariable, KeyPath, Problem
 from dnslb.config.given import Given, Values, read_value
-from dnslb.config.keys import GUARD_KEYS, KEYS, hint
+from dnslb.config.keys import DEFAULT_KEYS, GUARD_KEYS, KEYS, hint
 from dnslb.config.tables import OWN_PREFIX
 from dnslb.config.toml import Document, FromFile, read_document
 from dnslb.config.values import is_open_to_all, open_to_all
@@ -64,7 +64,8 @@ def _read_file(values: Values, findings: Findings) -> Document | None:
 def _file_flags(document: Document, findings: Findings) -> dict[str, Given]:
     given = {}
     for key, value in document.values.items():
-        if key in TABLES or (key == Config.provider.key and isinstance(value, dict)):
+        is_table = key in TABLES or (key == Config.provider.key and isinstance(value, dict))
+        if is_table or key in DEFAULT_KEYS:
             continue
         if (flag := FLAGS_BY_KEY.get(key)) is None:
             findings.error(document.place((key,)), _unknown_key(key))
@@ -108,7 +109,7 @@ def _unknown_key(key: str) -> str:
     known = FLAGS_BY_NAME.get(key)
     if known is not None:
         return f"there is no such key; did you mean {known.key}?"
-    return f"there is no such key{hint(key, (*FLAGS_BY_KEY, *TABLES))}"
+    return f"there is no such key{hint(key, (*FLAGS_BY_KEY, *DEFAULT_KEYS, *TABLES))}"
 
 
 def read_tsig_key(values: Values, findings: Findings) -> TsigKey | None:

@@ -23,6 +23,7 @@ from dnslb.config.config import (
 from dnslb.config.findings import Findings, Problem
 from dnslb.config.given import Values
 from dnslb.config.http_options import secrets_in_headers
+from dnslb.config.keys import DEFAULT_KEYS, read_keys
 from dnslb.config.kinds import Address, is_loopback, is_name
 from dnslb.config.layers import gather
 from dnslb.config.loadbalancers import Reading
@@ -113,7 +114,8 @@ def _read_loadbalancers(
     values: Values, environ: Mapping[str, str], findings: Findings, *, spares: bool
 ) -> tuple[tuple[LoadBalancer, ...], tuple[Problem, ...]]:
     """With the mistakes of those that are marked as faulty."""
-    reading = Reading(findings, environ, spares, keepers(values))
+    defaults = _read_defaults(values, findings)
+    reading = Reading(findings, environ, spares, keepers(values), defaults=defaults)
     in_file = values.document.values.get("lb") if values.document else None
     if values.document is not None and in_file is not None:
         table = FromFile(values.document, ("lb",))
@@ -127,6 +129,14 @@ def _read_loadbalancers(
         texts: tuple[str, ...] = values[Config.lb]
         reading.add_texts(texts, origin)
     return tuple(reading.loadbalancers), reading.faults
+
+
+def _read_defaults(values: Values, findings: Findings) -> dict[str, object]:
+    """Return the `Policy` fields that the top of the file sets for all load balancers."""
+    if (document := values.document) is None:
+        return {}
+    given = {key: document.values[key] for key in DEFAULT_KEYS if key in document.values}
+    return read_keys(given, DEFAULT_KEYS, FromFile(document, ()), {}, findings)
 
 
 def _read_tables(

@@ -157,3 +157,11 @@ def test_a_silent_endpoint_costs_a_bounded_time(
         argv = configure(file, f"http://127.0.0.1:{port}")
         assert check.run(argv, {}) == 0
     assert "0 of 0 endpoints live, as seen from here; 1 more" in capsys.readouterr().out
+
+
+def test_plain_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured) -> None:
+    servers = '{ address = "192.0.2.1", site = "fra" }, { address = "192.0.2.2", site = "ams" }'
+    (tmp_path / "sites.toml").write_text(f'[lb]\n"www.example.org" = [{servers}]\n')
+    flags = ["-election", "singleton", "-state-dir", str(tmp_path)]
+    run(["-cfg", str(tmp_path / "sites.toml"), *flags], {})
+    assert "ams (1 endpoint), fra (1 endpoint)" in capsys.readouterr().out

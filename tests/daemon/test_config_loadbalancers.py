@@ -32,6 +32,7 @@ from tests.daemon.loading import MINIMAL, Loader
 
 LB = '[lb."www.example.org"]\n'
 ONE = 'endpoints = ["tcp://192.0.2.1:80"]\n'
+TTL = 'whole seconds from 1 to 86400, such as 60, "30s" or "5m"'
 PLACE = 'dnslb.toml:3: lb."www.example.org".'
 
 
@@ -245,9 +246,9 @@ def test_what_only_http_knows_does_not_part_equal_tcp_checks(loader: Loader) -> 
 @pytest.mark.parametrize(
     ("toml", "told"),
     [
-        ('"ttl"= "60"', "ttl: expected a whole number from 1 to 86400, found '60'"),
-        ("ttl = true", "ttl: expected a whole number from 1 to 86400, found true"),
-        ("ttl = 1.5", "ttl: expected a whole number from 1 to 86400, found 1.5"),
+        ('"ttl"= "soon"', f"ttl: expected {TTL}, found 'soon'"),
+        ("ttl = true", f"ttl: expected {TTL}, found true"),
+        ("ttl = 1.5", f"ttl: expected {TTL}, found 1.5"),
         ("expect = [200]", "expect: expected two status codes such as [200, 299], found [200]"),
         ("expect = [299, 200]", "expect: expected two status codes such as [200, 299]"),
         ("expect = 200", "expect: expected a list, found 200"),
@@ -498,7 +499,7 @@ def test_at_a_start_a_mistake_spoils_only_its_own_load_balancer(loader: Loader) 
     faults = {lb.name: lb.fault for lb in config.loadbalancers if lb.fault}
     assert list(faults) == [f"{name}.example.org" for name in "abcd"]
     assert [lb.name for lb in config.loadbalancers if lb.endpoints] == ["www.example.org"]
-    assert faults["a.example.org"].endswith("ttl: expected a whole number from 1 to 86400, found 0")
+    assert faults["a.example.org"].endswith(f"ttl: expected {TTL}, found 0")
     assert len(config.faults) == len(loader.problems(argv=argv)) == 5
 
 

@@ -1,0 +1,29 @@
+"""Detects a long TTL that the user did not configure, which delays every failover."""
+
+from __future__ import annotations
+
+from dnslb.model.loadbalancer import Policy
+from dnslb.model.pitfalls import Pitfall
+
+LONG_TTL = "long-ttl"
+"""The kind of the alert."""
+TTL_S_MAX = 300
+"""A TTL up to this is not reported."""
+
+
+def long_ttl(name: str, policy: Policy, ttl: int, provider_ttl_min: int) -> Pitfall | None:
+    """Describe the long TTL of a name's address records, or return None if there is no surprise.
+
+    ``ttl`` is the TTL in DNS. One that a write is about to lower is not reported.
+    """
+    if ttl <= TTL_S_MAX or (not policy.keeps_ttl and ttl <= policy.ttl):
+        return None
+    effect = f"{name} has a TTL of {ttl} s, so a failover can take that long to reach clients"
+    if ttl <= provider_ttl_min:
+        sentence = f"{effect}; the provider allows no lower TTL"
+        return Pitfall(LONG_TTL, sentence, f"to accept this, set ttl = {ttl} for this name")
+    if not policy.keeps_ttl:
+        return None
+    setting = f"ttl = {max(Policy().ttl, provider_ttl_min)}"
+    step = f"set {setting} for this name, or at the top of the configuration file for all names"
+    return Pitfall(LONG_TTL, f"{effect}; {setting} in the configuration file lowers it", step)
