@@ -16,6 +16,7 @@ from dnslb.model.names import ancestors, is_within, marker_name
 from dnslb.model.proxying import last_proxied_record
 from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import Change, Receipt, RRset, RRsetKey
+from dnslb.model.wildcards import Wildcard
 from dnslb.providers import marker
 from dnslb.providers.readiness import at_names, refused_changes, trial_withdrawal
 
@@ -49,6 +50,8 @@ class Contents:
     basis: object = field(default=None, compare=False, repr=False)
     unready: Blocker | None = None
     """Why no name of the zone could fail over, although a write does no harm and is still tried."""
+    wildcards: Mapping[str, Wildcard] = field(default_factory=dict)
+    """What `find_wildcards` returns for the names asked for."""
     proxied: frozenset[str] = frozenset()
     """See `ZoneReading.proxied`."""
 
@@ -192,11 +195,12 @@ class View:
         return found | refused_changes(trials, lambda change: self.edits([change]))
 
     def receipt(self, changes: Sequence[Change], *, keeps_ttls: bool) -> Receipt:
-        """What stands after a write, if that is what was wanted. Without ``keeps_ttls`` the service
-        may have set another TTL, which a notice says."""
+        """What stands after a write, if that is what was wanted. The service may have set another
+        TTL, which a notice reports. With ``keeps_ttls``, an unchanged RRset is not written yet."""
         stand = [self.rrsets.get(change.key) for change in changes]
         for change, rrset in zip(changes, stand, strict=True):
-            if _values(rrset) != _values(change.after) or (keeps_ttls and rrset != change.after):
+            is_pending = keeps_ttls and rrset == change.before != change.after
+            if _values(rrset) != _values(change.after) or is_pending:
                 raise self._not_as_written(changes, stand, change.key)
         kept = tuple(rrset for rrset in stand if rrset is not None)
         return Receipt(rrsets=kept, notices=tuple(_ttl_notices(changes, stand)))

@@ -143,15 +143,16 @@ async def test_what_another_added_unnoticed_is_noticed_after_the_write(stage: St
     await prepared.aclose()
 
 
-async def test_a_ttl_that_another_changed_is_noticed_after_the_write(stage: Stage) -> None:
+async def test_ttl_that_the_service_stores_instead_is_accepted_and_reported(stage: Stage) -> None:
     def change(seen: Seen) -> None:
         if seen.method == "PATCH":
             for one in stage.api.zones.records(ZONE):
                 one["ttl"] = 77
 
     stage.api.after = change
-    with pytest.raises(ProviderConflict, match="somebody else writes it"):
-        await stage.write(a(WWW, "192.0.2.1"))
+    receipt = await stage.write(a(WWW, "192.0.2.1"))
+    assert receipt.rrsets == (a(WWW, "192.0.2.1", ttl=77),)
+    assert "has the TTL 77" in receipt.notices[0]
 
 
 async def test_a_write_that_does_not_show_is_not_called_done(stage: Stage) -> None:

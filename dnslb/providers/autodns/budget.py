@@ -9,9 +9,14 @@ from typing import Self
 
 import trio
 
+from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.net.clock import mono_s
 
 CALLS_PER_S = 2.5
+LIMITS = CallLimits((RateLimit(30, 10.0),))
+"""Three calls a second, taken over ten seconds."""
+HALF_LIMITS = CallLimits((RateLimit(15, 10.0),))
+"""With bulk calls, for the controller's routine calls and for the background comparison each."""
 LAPSE_S = 2.0
 """After this time, other calls do not wait for a permit that was not given back."""
 

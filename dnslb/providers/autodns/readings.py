@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Awaitable, Callable
 
 import trio
 
 from dnslb.errors import ProviderError
 from dnslb.model.lease import FencingToken
+from dnslb.model.rate_limit import Cost, RoutineBudget
 from dnslb.model.records import Receipt
 from dnslb.net.clock import mono_s
 from dnslb.ports import ZoneNews
-from dnslb.providers.autodns.budget import Urgency
+from dnslb.providers.autodns.budget import HALF_LIMITS, Urgency
 from dnslb.providers.autodns.service import AutoDnsService
 from dnslb.providers.autodns.zone import head_of
 from dnslb.providers.service import Compared, PlanWrite, Session, Work, Write
@@ -20,6 +22,7 @@ from dnslb.providers.view import View
 
 log = logging.getLogger(__name__)
 
+_ONE_CALL = Cost(1)
 LIST_EVERY_S = 60.0
 WHOLE_S_MAX = 3600.0
 """Each zone is read whole at least so often, whatever AutoDNS lists."""
@@ -52,6 +55,7 @@ class Readings:
         self._some = trio.Event()
         self._listed_mono = float("-inf")
         self._is_watching = False
+        self._routine = RoutineBudget(HALF_LIMITS)
 
     @property
     def unconfirmed(self) -> int:
@@ -117,14 +121,17 @@ class Readings:
         try:
             while True:
                 if mono_s() - self._listed_mono >= LIST_EVERY_S and news.zones():
+                    self._routine.spend(_ONE_CALL, mono_s())
                     await self._list()
+                ready_mono = self._routine.ready_mono(_ONE_CALL) if self._doubted else math.inf
                 if self._unconfirmed:
                     await self._look(next(iter(self._unconfirmed)), Urgency.CHANGE, news)
-                elif self._doubted:
+                elif ready_mono <= mono_s():
+                    self._routine.spend(_ONE_CALL, mono_s())
                     await self._look(next(iter(self._doubted)), Urgency.ROUTINE, news)
                 else:
                     self._some = trio.Event()
-                    with trio.move_on_after(LIST_EVERY_S):
+                    with trio.move_on_at(min(ready_mono, mono_s() + LIST_EVERY_S)):
                         await self._some.wait()
         finally:
             self._is_watching = False
@@ -170,7 +177,7 @@ class Readings:
 
 def _shown(view: View) -> tuple[object, ...]:
     """The part that concerns us."""
-    return view.rrsets, view.cnames, view.marker_texts
+    return view.rrsets, view.cnames, view.marker_texts, view.contents.wildcards
 
 
 class NotedWork(Work):

@@ -17,6 +17,7 @@ from dnslb.errors import InvalidValue, ProviderRefusal, ProviderTemporary
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import is_within, marker_name, to_name
 from dnslb.model.readiness import Blocker
+from dnslb.model.wildcards import find_wildcards
 from dnslb.providers.autodns.answer import Answer
 from dnslb.providers.view import Contents, Edit, Record
 
@@ -113,7 +114,8 @@ def to_contents(answer: Answer, zone: str, name_server: str, names: Collection[s
         domainsafe=whole.get("domainsafe") is True,
         updated=_settled(_text(whole.get("updated")), answer.headers.get("date", "")),
     )
-    return Contents(records, len(raws), reader.refused, head)
+    wildcards = find_wildcards(zone, names, reader.owners)
+    return Contents(records, len(raws), reader.refused, head, wildcards=wildcards)
 
 
 def _settled(updated: str, date: str) -> str:
@@ -168,6 +170,8 @@ class _Reader:
 
     def __init__(self, zone: str, names: Collection[str], whole: Raw) -> None:
         self.refused: dict[str, Blocker] = {}
+        self.owners: set[tuple[str, str]] = set()
+        """The name and type of every record that was read."""
         self._zone = zone
         self._names = names
         self._whole = whole
@@ -179,6 +183,7 @@ class _Reader:
             if not isinstance(raw, dict) or not isinstance(rtype := raw.get("type"), str):
                 raise _odd(self._zone, "a record has no type")
             name = self._owner(raw.get("name"))
+            self.owners.add((name, rtype.upper()))
             if name in self._names:
                 yield self._record(name, rtype.upper(), raw)
 
@@ -205,6 +210,7 @@ class _Reader:
         # Documented default: true; where it is not said, www may well be served by it.
         is_www = self._whole.get("wwwInclude") is not False
         for name in (self._zone, *([f"www.{self._zone}"] if is_www else [])):
+            self.owners.add((name, rtype))
             if name in self._names:
                 yield Record(name, rtype, self._ttl(main.get("ttl")), address)
                 self.refused[name] = Blocker(

@@ -97,10 +97,14 @@ class Stands(msgspec.Struct, frozen=True, tag=True):
     contents: Contents
     metadata: Mapping[str, Metadata] = {}
     """That of `ReadZone`, brought up to date."""
+    calls: int = 0
+    """The HTTP requests that the class made for this task."""
 
 
 class Tried(msgspec.Struct, frozen=True, tag=True):
     blockers: tuple[tuple[RRsetKey, Blocker], ...]
+    calls: int = 0
+    """The HTTP requests that the class made for this task."""
 
 
 class Planned(msgspec.Struct, frozen=True, tag=True):

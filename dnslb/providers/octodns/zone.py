@@ -7,6 +7,7 @@ from typing import Any
 
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.readiness import Blocker
+from dnslb.model.wildcards import find_wildcards
 from dnslb.providers.view import Contents, Record
 
 
@@ -25,7 +26,9 @@ def to_contents(populated: Any, zone: str, names: Collection[str]) -> Contents:
                 "remove it by hand, or take the name out of the configuration",
             )
         records += [Record(name, rtype, int(record.ttl), value) for value in values_of(record)]
-    return Contents(records, len(populated.records), refused)
+    owners = ((absolute(record.name, zone), str(record._type)) for record in populated.records)
+    wildcards = find_wildcards(zone, names, owners)
+    return Contents(records, len(populated.records), refused, wildcards=wildcards)
 
 
 def absolute(relative: str, zone: str) -> str:
