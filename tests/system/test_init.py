@@ -60,9 +60,10 @@ class Site:
         self._named: subprocess.Popen[bytes] | None = None
         self._web: list[tuple[WebServers, tuple[str, ...]]] = []
 
-    def serve(self, options: str, *others: str, ns: str = "ns") -> None:
+    def serve(self, options: str, *others: str, ns: str = "ns", chroot: bool = False) -> None:
         """At the usual port. ``others``: more zones."""
         here = self.directory
+        inside = "" if chroot else here
         (here / "dnslb.key").write_text(key_statement(KEY))
         (here / "dnslb.key").chmod(0o600)
         (here / "example.org.zone").write_text(ZONE.format(ns=ns, address=self.place.address))
@@ -71,15 +72,16 @@ class Site:
                 f"$TTL 60\n@ SOA n h 1 1 1 1 1\n@ NS n\n* A {self.place.address}"
             )
         (here / "named.conf").write_text(
-            f'options {{ directory "{here}"; pid-file none; session-keyfile none; recursion no;'
+            f'options {{ directory "{inside}/"; pid-file none; session-keyfile none; recursion no;'
             " notify no; dnssec-validation no; empty-zones-enable no; listen-on-v6 { none; }; };"
-            f'controls {{ }}; include "{here}/dnslb.key";'
+            f'controls {{ }}; include "{inside}/dnslb.key";'
             f'zone "example.org" {{ type primary; file "example.org.zone"; {options} }};'
             + "".join(f'zone "{zone}" {{ type primary; file "{zone}"; }};' for zone in others)
         )
         # The profile of the packaged program keeps it out of our directory.
         program = shutil.copy(shutil.which("named") or "/usr/sbin/named", here / "named")
-        command = [str(program), "-g", "-n", "1", "-c", str(here / "named.conf")]
+        command = [str(program), "-g", "-n", "1", "-c", f"{inside}/named.conf"]
+        command += ["-t", str(here)] if chroot else []
         with (here / "log").open("wb") as log:
             self._named = subprocess.Popen([*self.place.command, *command], stderr=log)
         for in_time in looks(PATIENCE_S):
@@ -149,9 +151,10 @@ def parsed(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
     return tomllib.loads(done.stdout)
 
 
-def test_a_zone_that_takes_updates(sites: tuple[Site, Site]) -> None:
+@pytest.mark.parametrize("chroot", [False, True])
+def test_a_zone_that_takes_updates(sites: tuple[Site, Site], chroot: bool) -> None:
     here, _ = sites
-    here.serve(UPDATES)
+    here.serve(UPDATES, chroot=chroot)
     here.open_web(80, "192.0.2.1", "192.0.2.2")
     here.open_web(25, "192.0.2.3")
     done = here.init("www.example.org", "api.example.org", "mail.example.org")

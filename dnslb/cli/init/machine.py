@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from dnslb.cli.init.clauses import KNOT_CONF, NSD_CONF, knot_zones, nsd_zones
-from dnslb.cli.init.kept import KeptZone, NotReadable
+from dnslb.cli.init.kept import NO_CHROOT, KeptZone, NotReadable
 from dnslb.cli.init.named_conf import named_zones
 from dnslb.cli.init.powerdns import CONFIG_DIRECTORIES, PowerDns, read_powerdns
 from dnslb.errors import DnslbError
@@ -26,6 +26,16 @@ class Program(NamedTuple):
     places: tuple[str, ...]
     flags: tuple[str, ...]
     read: Callable[[Path], Iterator[KeptZone]]
+    letters_with_value: str = ""
+    """Its short options that take a value."""
+
+
+class _Installation(NamedTuple):
+    """A name server's configuration. ``path`` is inside ``chroot``."""
+
+    program: Program
+    path: Path
+    chroot: Path = NO_CHROOT
 
 
 def _pdns_zones(path: Path) -> Iterator[KeptZone]:
@@ -33,9 +43,16 @@ def _pdns_zones(path: Path) -> Iterator[KeptZone]:
 
 
 PROGRAMS = (
-    Program("named", "named", ("/etc/bind/named.conf", "/etc/named.conf"), ("-c",), named_zones),
-    Program("nsd", "NSD", (NSD_CONF,), ("-c",), nsd_zones),
-    Program("knotd", "Knot", (KNOT_CONF,), ("-c", "--config"), knot_zones),
+    Program(
+        "named",
+        "named",
+        ("/etc/bind/named.conf", "/etc/named.conf"),
+        ("-c",),
+        named_zones,
+        "AcdDELMmnNpStTUuxX",
+    ),
+    Program("nsd", "NSD", (NSD_CONF,), ("-c",), nsd_zones, "acfiIlNnPpstuV"),
+    Program("knotd", "Knot", (KNOT_CONF,), ("-c", "--config"), knot_zones, "cCms"),
     Program(
         "pdns_server",
         "PowerDNS",
@@ -72,16 +89,18 @@ def look_around(proc: Path = Path("/proc"), root: Path = Path("/")) -> Machine:
         installed = []
         for program in PROGRAMS:
             places = (root / place.removeprefix("/") for place in program.places)
-            installed += [(program, place) for place in places if os.path.exists(place)][:1]
+            installed += [_Installation(program, one) for one in places if os.path.exists(one)][:1]
         machine = _read(installed)
     return machine
 
 
-def _read(found: list[tuple[Program, Path]]) -> Machine:
+def _read(found: list[_Installation]) -> Machine:
     machine = Machine()
-    for program, path in dict.fromkeys(found):
+    for program, path, chroot in dict.fromkeys(found):
         try:
-            machine.zones += program.read(path)
+            zones = program.read(path) if chroot == NO_CHROOT else named_zones(path, chroot)
+            # All or none: the zones before an error may lack their keys.
+            machine.zones += list(zones)
             if program.name == "pdns_server" and (pdns := read_powerdns(path)).has_database:
                 machine.databases.append(pdns)
         except NotReadable as error:
@@ -92,19 +111,19 @@ def _read(found: list[tuple[Program, Path]]) -> Machine:
     return machine
 
 
-def _running(proc: Path) -> Iterator[tuple[Program, Path]]:
+def _running(proc: Path) -> Iterator[_Installation]:
     """The servers in our network, with their configurations."""
     ours = _network(proc / "self")
     for entry in sorted(proc.glob("[0-9]*"), key=lambda one: int(one.name)):
         try:
-            words = (entry / "cmdline").read_bytes().decode(errors="replace").split("\0")
+            words = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
         except OSError:
             continue  # it has ended meanwhile
         program = next((one for one in PROGRAMS if Path(words[0]).name == one.name), None)
         if program is None or _network(entry) not in (None, ours):
             continue
-        if (path := _configuration(program, words[1:])) is not None:
-            yield program, path
+        if (found := _installation(program, words[1:], entry)) is not None:
+            yield found
 
 
 def _network(process: Path) -> str | None:
@@ -115,10 +134,37 @@ def _network(process: Path) -> str | None:
         return None
 
 
-def _configuration(program: Program, words: list[str]) -> Path | None:
-    for at, word in enumerate(words):
-        flag, _, value = word.partition("=")
-        if flag in program.flags:
-            path = Path(value or (words[at + 1] if at + 1 < len(words) else ""))
-            return path / "pdns.conf" if flag == "--config-dir" else path
-    return next((Path(one) for one in program.places if os.path.exists(one)), None)
+def _installation(program: Program, words: list[str], process: Path) -> _Installation | None:
+    """Find the configuration of a running server from its arguments."""
+    options = dict(_options(words, program.letters_with_value))
+    # NSD has -t, too, but the paths in its configuration include the chroot.
+    chroot = Path(options.get("-t") or "/") if program.name == "named" else NO_CHROOT
+    if not chroot.is_absolute():
+        # Relative to a working directory that the server has left.
+        chroot = Path(os.path.realpath(process / "root"))
+    for flag in program.flags:
+        if flag in options:
+            path = Path(options[flag])
+            return _Installation(
+                program, path / "pdns.conf" if flag == "--config-dir" else path, chroot
+            )
+    places = [Path(one) for one in program.places]
+    found = [one for one in places if os.path.lexists(chroot / one.relative_to("/"))]
+    # Only root may enter some chroots. Reading the usual file then reports that.
+    found += places if chroot != NO_CHROOT else []
+    return _Installation(program, found[0], chroot) if found else None
+
+
+def _options(words: list[str], letters_with_value: str) -> Iterator[tuple[str, str]]:
+    """Yield options with their values as getopt reads them: ``-c F``, ``-cF`` or ``-fc F``."""
+    rest = list(words)
+    while rest:
+        word = rest.pop(0)
+        if word.startswith("--"):
+            flag, equals, value = word.partition("=")
+            yield flag, value if equals else "".join(rest[:1])
+        elif word.startswith("-"):
+            for at, letter in enumerate(word[1:], 2):
+                if letter in letters_with_value:
+                    yield f"-{letter}", word[at:] or (rest.pop(0) if rest else "")
+                    break

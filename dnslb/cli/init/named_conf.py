@@ -1,125 +1,192 @@
 """Reads the configuration of `named`: the zones that it keeps, and the keys that may change them.
 
 The files say more than ``named-checkconf -p``, which does not show in which of them a key stands.
-No secret leaves `_statements`.
+No secret leaves `_Parser`. As in `named`, keywords and the names of ACLs are case-insensitive.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.cli.init.kept import KeptZone, included, read_text
+from dnslb.cli.init.kept import (
+    DNS_PORT,
+    NO_CHROOT,
+    KeptZone,
+    included,
+    local_address,
+    outside,
+    read_text,
+    to_port,
+)
 from dnslb.errors import DnslbError
 
 INCLUDES_DEEP_MAX = 10
+BLOCKS_DEEP_MAX = 50
 SESSION_KEY = Path("/run/named/session.key")
 SESSION_KEY_NAME = "local-ddns"
 _PRIMARY, _SECONDARY = ("primary", "master"), ("secondary", "slave")
 _EVERYWHERE = ("any", "localhost", "127.0.0.1", "0.0.0.0/0", "127.0.0.0/8")
+_END_WITH_BLOCK = ("acl", "key", "options", "view", "zone")
 _TOKEN = re.compile(
-    r'\s+|/\*.*?\*/|//[^\n]*|\#[^\n]*|"((?:[^"\\]|\\.)*)"|([{};])|([^\s{};"]+)', re.DOTALL
+    r'\s+|/\*.*?\*/|//[^\n]*|\#[^\n]*|"((?:[^"\\]|\\.)*+)"|([{};])|((?!/\*)(?:(?!//)[^\s{};"#])+)',
+    re.DOTALL,
 )
 
 
 class Statement(NamedTuple):
-    """``words`` up to the block, ``block``: the statements in braces."""
+    """A statement of the configuration, with the statements in its braces."""
 
     words: tuple[str, ...]
+    """The first one is in lower case."""
     block: tuple[Statement, ...]
     file: Path
+    line: int = 1
+
+    @property
+    def place(self) -> str:
+        return f"{self.file}:{self.line}"
 
     def all(self, keyword: str) -> Iterator[Statement]:
         """Those in its block that begin with ``keyword``."""
         return (one for one in self.block if one.words[:1] == (keyword,))
 
     def value(self, keyword: str) -> str | None:
-        """The second word of the last one."""
-        return next((one.words[1] for one in reversed([*self.all(keyword)]) if one.words[1:]), None)
+        """Return the value of the last such statement in its block. Raises `DnslbError`."""
+        value = None
+        for one in self.all(keyword):
+            if len(one.words) != 2:
+                raise DnslbError(f"{one.place}: expected one value and ';' after {keyword}")
+            value = one.words[1]
+        return value
 
 
-def read_named_conf(path: Path) -> Statement:
-    """The file with all that it includes, as one block. Raises `DnslbError`."""
-    return Statement((), tuple(_read(path, path.parent, 0)), path)
+class _Token(NamedTuple):
+    text: str
+    is_mark: bool
+    """Whether it is a brace or a semicolon."""
+    line: int
 
 
-def _read(path: Path, directory: Path, depth: int) -> Iterator[Statement]:
-    if depth > INCLUDES_DEEP_MAX:
-        raise DnslbError(f"{path} includes itself")
-    tokens = list(_tokens(read_text(path), path))
-    yield from _statements(iter(tokens), path, directory, depth)
-
-
-def _tokens(text: str, path: Path) -> Iterator[tuple[str, bool]]:
-    """Each with whether it is a brace or a semicolon."""
-    at = 0
+def _tokens(text: str, path: Path) -> Iterator[_Token]:
+    at, line = 0, 1
     while at < len(text):
         found = _TOKEN.match(text, at)
         if found is None:
-            line = text.count("\n", 0, at) + 1
-            raise DnslbError(f"{path}:{line}: a quotation mark is never closed")
-        at = found.end()
-        if found[2]:
-            yield found[2], True
-        elif found[1] is not None or found[3]:
-            yield found[1] if found[3] is None else found[3], False
+            what = "quotation mark" if text[at] == '"' else "comment"
+            raise DnslbError(f"{path}:{line}: a {what} is never closed")
+        if found.lastindex is not None:
+            yield _Token(found[found.lastindex], found[2] is not None, line)
+        at, line = found.end(), line + found[0].count("\n")
 
 
-def _statements(
-    tokens: Iterator[tuple[str, bool]], path: Path, directory: Path, depth: int
-) -> Iterator[Statement]:
-    words: list[str] = []
-    block: tuple[Statement, ...] = ()
-    for token, is_mark in tokens:
-        if not is_mark:
-            words.append(token)
-        elif token == "{":
-            block = tuple(_statements(tokens, path, directory, depth))
-        elif token == "}":
-            return
-        elif words[:1] == ["include"] and len(words) == 2:
-            for file in included(words[1], directory):
-                yield from _read(file, directory, depth + 1)
-            words = []
-        elif words or block:
-            shown = words[:1] if words[:1] == ["secret"] else words
-            yield Statement(tuple(shown), block, path)
-            words, block = [], ()
+class _Parser:
+    """Reads a configuration with all that it includes. Raises `DnslbError`."""
+
+    def __init__(self, directory: Path, chroot: Path) -> None:
+        # Where relative includes start, inside the chroot. The option `directory` changes it.
+        self._directory = directory
+        self._chroot = chroot
+        self._files: list[Path] = []
+
+    def read(self, path: Path, around: tuple[Statement, ...] = ()) -> list[Statement]:
+        """Return the statements of a file. ``around``: the blocks that it is included in."""
+        if len(self._files) > INCLUDES_DEEP_MAX:
+            raise DnslbError(f"{path} includes itself")
+        self._files.append(path)
+        statements = self._block(_tokens(read_text(path), path), around, None)
+        self._files.pop()
+        return statements
+
+    def _block(
+        self, tokens: Iterator[_Token], around: tuple[Statement, ...], opened: Statement | None
+    ) -> list[Statement]:
+        """Read up to the brace that closes ``opened``, or else to the end of the file."""
+        path, statements = self._files[-1], list[Statement]()
+        words: list[str] = []
+        block: list[Statement] | None = None
+        line = 0
+        is_top = all(one.words[:1] == ("view",) for one in around)
+        for token in tokens:
+            if not words and block is None:
+                line = token.line
+            mark = token.text if token.is_mark else ""
+            is_complete = block is not None and is_top and words and words[0] in _END_WITH_BLOCK
+            if (mark == "}" and (words or block is not None)) or (is_complete and mark != ";"):
+                break
+            if not mark:
+                words.append(token.text if words else token.text.lower())
+            elif mark == "{":
+                if len(around) >= BLOCKS_DEEP_MAX:
+                    raise DnslbError(f"{path}:{token.line}: blocks are nested too deeply")
+                head = Statement(tuple(words), (), path, token.line)
+                block = self._block(tokens, (*around, head), head)
+            elif mark == "}":
+                if opened is None:
+                    raise DnslbError(f"{path}:{token.line}: unexpected '}}'")
+                return statements
+            elif words or block is not None:
+                shown = words[:1] if words[:1] == ["secret"] else words
+                statement = Statement(tuple(shown), tuple(block or ()), path, line)
+                statements += self._expanded(statement, around)
+                words, block = [], None
+        if words or block is not None:
+            raise DnslbError(f"{path}:{line}: missing ';' after the statement that starts here")
+        if opened is not None:
+            raise DnslbError(f"{opened.place}: '{{' is never closed")
+        return statements
+
+    def _expanded(self, statement: Statement, around: tuple[Statement, ...]) -> list[Statement]:
+        """Return the statement, or what it includes."""
+        match statement.words:
+            case ("include", pattern):
+                files = included(pattern, self._directory, self._chroot)
+                return [one for file in files for one in self.read(file, around)]
+            case ("include", *_):
+                raise DnslbError(f"{statement.place}: expected one file and ';' after include")
+            case ("directory", directory) if [one.words for one in around] == [("options",)]:
+                self._directory /= directory
+        return [statement]
 
 
-def named_zones(path: Path) -> Iterator[KeptZone]:
-    """The zones of a configuration. Raises `DnslbError`."""
-    whole = read_named_conf(path)
+def named_zones(path: Path, chroot: Path = NO_CHROOT) -> Iterator[KeptZone]:
+    """Yield the zones of a configuration. Raises `DnslbError`.
+
+    ``path`` is inside ``chroot``; the paths in the result are those of this machine.
+    """
+    statements = _Parser(path.parent, chroot).read(outside(chroot, path))
+    whole = Statement((), tuple(statements), path)
     options = next(whole.all("options"), Statement((), (), path))
     views = list(whole.all("view"))
     keys = _keys([whole, *views])
-    if options.value("session-keyfile") != "none":
+    directory = Path(options.value("directory") or ".")
+    session_key = options.value("session-keyfile") or str(SESSION_KEY)
+    if session_key.lower() != "none":
         name = options.value("session-keyname") or SESSION_KEY_NAME
-        keys.setdefault(_key(name), Path(options.value("session-keyfile") or SESSION_KEY))
-    acls = {one.words[1]: one.block for one in whole.all("acl") if one.words[1:]}
+        keys.setdefault(_key(name), outside(chroot, directory / session_key))
+    acls = {one.words[1].lower(): one.block for one in whole.all("acl") if one.words[1:]}
     address = _listens_at(options)
     for scope in (whole, *views):
         for zone in scope.all("zone"):
-            kind = zone.value("type")
+            kind = (zone.value("type") or "").lower()
             if len(zone.words) < 2 or kind not in (*_PRIMARY, *_SECONDARY):
                 continue
             name = zone.words[1].lower().removesuffix(".")
             allowed = _updaters(zone, (scope, options), acls, options)
             files = tuple(dict.fromkeys(keys[key] for key in allowed or () if key in keys))
             file = zone.value("file")
-            directory = Path(options.value("directory") or ".")
             yield KeptZone(
                 name,
                 "named",
                 address,
-                None if file is None else directory / file,
+                None if file is None else outside(chroot, directory / file),
                 keys=files,
                 is_dynamic=allowed is not None,
                 reload="rndc reload {zone}",
                 copied_from=_primaries(zone, whole) if kind in _SECONDARY else (),
-                view=scope.words[1] if scope.words else "",
+                view=scope.words[1] if scope.words[1:] else "",
             )
 
 
@@ -145,7 +212,7 @@ def _updaters(
 ) -> list[str] | None:
     """The keys that may change the zone; None if it is static."""
     for policy in zone.all("update-policy"):
-        if policy.words[1:] == ("local",):
+        if [word.lower() for word in policy.words[1:]] == ["local"]:
             return [_key(options.value("session-keyname") or SESSION_KEY_NAME)]
         granted = [one.words[1] for one in policy.all("grant") if one.words[1:]]
         return list(dict.fromkeys(map(_key, granted)))
@@ -153,26 +220,29 @@ def _updaters(
         for allowed in scope.all("allow-update"):
             if all(one.words == ("none",) for one in allowed.block):
                 return None
-            return list(dict.fromkeys(_keys_in(allowed.block, acls, 0)))
+            return list(dict.fromkeys(_keys_in(allowed.block, acls)))
     return None
 
 
 def _keys_in(
-    elements: Iterable[Statement], acls: Mapping[str, tuple[Statement, ...]], depth: int
+    elements: Sequence[Statement], acls: Mapping[str, tuple[Statement, ...]]
 ) -> Iterator[str]:
-    """Those in an address match list."""
-    for one in elements:
+    """Yield the keys in an address match list. Each ACL is visited once, since they may loop."""
+    rest, seen = list(reversed(elements)), set[str]()
+    while rest:
+        one = rest.pop()
         if one.words[:1] == ("key",) and one.words[1:]:
             yield _key(one.words[1])
         elif one.block:
-            yield from _keys_in(one.block, acls, depth)
-        elif one.words[:1] and one.words[0] in acls and depth < INCLUDES_DEEP_MAX:
-            yield from _keys_in(acls[one.words[0]], acls, depth + 1)
+            rest += reversed(one.block)
+        elif one.words and one.words[0] not in seen:
+            seen.add(one.words[0])
+            rest += reversed(acls.get(one.words[0], ()))
 
 
 def _primaries(zone: Statement, whole: Statement) -> tuple[str, ...]:
     lists = {
-        one.words[1]: one.block
+        one.words[1].lower(): one.block
         for keyword in ("primaries", "masters", "remote-servers")
         for one in whole.all(keyword)
         if one.words[1:]
@@ -184,16 +254,14 @@ def _primaries(zone: Statement, whole: Statement) -> tuple[str, ...]:
 
 
 def _listens_at(options: Statement) -> tuple[str, int]:
-    """Loopback, if it listens there."""
-    usual = int(options.value("port") or 53)
-    first = None
+    """Return where to query the server, preferring loopback. Raises `DnslbError`."""
+    usual = DNS_PORT
+    for one in options.all("port"):
+        usual = to_port(" ".join(one.words[1:]), one.place)
+    listens = []
     for one in options.all("listen-on"):
-        words = one.words
-        port = int(words[words.index("port") + 1]) if "port" in words[:-1] else usual
-        for element in one.block:
-            address = element.words[0] if element.words else ""
-            if address in _EVERYWHERE:
-                return "127.0.0.1", port
-            if address[:1].isdecimal() and "/" not in address:
-                first = first or (address, port)
-    return first or ("127.0.0.1", usual)
+        words = [*(word.lower() for word in one.words), ""]
+        port = to_port(words[words.index("port") + 1], one.place) if "port" in words else usual
+        hosts = [element.words[0] for element in one.block if element.words]
+        listens += [("127.0.0.1" if host in _EVERYWHERE else host, port) for host in hosts]
+    return local_address([one for one in listens if one[0] != "none"], usual)

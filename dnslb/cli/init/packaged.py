@@ -10,6 +10,7 @@ from pathlib import Path
 
 from dnslb.cli.cluster.settings import ETC
 from dnslb.cli.cluster.this_host import Service
+from dnslb.cli.init.named_conf import SESSION_KEY
 from dnslb.errors import LocalError
 
 VOLATILE = "/run"
@@ -35,7 +36,8 @@ def with_copied_keys(text: str, keys: Iterable[Path], secrets: Path) -> str:
     """``text``, a configuration, with copies of the keys in ``secrets``: the service gets what is
     there, and cannot read the files of others. Raises `LocalError`."""
     for key in keys:
-        if key.is_relative_to(VOLATILE):
+        # In a chroot, the session key of named is not below /run.
+        if key.is_relative_to(VOLATILE) or key.name == SESSION_KEY.name:
             raise LocalError(
                 f"{key} is a new key after each start of the name server: make one that stays as "
                 "docs/bind.md says, and run this again"

@@ -105,6 +105,9 @@ async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
             f"{listed(first.copied_from, 3)}: run dnslb init there, or name its key with "
             f"-provider bind -bind-server {first.copied_from[0]} -bind-key-file FILE"
         )
+    for path in first.keys or [first.file or Path()]:
+        if not str(path).isprintable():
+            raise DnslbError(f"the file name {str(path)!r} is not printable UTF-8: rename the file")
     server = Server(*first.address)
     keeper = f"{first.server} on this machine"
     if first.keys:
@@ -177,7 +180,12 @@ async def _elsewhere(name: str, machine: Machine) -> Place:
             "change it with -provider bind -bind-server 127.0.0.1 -bind-key-file FILE"
         )
         return Place(zone, "a name server on this machine", (HERE,), missing=missing)
-    zone, servers, hosts = await _look_up(name)
+    # The zone may belong to a server that is down because of this very problem.
+    unread = "".join(f". A local name server was skipped: {one}" for one in machine.troubles[:1])
+    try:
+        zone, servers, hosts = await _look_up(name)
+    except DnslbError as error:
+        raise DnslbError(f"{error}{unread}") from error
     if (service := service_of(hosts)) is not None:
         return at_service(zone, servers, service)
     if all(is_within(host, zone) for host in hosts):
@@ -191,7 +199,7 @@ async def _elsewhere(name: str, machine: Machine) -> Place:
             "provider in docs/octodns.md; if there is none, let it delegate a part of the zone to "
             f"a name server of yours; if they are your own, name one with {_HOW_TO_UPDATE}"
         )
-    return Place(zone, listed(hosts, 3), servers, missing=missing)
+    return Place(zone, listed(hosts, 3), servers, missing=missing + unread)
 
 
 def at_service(zone: str, servers: tuple[Server, ...], service: Service) -> Place:

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from dnslb.cli.init.kept import KeptZone, read_text
+from dnslb.cli.init.kept import DNS_PORT, KeptZone, included, local_address, read_text, to_port
 from dnslb.cli.init.named_conf import named_zones
 
 CONFIG_DIRECTORIES = ("/etc/powerdns", "/etc/pdns")
 """Of the packages of Debian and Fedora."""
-_LOOPBACK = ("0.0.0.0", "127.0.0.1")
+_WITH_PORT = re.compile(r"\[(.*)\](?::(.*))?|([^:]*):([^:]*)")
+_COMMENT = re.compile(r"(?<!\S)#.*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,14 +30,11 @@ def read_powerdns(path: Path) -> PowerDns:
     """Raises `DnslbError`."""
     settings = _read(path)
     directory = settings.get("include-dir")
-    for file in sorted(Path(directory).glob("*.conf")) if directory else ():
+    for file in included("*.conf", Path(directory)) if directory else ():
         settings = _read(file, settings)
     backends = {one.partition(":")[0] for one in _words(settings.get("launch", ""))}
-    port = int(settings.get("local-port") or 53)
-    listens = _words(settings.get("local-address", ""))
-    address = next((one for one in listens if one not in _LOOPBACK), "127.0.0.1")
-    if not listens or {*listens} & {*_LOOPBACK}:
-        address = "127.0.0.1"
+    port = to_port(settings.get("local-port") or str(DNS_PORT), str(path))
+    address = local_address(_listens(settings.get("local-address", ""), port, str(path)), port)
     files = []
     control = "pdns_control"
     if str(path.parent) not in CONFIG_DIRECTORIES:
@@ -45,31 +44,51 @@ def read_powerdns(path: Path) -> PowerDns:
             replace(
                 zone,
                 server="PowerDNS",
-                address=(address, port),
+                address=address,
                 keys=(),
                 is_dynamic=False,
                 reload=f"{control} bind-reload-now {{zone}}",
             )
             for zone in named_zones(Path(config))
         ]
-    takes_updates = settings.get("dnsupdate", "no") not in ("no", "off", "0", "")
-    return PowerDns((address, port), tuple(files), bool(backends - {"bind"}), takes_updates)
+    takes_updates = settings.get("dnsupdate", "no").lower() not in ("no", "off", "0", "")
+    return PowerDns(address, tuple(files), bool(backends - {"bind"}), takes_updates)
 
 
 def _words(text: str) -> list[str]:
     return text.replace(",", " ").split()
 
 
+def _listens(text: str, port: int, place: str) -> list[tuple[str, int]]:
+    """Parse ``local-address``, whose addresses may have ports. Raises `DnslbError`."""
+    listens = []
+    for word in _words(text):
+        found = _WITH_PORT.fullmatch(word)
+        host, own = (found[1] or found[3] or "", found[2] or found[4]) if found else (word, None)
+        listens.append((host, to_port(own, place) if own else port))
+    return listens
+
+
 def _read(path: Path, known: dict[str, str] | None = None) -> dict[str, str]:
     settings = dict(known or {})
-    for key, is_more, value in _lines(read_text(path)):
+    for number, key, is_more, value in _lines(read_text(path)):
         settings[key] = f"{settings[key]},{value}" if is_more and settings.get(key) else value
+        # Checked here, where the file and the line are known.
+        if key == "local-port" and value:
+            to_port(settings[key], f"{path}:{number}")
+        elif key == "local-address":
+            _listens(value, DNS_PORT, f"{path}:{number}")
     return settings
 
 
-def _lines(text: str) -> Iterator[tuple[str, bool, str]]:
-    """Key, whether it adds to what stands before (``launch+=bind``), and value."""
-    for line in text.splitlines():
-        key, equals, value = line.partition("#")[0].partition("=")
-        if equals and "password" not in key and key.strip() != "api-key":
-            yield key.strip().removesuffix("+").strip(), key.rstrip().endswith("+"), value.strip()
+def _lines(text: str) -> Iterator[tuple[int, str, bool, str]]:
+    """Yield each setting's line, its key, whether it appends (``launch+=bind``), and its value."""
+    continued = ""
+    for number, line in enumerate(text.split("\n"), 1):
+        if line.rstrip().endswith("\\"):
+            continued += line.rstrip()[:-1]
+            continue
+        key, equals, value = _COMMENT.sub("", continued + line).partition("=")
+        key, continued = key.strip().lower(), ""
+        if equals and "password" not in key and key != "api-key":
+            yield number, key.removesuffix("+").strip(), key.endswith("+"), value.strip()
