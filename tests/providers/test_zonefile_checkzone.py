@@ -37,6 +37,7 @@ ns1 A 127.0.0.1
 www 60 A 192.0.2.1
 """
 BROKEN = TEXT + "mail A 192.0.2.300\n"
+GDNSD = TEXT + "geo 30 DYNA weighted!w\ncdn 30/10 DYNC geoip!c\n"
 UNDERSCORE = TEXT + "my_app A 192.0.2.5\n"
 
 
@@ -265,6 +266,8 @@ def servers(serial: int | None) -> Ask:
         (UNDERSCORE, servers(7), None),
         # No server accepts this: somebody has not raised the serial.
         (BROKEN, servers(7), "critical"),
+        (GDNSD, servers(7), None),
+        (GDNSD, servers(6), "critical"),
     ],
 )
 async def test_what_the_server_has_loaded_is_no_error(

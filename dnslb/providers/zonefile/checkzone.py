@@ -45,6 +45,8 @@ _NO_REASON = re.compile(
 _BY_SETTING = re.compile(
     r".*(?:\((?:check-names|max-records-per-type|max-types-per-name)\)|has no address records)"
 )
+# gdnsd's dynamic records, and their TTL of the form MAX/MIN: as BIND and our own reader see them.
+_GDNSD = re.compile(r"unknown RR type 'DYN[AC]'|(?:unknown RR type )?'\d+/\d+'")
 
 
 class ZoneError(NamedTuple):
@@ -57,8 +59,8 @@ class ZoneError(NamedTuple):
 
     @property
     def is_by_setting(self) -> bool:
-        """Whether a server can be configured to load the zone all the same."""
-        return _BY_SETTING.match(self.reason) is not None
+        """Whether other server software, or another setting, loads the zone all the same."""
+        return any(pattern.match(self.reason) for pattern in (_BY_SETTING, _GDNSD))
 
     def __str__(self) -> str:
         return f"line {self.line}: {self.reason}" if self.line else self.reason
