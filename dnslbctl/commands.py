@@ -402,16 +402,11 @@ def save_snapshot(session: Session, arguments: list[str]) -> int:
     """Replaces the file only when all of it is written."""
     if len(arguments) != 1:
         raise cli.Usage("raft snapshot save needs one file", "raft")
-    path, data = arguments[0], session.get("/snapshot").value["snapshot"].encode()
-    part = f"{path}.part"
-    try:
-        with open(os.open(part, os.O_CREAT | os.O_WRONLY | os.O_TRUNC, 0o600), "wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(part, path)
-    except OSError as error:
-        raise Failed(f"{path}: {error.strerror}") from error
+    from dnslbctl import snapshot_file  # noqa: PLC0415 - rare
+
+    path = arguments[0]
+    if stale := snapshot_file.save(path, session.get("/snapshot").value):
+        sys.stderr.write(f"dnslbctl: warning: the snapshot may be stale: {output.plain(stale)}\n")
     if not session.json:
         streams.print_lines([f"saved {output.plain(path)}; dnslb raft recover --from restores it"])
     return 0

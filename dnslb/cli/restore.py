@@ -9,6 +9,7 @@ from pathlib import Path
 from dnslb.config.config import Config
 from dnslb.decide.people.messages import plural
 from dnslb.election import state_codec
+from dnslb.election.raft.backup import is_empty
 from dnslb.election.raft.log import Member
 from dnslb.election.raft.recovery import restore
 from dnslb.election.raft.store import DATABASE_NAME, SqliteStore
@@ -31,6 +32,11 @@ def restore_from(config: Config, path: Path, newest_marker: Callable[[], int]) -
             "its cluster are gone. Nothing was changed."
         )
     saved = state_codec.from_bytes(_read(path), str(path), "take another snapshot")
+    if is_empty(saved.state):
+        raise DnslbError(
+            f"--from {path}: the snapshot has no records or overrides; use another one, or start "
+            "a new cluster with -raft-bootstrap. Nothing was changed."
+        )
     if config.dry_run:
         print(f"{path} can be restored. Nothing was changed (-dry-run).")
         return 0

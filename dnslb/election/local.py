@@ -27,7 +27,13 @@ from typing import NamedTuple
 import trio
 
 from dnslb.election.state_codec import Saved, from_bytes, to_bytes
-from dnslb.election.state_directory import open_for_owner
+from dnslb.election.state_directory import (
+    REPLACED_SUFFIX,
+    FileStamp,
+    StateDirectory,
+    open_for_owner,
+    stamp_at,
+)
 from dnslb.errors import StoreError
 from dnslb.model.checkpoint import StateChange, StoredState
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Lease, next_epoch, next_run
@@ -89,7 +95,7 @@ class SlotFile:
         self._exists = False
         self._mirrored = True
         self._capacity = 0
-        self._ours: tuple[int, int] | None = None
+        self._ours: FileStamp | None = None
 
     def read(self) -> bytes | None:
         """The value, or the whole file if it has no valid slot (it may be of an older release), or
@@ -106,7 +112,7 @@ class SlotFile:
             self._now = Slot(0, 0, data)
             return data
         self._now, self._mirrored = slot, False
-        self._capacity, self._ours = len(data) // 2, (status.st_dev, status.st_ino)
+        self._capacity, self._ours = len(data) // 2, FileStamp.of(status)
         return slot.value
 
     def write(self, value: bytes) -> None:
@@ -145,6 +151,30 @@ class SlotFile:
         finally:
             os.close(descriptor)
 
+    def is_in_place(self) -> bool:
+        """Return whether the file at the path still has the value last read or written."""
+        if not self._exists or (self._ours is not None and stamp_at(self._path) == self._ours):
+            return True
+        try:
+            return SlotFile(self._path).read() == self._now.value
+        except OSError:
+            return False
+
+    def rewrite(self) -> Path | None:
+        """Write the value again, as a new file. Raises OSError.
+
+        Returns where the file that was at the path is kept, if there was one."""
+        kept: Path | None = self._path.with_name(self._path.name + REPLACED_SUFFIX)
+        try:
+            with open(self._path, "rb") as file:
+                found = file.read(4 * VALUE_BYTES_MAX)
+        except FileNotFoundError:
+            kept = None
+        if kept is not None:
+            _write_synced(kept, found)
+        self._replace(self._now._replace(sequence=self._now.sequence + 1))
+        return kept
+
     # -------------------------------------------------------------------------------- in place
 
     def _open_ours(self) -> int | None:
@@ -156,8 +186,7 @@ class SlotFile:
         except OSError:
             return None
         status = os.fstat(descriptor)
-        same = (status.st_dev, status.st_ino) == self._ours
-        if same and status.st_nlink == 1 and status.st_size == 2 * self._capacity:
+        if FileStamp.of(status) == self._ours and status.st_nlink == 1:
             return descriptor
         os.close(descriptor)
         return None
@@ -166,6 +195,7 @@ class SlotFile:
         data = slot_bytes(self._capacity, slot.sequence, slot.value)
         _write_at(descriptor, data, slot.place * self._capacity)
         os.fdatasync(descriptor)
+        self._ours = FileStamp.of(os.fstat(descriptor))
 
     # ------------------------------------------------------------------------------- as a whole
 
@@ -177,7 +207,7 @@ class SlotFile:
         half = slot_bytes(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
         status = self._put(half + half)
         self._now, self._mirrored, self._exists = slot, True, True
-        self._capacity, self._ours = capacity, (status.st_dev, status.st_ino)
+        self._capacity, self._ours = capacity, FileStamp.of(status)
 
     def _put(self, data: bytes) -> os.stat_result:
         beside = self._path.with_name(self._path.name + ".new")
@@ -246,10 +276,12 @@ class StateFileStore:
     A proposal is in force when it is durable. A file that cannot be trusted stops the start; a
     missing one is a first start. The mark of a clean stop is removed before anything is written.
 
-    ``path``: in a directory that this process has locked (`StateDirectory`)."""
+    ``directory``: that of ``path``; nothing is written once this process has lost its lock. Also
+    implements `dnslb.election.store_watch.StateFiles`."""
 
-    def __init__(self, path: Path, clock: Clock) -> None:
+    def __init__(self, path: Path, clock: Clock, directory: StateDirectory | None = None) -> None:
         self._path = path
+        self._directory = directory
         self._file = SlotFile(path)
         self._clock = clock
         self._saved: Saved | None = None
@@ -291,6 +323,31 @@ class StateFileStore:
             await self._store(replace(await self._load(), clean_stop=True))
         await self._mirror()
 
+    async def is_in_place(self) -> bool:
+        async with self._turn:
+            # A mount that hangs must not keep the process from stopping.
+            return await trio.to_thread.run_sync(
+                lambda: self._is_locked() and self._file.is_in_place(), abandon_on_cancel=True
+            )
+
+    async def is_replaced(self) -> bool:
+        async with self._turn:
+            return await trio.to_thread.run_sync(
+                lambda: stamp_at(self._path) is not None and not self._file.is_in_place()
+            )
+
+    async def rewrite(self) -> Path | None:
+        async with self._turn:
+            try:
+                return await trio.to_thread.run_sync(
+                    lambda: None if self._file.is_in_place() else self._file.rewrite()
+                )
+            except OSError as e:
+                raise StoreError(f"{self._path} cannot be written: {e.strerror or e}.") from e
+
+    def _is_locked(self) -> bool:
+        return self._directory is None or self._directory.is_locked()
+
     async def _mirror(self) -> None:
         async with self._turn:
             # The state is durable without; the next change meets the same disk, and says so.
@@ -321,6 +378,8 @@ class StateFileStore:
         return from_bytes(data, f"The state file {self._path}")
 
     def _write(self, saved: Saved) -> None:
+        if not self._is_locked():
+            raise StoreError(f"The state directory {self._path.parent} was removed or replaced.")
         data = to_bytes(saved)
         try:
             self._file.write(data)

@@ -8,12 +8,14 @@ import os
 import stat
 import time
 from pathlib import Path
-from typing import Self
+from typing import NamedTuple, Self
 
 from dnslb.errors import LocalError
-from dnslb.net.files import check_makeable, in_time
+from dnslb.net.files import check_makeable, in_time, sync_directory
 
 LOCK_NAME = "lock"
+REPLACED_SUFFIX = ".replaced"
+"""Of a state file that somebody put in the place of ours while dnslb was running."""
 LOCK_TRIES = 5
 LOCK_AGAIN_S = 0.02
 
@@ -44,12 +46,41 @@ def open_for_owner(path: Path, flags: int) -> int:
     return descriptor
 
 
+class FileStamp(NamedTuple):
+    """Identifies a file and its content: another one, or a write by anybody, changes it."""
+
+    device: int
+    inode: int
+    size: int
+    modified_ns: int
+
+    @classmethod
+    def of(cls, status: os.stat_result) -> Self:
+        return cls(status.st_dev, status.st_ino, status.st_size, status.st_mtime_ns)
+
+
+def stamp_at(path: Path) -> FileStamp | None:
+    """Return the stamp of the file at ``path``, or None if none can be reached there."""
+    try:
+        return FileStamp.of(os.stat(path))
+    except OSError:
+        return None
+
+
+def _mount_point(path: Path) -> Path:
+    real = Path(os.path.realpath(path))
+    return next((one for one in (real, *real.parents) if os.path.ismount(one)), Path(real.root))
+
+
 def _make(directory: Path, mode: int) -> None:
     if directory.is_dir():
         return
     _make(directory.parent, 0o777)
     directory.mkdir(mode, exist_ok=True)
     os.close(open_for_owner(directory, os.O_RDONLY | os.O_DIRECTORY))
+    # A parent that cannot be read cannot be synced either, which is no reason to refuse it.
+    with contextlib.suppress(PermissionError):
+        sync_directory(directory.parent)
 
 
 def _unusable(path: Path, error: OSError) -> LocalError:
@@ -94,21 +125,51 @@ class StateDirectory:
     def __init__(self, path: Path) -> None:
         self.path = path
         try:
-            _make(path, 0o700)
-            self._descriptor = open_for_owner(path / LOCK_NAME, os.O_RDWR | os.O_CREAT)
+            self._descriptor = self._open_and_lock()
         except OSError as e:
             raise _unusable(path, e) from e
-        try:
-            self._lock()
-        except BaseException:
-            os.close(self._descriptor)
-            raise
+        self._mount_point = _mount_point(path)
 
-    def _lock(self) -> None:
+    def is_locked(self) -> bool:
+        """Return whether the lock file at the path is still the one that this process holds."""
         try:
-            self._take_lock()
+            return os.path.samestat(os.stat(self.path / LOCK_NAME), os.fstat(self._descriptor))
+        except OSError:
+            return False
+
+    def lock_again(self) -> None:
+        """Create and lock the directory again if it has lost our lock. Raises `LocalError`.
+
+        Nothing is created in the place of an unmounted file system: the next mount would hide it,
+        and bring back an outdated state."""
+        if self.is_locked():
+            return
+        before = self._mount_point
+        if before != Path(before.root) and not os.path.ismount(before):
+            raise LocalError(f"The file system at {before} is not mounted any more.")
+        try:
+            descriptor = self._open_and_lock()
+        except OSError as e:
+            raise LocalError(f"The directory cannot be created or locked: {e.strerror}.") from e
+        replaced, self._descriptor = self._descriptor, descriptor
+        os.close(replaced)
+        self._mount_point = _mount_point(self.path)
+
+    def _open_and_lock(self) -> int:
+        _make(self.path, 0o700)
+        descriptor = open_for_owner(self.path / LOCK_NAME, os.O_RDWR | os.O_CREAT)
+        try:
+            self._lock(descriptor)
+        except BaseException:
+            os.close(descriptor)
+            raise
+        return descriptor
+
+    def _lock(self, descriptor: int) -> None:
+        try:
+            self._take_lock(descriptor)
         except BlockingIOError as e:
-            holder = os.pread(self._descriptor, 20, 0).decode("ascii", "replace").strip()
+            holder = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
             who = f"process {holder}" if holder.isdigit() else "another process"
             raise LocalError(
                 f"The state directory {self.path} is in use by {who}; stop that dnslb first.",
@@ -119,21 +180,21 @@ class StateDirectory:
                 f"The state directory {self.path} cannot be locked: {e.strerror}."
             ) from e
         try:
-            os.ftruncate(self._descriptor, 0)
-            os.pwrite(self._descriptor, f"{os.getpid()}\n".encode(), 0)
+            os.ftruncate(descriptor, 0)
+            os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
         except OSError as e:
             raise LocalError(
                 f"The state directory {self.path} cannot be written: {e.strerror}."
             ) from e
 
-    def _take_lock(self) -> None:
+    def _take_lock(self, descriptor: int) -> None:
         """Tries for a moment, since `is_in_use` holds the lock for an instant."""
         for _ in range(LOCK_TRIES - 1):
             with contextlib.suppress(BlockingIOError):
-                fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 return
             time.sleep(LOCK_AGAIN_S)
-        fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def close(self) -> None:
         """Gives the lock back; doing it twice is harmless."""

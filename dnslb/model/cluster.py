@@ -10,6 +10,15 @@ Role = Literal["leader", "follower", "candidate", "waiting", "standby", "removed
 Suffrage = Literal["voter", "nonvoter", "staging"]
 
 
+class Backup(NamedTuple):
+    """A member's replicated state, to be restored elsewhere."""
+
+    data: bytes
+    """The content of a state file."""
+    stale: str | None
+    """Why it may lack acknowledged changes; None if a quorum has confirmed that it has all."""
+
+
 class MemberAnswers(NamedTuple):
     """What the other members said, by their ids. ``silent``: why the others could not be asked."""
 

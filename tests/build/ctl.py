@@ -1,6 +1,6 @@
 """What tests use of `dnslbctl`."""
 
-from dnslbctl import cli, commands, instance, manual, streams, strips, watching
+from dnslbctl import cli, commands, instance, manual, snapshot_file, streams, strips, watching
 from dnslbctl.__main__ import main, raftadmin
 from dnslbctl.cli import VERBS, Call, Usage, duration_s, parse
 from dnslbctl.commands import READ_TIMEOUT_S, Session, split_members

@@ -13,4 +13,5 @@ from dnslb.election.local import (
 )
 from dnslb.election.state_codec import Saved, from_bytes, to_bytes
 from dnslb.election.state_directory import StateDirectory
+from dnslb.election.store_watch import StoreWatch
 from dnslb.election.surroundings import Surroundings

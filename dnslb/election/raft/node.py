@@ -138,7 +138,7 @@ class RaftNode:
             if self._last.mono >= self._renewal_at:
                 self._renewal_at = self._last.mono + RENEWAL_S
                 if self.member.journal.last != self._renewed_at_index:
-                    self._renew()
+                    self.renew_run()
             self._schedule_tick()
 
     async def _keep_log_short(self) -> None:
@@ -186,7 +186,7 @@ class RaftNode:
         self._schedule_tick()
         self._on_change()
 
-    def _renew(self) -> None:
+    def renew_run(self) -> None:
         """Begins a new run of this process, which earlier copies of its directory lack
         (`handshake`)."""
         run = secrets.token_hex(8)
@@ -385,7 +385,7 @@ class RaftNode:
             self._on_peer_message(peer, message.data)
             return
         if isinstance(message, RunChallenge):
-            self._renew()
+            self.renew_run()
             return
         if isinstance(message, RunRenewed):
             self._apply(self.member.accept_run(peer, message.run, self._now()))

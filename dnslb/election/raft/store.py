@@ -13,6 +13,7 @@ import secrets
 import shutil
 import sqlite3
 import struct
+import tempfile
 import zlib
 from collections.abc import Iterator
 from itertools import pairwise
@@ -28,7 +29,7 @@ from dnslb.election.raft.log import (
     StoredMember,
     WriteBatch,
 )
-from dnslb.election.state_directory import open_for_owner
+from dnslb.election.state_directory import REPLACED_SUFFIX, FileStamp, open_for_owner, stamp_at
 from dnslb.errors import StoreError
 from dnslb.net.files import sync_directory
 
@@ -85,6 +86,9 @@ class SqliteStore:
     def __init__(self, directory: Path) -> None:
         self.path = directory / DATABASE_NAME
         self._broken: str | None = None
+        self._open()
+
+    def _open(self) -> None:
         _make_file(self.path)
         try:
             self._database = sqlite3.connect(self.path, timeout=0, isolation_level=None)
@@ -96,6 +100,9 @@ class SqliteStore:
         except BaseException:
             self._database.close()
             raise
+        self._accepted = dict(self._stored.accepted)
+        self._stamps = self._read_stamps()
+        self._was_disturbed = False
 
     def load(self) -> StoredMember:
         """What it held when it was opened."""
@@ -171,12 +178,14 @@ class SqliteStore:
             return stored
 
     def _read_runs(self) -> dict[str, AcceptedRun]:
-        """The accepted runs of other members. Our own are only checked for damage."""
+        """Read our own runs, and return the accepted runs of other members."""
         ask = self._database.execute
         accepted = {}
+        self._runs: set[str] = set()
         for run, digest in ask("select run, digest from runs"):
             if _digest(run) != digest:
                 raise self._damaged("the runs are not what was written")
+            self._runs.add(run)
         for member, incarnation, run, digest in ask("select * from accepted"):
             if _digest(member, incarnation, run) != digest:
                 raise self._damaged("the runs of other members are not what was written")
@@ -211,8 +220,54 @@ class SqliteStore:
         return StoreError(f"The raft store {self.path} is damaged: {reason}. {_advice()}")
 
     def has_run(self, run: str) -> bool:
-        found = self._database.execute("select 1 from runs where run = ?", (run,))
-        return found.fetchone() is not None
+        return run in self._runs
+
+    # ----------------------------------------------------------------- files that have vanished
+
+    def _read_stamps(self) -> tuple[FileStamp | None, FileStamp | None]:
+        return stamp_at(self.path), stamp_at(Path(f"{self.path}-wal"))
+
+    def is_in_place(self) -> bool:
+        """Return whether the files at the path are the open database, changed by nobody else."""
+        return not self._was_disturbed and self._read_stamps() == self._stamps
+
+    def is_replaced(self) -> bool:
+        """Return whether another database is at the path."""
+        return stamp_at(self.path) is not None and not self.is_in_place()
+
+    def rewrite(
+        self, hard_state: HardState, entries: tuple[Entry, ...], snapshot: Snapshot | None
+    ) -> Path | None:
+        """Write a new database for the same member at the path, and use it from now on.
+
+        The content comes from memory, since the open files may have been overwritten. Returns where
+        the database that was at the path is kept, if there was one. Raises `StoreError`; unless the
+        new database is in place by then, the open one stays in use."""
+        first = entries[0].position
+        content = WriteBatch(
+            first, first, entries, hard_state, snapshot, self._incarnation,
+            tuple(self._runs), self._accepted,
+        )  # fmt: skip
+        directory = self.path.parent
+        try:
+            with tempfile.TemporaryDirectory(prefix=".rewrite-", dir=directory) as beside:
+                os.close(open_for_owner(Path(beside), os.O_RDONLY | os.O_DIRECTORY))
+                with contextlib.closing(SqliteStore(Path(beside))) as new:
+                    new.commit(content)
+                if Path(f"{new.path}-wal").exists():
+                    # Closing reports no error if the log could not be merged into the database.
+                    raise StoreError(f"{self.path} cannot be written completely.")
+                kept = _set_aside(self.path)
+                os.rename(new.path, self.path)
+            sync_directory(directory)
+        except OSError as e:
+            raise StoreError(f"{self.path} cannot be written: {e.strerror}.") from e
+        # SQLite sees that its file has moved, and leaves alone what is at the path now.
+        self._database.close()
+        self._broken = "it could not be opened after it was rewritten"
+        self._open()
+        self._broken = None
+        return kept
 
     # ------------------------------------------------------------------------------- writing
 
@@ -220,6 +275,7 @@ class SqliteStore:
         if self._broken is not None:
             raise StoreError(f"The raft store {self.path} takes nothing any more: {self._broken}.")
         ask = self._database.execute
+        self._was_disturbed = not self.is_in_place()
         try:
             ask("begin immediate")
             if batch.snapshot is not None:
@@ -249,6 +305,9 @@ class SqliteStore:
                 self._write_hard_state(incarnation, batch.hard_state)
             ask("commit")
             self._incarnation, self._oldest = incarnation, oldest
+            self._runs.update(batch.runs)
+            self._accepted.update(batch.accepted)
+            self._note_own_write()
         except sqlite3.Error as e:
             self._broken = str(e)
             with contextlib.suppress(sqlite3.Error):
@@ -257,6 +316,14 @@ class SqliteStore:
                 f"The raft store {self.path} cannot be written: {e}; what was asked for is not in "
                 "force. Make room, or give the disk back, then start again."
             ) from e
+
+    def _note_own_write(self) -> None:
+        """Remember the new stamps. Files that were removed during the write stay noticed."""
+        before, self._stamps = self._stamps, self._read_stamps()
+        self._was_disturbed |= any(
+            old is not None and (new is None or new.inode != old.inode)
+            for old, new in zip(before, self._stamps, strict=True)
+        )
 
     def _forget(self, first: int) -> int:
         """Deletes a limited number of entries before ``first``, the oldest ones: deleting a long
@@ -322,6 +389,20 @@ def _versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
             status = path.stat()
             found[path] = (status.st_ino, status.st_size, status.st_mtime_ns)
     return found
+
+
+def _set_aside(path: Path) -> Path | None:
+    """Rename the database at ``path`` with its log, and return the new name if there was one.
+
+    The database goes first: without its log it would pass for an older state of the member."""
+    kept = path.with_name(path.name + REPLACED_SUFFIX)
+    if exists := path.exists():
+        Path(f"{kept}-wal").unlink(missing_ok=True)
+        os.rename(path, kept)
+        with contextlib.suppress(FileNotFoundError):
+            os.rename(f"{path}-wal", f"{kept}-wal")
+    Path(f"{path}-wal").unlink(missing_ok=True)
+    return kept if exists else None
 
 
 def _make_file(path: Path) -> None:

@@ -1,0 +1,65 @@
+"""Takes the snapshot that `dnslbctl raft snapshot save` writes to a file."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+import trio
+
+from dnslb.election import state_codec
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.state import DecisionMachine
+from dnslb.election.state_codec import Saved
+from dnslb.errors import CommandRefused
+from dnslb.model.checkpoint import StoredState
+from dnslb.model.cluster import Backup, ClusterCommand, ClusterReply
+from dnslb.model.operator import OperatorState
+from dnslb.net.clock import Clock
+
+CONFIRM_S_MAX = 3.0
+"""How long a member tries to confirm that it has everything; clients wait longer."""
+
+Execute = Callable[[ClusterCommand], Awaitable[ClusterReply]]
+
+
+def is_empty(state: StoredState) -> bool:
+    """Return whether a state has no record, operator's decision, or found or learned endpoint."""
+    checkpoint = state.checkpoint
+    has_content = checkpoint.owned or checkpoint.found or checkpoint.ways
+    return not has_content and state.operator == OperatorState()
+
+
+async def take_backup(
+    node: RaftNode, machine: DecisionMachine, execute: Execute, clock: Clock
+) -> Backup:
+    """Return this member's replicated state as a state file, and whether it may be stale.
+
+    ``execute`` runs a Raft command at the leader. Raises `CommandRefused` if the state is empty, so
+    that it cannot replace a good backup."""
+    stale = await _why_stale(node, execute)
+    if is_empty(machine.state):
+        why = f" ({stale}); use another member" if stale else ": the cluster has stored nothing yet"
+        raise CommandRefused(
+            f"no snapshot was taken: {node.member.id} has no records or overrides{why}"
+        )
+    saved = Saved(machine.state, saved_wall=clock.now().wall, guard_wall=machine.composed_wall)
+    return Backup(state_codec.to_bytes(saved), stale)
+
+
+async def _why_stale(node: RaftNode, execute: Execute) -> str | None:
+    """Wait until this member has applied all that was acknowledged, or return why it has not.
+
+    A barrier is committed after everything before it, and the leaders of all releases know it."""
+    why = f"no leader with a quorum responded within {CONFIRM_S_MAX:g} s"
+    with trio.move_on_after(CONFIRM_S_MAX):
+        try:
+            reply = await execute(ClusterCommand("barrier", (), "snapshot save"))
+        except CommandRefused as refused:
+            return str(refused).rstrip(".")
+        index = reply.values["index"]
+        assert isinstance(index, int)
+        why = f"{node.member.id} did not catch up with the leader within {CONFIRM_S_MAX:g} s"
+        while node.member.applied < index:
+            await node.wait_event()
+        return None
+    return why

@@ -1,0 +1,156 @@
+"""Notices that the state directory has lost its content, and writes the state again.
+
+A running instance has the whole state in memory, so it would otherwise work on with files that no
+restart will find (`safety.md` 3.12). Once a second the lock and the state files are compared with
+what this process left:
+
+- Removed, moved or replaced: lock the directory again and rewrite the state. A file that was put
+  there is kept beside it.
+- Not writable, or its file system is unmounted: raise a critical alert, refuse operators' commands,
+  and try again.
+- Locked by another process: likewise, and stop writing to DNS. If that process stores a state of
+  its own, this one stays out until it is restarted.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Protocol
+
+import trio
+
+from dnslb.election.state_directory import StateDirectory
+from dnslb.election.surroundings import Note
+from dnslb.errors import CommandRefused, LocalError
+from dnslb.model.lease import Lease
+from dnslb.ports import Alerts, Elector, PublishLease
+
+CHECK_EVERY_S = 1.0
+STATE_DIRECTORY = "state-directory"
+"""The kind of the alert."""
+
+
+class StateFiles(Protocol):
+    """The files of a state store."""
+
+    async def is_in_place(self) -> bool:
+        """Return whether a restart would find the lock and the state as this process left them."""
+
+    async def is_replaced(self) -> bool:
+        """Return whether the path has a file with other content than this process stored."""
+
+    async def rewrite(self) -> Path | None:
+        """Store the whole state again if the files lack it. Raises `LocalError`.
+
+        Returns where the file that was found at the path is kept, if there was one."""
+
+
+class StoreWatch:
+    """Keeps the state of this process in its directory.
+
+    ``restart_advice``: what the operator must do about the state if dnslb has to be restarted."""
+
+    def __init__(
+        self,
+        directory: StateDirectory,
+        files: StateFiles,
+        alerts: Alerts,
+        note: Note,
+        restart_advice: str,
+    ) -> None:
+        self._directory = directory
+        self._files = files
+        self._alerts = alerts
+        self._note = note
+        self._restart_advice = restart_advice
+        self._turn = trio.Lock()
+        self._problem: str | None = None
+        self._is_given_up = False
+        self.is_taken = False
+        """Whether another process has the directory, so that this one must not write to DNS."""
+        self.on_change = lambda: None
+        """Called when `is_taken` has changed."""
+
+    async def run(self) -> None:
+        """Check the directory until cancelled."""
+        while True:
+            await trio.sleep(CHECK_EVERY_S)
+            await self.check()
+
+    async def require_durable(self) -> None:
+        """Raise `CommandRefused` unless a restart would find what is stored next."""
+        await self.check()
+        if self._problem is not None:
+            raise CommandRefused(f"not done, nothing was changed: {self._problem}")
+
+    async def check(self) -> None:
+        """Check the directory now, and repair it if necessary."""
+        async with self._turn:
+            if self._is_given_up or (self._problem is None and await self._files.is_in_place()):
+                return
+            try:
+                await self._repair()
+            except LocalError as error:
+                self._set_taken(self.is_taken or error.in_use)
+                self._report(error)
+
+    async def _repair(self) -> None:
+        path = self._directory.path
+        if self.is_taken and await self._files.is_replaced():
+            self._is_given_up = True
+            raise LocalError("That process has stored its own state there.", in_use=True)
+        await trio.to_thread.run_sync(self._directory.lock_again)
+        kept = await self._files.rewrite()
+        self._problem = None
+        self._alerts.clear(STATE_DIRECTORY)
+        self._set_taken(False)
+        text = (
+            f"files in the state directory {path} were removed or replaced while dnslb was "
+            "running; it holds the lock and the current state again"
+        )
+        if kept is not None:
+            text += f". The file that was found there is kept as {kept}"
+        self._note("state-store", text)
+
+    def _set_taken(self, is_taken: bool) -> None:
+        if is_taken != self.is_taken:
+            self.is_taken = is_taken
+            self.on_change()
+
+    def _report(self, error: LocalError) -> None:
+        path = self._directory.path
+        if self.is_taken:
+            what = "and another process took it, so this instance has stopped writing to DNS"
+            step = "stop one of the two"
+        else:
+            what = "and the state cannot be written there, so a restart would lose it"
+            step = f"make {path} available and writable again; dnslb then rewrites the state"
+        if self._is_given_up:
+            step += "; this one writes again only after a restart"
+        self._problem = f"the state directory {path} was removed or replaced {what}. {error}"
+        step += f". If you stop this instance before that, {self._restart_advice}"
+        self._alerts.put("critical", STATE_DIRECTORY, str(path), self._problem, step)
+
+
+class WatchedElector:
+    """Implements `dnslb.ports.Elector`: withholds the lease while the directory is taken."""
+
+    def __init__(self, elector: Elector, watch: StoreWatch) -> None:
+        self._elector = elector
+        self._watch = watch
+
+    async def run(self, publish_lease: PublishLease) -> None:
+        granted: Lease | None = None
+
+        def publish(lease: Lease | None) -> None:
+            nonlocal granted
+            granted = lease
+            publish_lease(None if self._watch.is_taken else lease)
+
+        # The other process may have written to DNS meanwhile, so this is no clean start.
+        self._watch.on_change = lambda: publish(granted and replace(granted, clean_start=False))
+        await self._elector.run(publish)
+
+    async def resign(self, reason: str) -> None:
+        await self._elector.resign(reason)

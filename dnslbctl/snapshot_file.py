@@ -1,0 +1,58 @@
+"""Writes the file of `dnslbctl raft snapshot save` without ever harming the previous one."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import tempfile
+from collections.abc import Mapping
+
+from dnslbctl.client import Failed
+
+_LISTS = ("owned", "overrides", "pauses", "approvals", "dropped", "deletions")
+
+
+def save(path: str, response: Mapping[str, object]) -> str | None:
+    """Replace the file by the snapshot in a response, and return why it may be stale, if so.
+
+    Raises `Failed`, and then leaves the file as it was."""
+    text, stale = response.get("snapshot"), response.get("stale")
+    try:
+        content = json.loads(str(text))["content"]
+        has_content = any(content[key] for key in _LISTS)
+    except (ValueError, KeyError, TypeError) as error:
+        raise Failed(f"the response is not a snapshot; {path} is unchanged") from error
+    if "stale" not in response:
+        # Releases before 0.4.0 hand out whatever the member has.
+        if not has_content:
+            raise Failed(
+                f"the member has no records or overrides; use another member. {path} is unchanged"
+            )
+        stale = "this member's release cannot tell whether it is up to date"
+    try:
+        _replace(path, str(text).encode())
+    except OSError as error:
+        raise Failed(f"{path}: {error.strerror}; no snapshot was saved") from error
+    return None if stale is None else str(stale)
+
+
+def _replace(path: str, data: bytes) -> None:
+    directory, name = os.path.split(os.path.abspath(path))
+    descriptor, part = tempfile.mkstemp(prefix=f".{name}.", suffix=".part", dir=directory)
+    try:
+        with open(descriptor, "wb") as file:
+            file.write(data)
+            file.flush()
+            os.fsync(file.fileno())
+        os.replace(part, path)
+    except BaseException:
+        os.unlink(part)
+        raise
+    # Not every directory can be synced. A power cut then leaves the old file or the new one.
+    with contextlib.suppress(OSError):
+        parent = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            os.fsync(parent)
+        finally:
+            os.close(parent)

@@ -1,0 +1,50 @@
+"""`dnslbctl raft snapshot save` never replaces a good file by a useless one."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+import pytest
+
+from dnslbctl.client import Failed
+from tests.build.ctl import snapshot_file
+from tests.build.election import Saved, to_bytes
+from tests.build.model import Pause, SetPause, StoredState
+
+EMPTY = to_bytes(Saved()).decode()
+PAUSED = to_bytes(Saved(StoredState().apply(SetPause(Pause("", "why", "kim", 1.0))))).decode()
+
+
+@pytest.fixture
+def file(tmp_path: Path) -> Path:
+    (tmp_path / "backup").write_text("good")
+    return tmp_path / "backup"
+
+
+@pytest.mark.parametrize("stale", [None, "no leader is known"])
+def test_file_is_replaced_and_staleness_is_returned(file: Path, stale: str | None) -> None:
+    assert snapshot_file.save(str(file), {"snapshot": PAUSED, "stale": stale}) == stale
+    assert (file.read_text(), os.listdir(file.parent)) == (PAUSED, ["backup"])
+
+
+def test_snapshot_of_an_older_release_may_be_stale(file: Path) -> None:
+    assert snapshot_file.save(str(file), {"snapshot": PAUSED})
+
+
+@pytest.mark.parametrize("text", [EMPTY, "", PAUSED[:-20], None])
+def test_empty_or_damaged_snapshot_is_refused(file: Path, text: str | None) -> None:
+    with pytest.raises(Failed, match="is unchanged"):
+        snapshot_file.save(str(file), {"snapshot": text})
+    assert file.read_text() == "good"
+
+
+def test_full_disk_leaves_only_the_old_file(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(descriptor: int) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(os, "fsync", fail)
+    with pytest.raises(Failed, match="No space left"):
+        snapshot_file.save(str(file), {"snapshot": PAUSED, "stale": None})
+    assert (file.read_text(), os.listdir(file.parent)) == ("good", ["backup"])
