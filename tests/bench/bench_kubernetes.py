@@ -2,8 +2,8 @@
 
 Run: ``python tests/bench/bench_kubernetes.py [rounds]``. Reported, not asserted. Goals: after
 kill -9 within the lease duration + 1 s, after SIGTERM within 1 s, each from the signal to the log
-line by which the heir may write; ready within 0.5 s. The API server is the tests' double, on this
-machine; beside the take-over stands what a bare call to it takes.
+line by which the heir may write; ready within 0.5 s. Needs kube-apiserver and etcd on the PATH.
+The time of a bare request to the API server is shown for comparison.
 """
 
 from __future__ import annotations
@@ -23,7 +23,9 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 
-from tests.system.kubernetes_stage import DEADLINE_S, LEASE_S, RETRY_S, Fleet
+from tests.system.kube_apiserver import KubeApiServer
+from tests.system.kube_namespace import Namespace
+from tests.system.kubernetes_stage import DEADLINE_S, LEASE_S, RETRY_S, Fleet, Server
 from tests.system.ports import free_port
 from tests.system.stage import CLI
 
@@ -153,7 +155,10 @@ def main() -> None:
             "ns IN A 127.0.0.1\n"
         )
         publisher = f'provider = "file"\nfile-dir = "{files}"\nfile-shared = true\n'
-        fleet = Fleet(directory, publisher=publisher)
+        api = KubeApiServer(directory / "api")
+        api.wait_ready()
+        kube = Namespace(api, api.client(api.admin_token), directory)
+        fleet = Fleet(directory, Server(kube), publisher=publisher)
         try:
             starts(directory, fleet)
             fleet.start(*fleet.replicas)
@@ -163,7 +168,7 @@ def main() -> None:
                 began = time.monotonic()
                 assert fleet.server.lease() is not None
                 calls.append(time.monotonic() - began)
-            show("a bare read of the Lease, TLS and all", calls)
+            show("a bare read of the Lease", calls)
             print(json.dumps({"lease": LEASE_S, "deadline": DEADLINE_S, "retry": RETRY_S}))
             show(
                 "kill -9 of the holder, until another may write",
@@ -176,6 +181,7 @@ def main() -> None:
             idle(fleet)
         finally:
             fleet.close()
+            api.stop()
 
 
 if __name__ == "__main__":

@@ -1,9 +1,10 @@
-"""The client against the double: every call, and every way in which one fails."""
+"""The client: every call against a real API server, and injected faults against the double."""
 
 from __future__ import annotations
 
 import itertools
 import json
+from contextlib import aclosing
 from pathlib import Path
 
 import pytest
@@ -17,12 +18,13 @@ from dnslb.errors import (
     KubernetesThrottled,
     KubernetesUnknown,
 )
-from tests.build.kubernetes import Kind, KubernetesObject, Payload
-from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES
+from tests.build.kubernetes import Kind, KubernetesClient, KubernetesObject, Payload, connector
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import serving
 from tests.doubles.kubernetes_api.terms import Fault
 from tests.doubles.pki import Authority
+from tests.election.kubernetes_real import real_client
+from tests.system.kube_namespace import Namespace
 
 SPEC: Payload = {
     "holderIdentity": "a_1",
@@ -35,9 +37,8 @@ SPEC: Payload = {
 # --------------------------------------------------------------------------------- every call
 
 
-async def test_a_lease_is_made_read_and_replaced_word_for_word(tmp_path: Path) -> None:
-    async with serving(tmp_path) as world:
-        client = world.client()
+async def test_a_lease_is_made_read_and_replaced_word_for_word(kube: Namespace) -> None:
+    async with real_client(kube) as client:
         assert await client.read(Kind.LEASE, NAME) is None
         made = await client.create(Kind.LEASE, NAME, SPEC)
         assert made.payload == SPEC
@@ -50,27 +51,24 @@ async def test_a_lease_is_made_read_and_replaced_word_for_word(tmp_path: Path) -
         assert await client.read(Kind.LEASE, NAME) == replaced
 
 
-async def test_a_config_map_holds_texts(tmp_path: Path) -> None:
-    async with serving(tmp_path) as world:
-        client = world.client()
+async def test_a_config_map_holds_texts(kube: Namespace) -> None:
+    async with real_client(kube) as client:
         text = json.dumps({"ü": "\n\x7f"}) * 1000
         made = await client.create(Kind.CONFIG_MAP, NAME, {"state": text})
         assert made.payload == {"state": text}
         assert (await client.replace(made, {"state": "x"})).payload == {"state": "x"}
 
 
-async def test_what_others_added_to_an_object_stays(tmp_path: Path) -> None:
-    async with serving(tmp_path) as world:
-        client = world.client()
+async def test_what_others_added_to_an_object_stays(kube: Namespace) -> None:
+    async with real_client(kube) as client:
         await client.create(Kind.CONFIG_MAP, NAME, {"state": "x"})
-        document = world.api.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
-        document["binaryData"] = {"other": "AAAA"}
-        document["metadata"]["labels"] = {"team": "dns"}
-        world.api.objects.replace(CONFIG_MAPS, NAMESPACE, NAME, document, 0)
+        kube.patch(
+            "ConfigMap", NAME, binaryData={"other": "AAAA"}, metadata={"labels": {"team": "dns"}}
+        )
         found = await client.read(Kind.CONFIG_MAP, NAME)
         assert found is not None
         await client.replace(found, {"state": "y"})
-        stored = world.api.objects.get(CONFIG_MAPS, NAMESPACE, NAME)
+        stored = kube.get("ConfigMap", NAME)
         assert stored["metadata"]["labels"]["team"] == "dns"
         assert (stored["binaryData"], stored["data"]) == ({"other": "AAAA"}, {"state": "y"})
 
@@ -78,12 +76,11 @@ async def test_what_others_added_to_an_object_stays(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------------ compare and set
 
 
-async def test_only_the_version_that_was_read_is_replaced(tmp_path: Path) -> None:
-    async with serving(tmp_path) as world:
-        client = world.client()
+async def test_only_the_version_that_was_read_is_replaced(kube: Namespace) -> None:
+    async with real_client(kube) as client:
         made = await client.create(Kind.LEASE, NAME, SPEC)
         await client.replace(made, {**SPEC, "leaseTransitions": 4})
-        with pytest.raises(KubernetesConflict, match="answered 409 to the update of Lease dns/"):
+        with pytest.raises(KubernetesConflict, match=f"409 to the update of Lease {kube.name}/"):
             await client.replace(made, SPEC)
         with pytest.raises(KubernetesConflict, match="already exists"):
             await client.create(Kind.LEASE, NAME, SPEC)
@@ -91,16 +88,15 @@ async def test_only_the_version_that_was_read_is_replaced(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("kind", list(Kind))
 async def test_an_object_that_is_gone_or_made_anew_is_not_replaced(
-    tmp_path: Path, kind: Kind
+    kube: Namespace, kind: Kind
 ) -> None:
-    resource = {Kind.LEASE: LEASES, Kind.CONFIG_MAP: CONFIG_MAPS}[kind]
-    async with serving(tmp_path) as world:
-        client = world.client()
+    kind_name = {Kind.LEASE: "Lease", Kind.CONFIG_MAP: "ConfigMap"}[kind]
+    async with real_client(kube) as client:
         made = await client.create(kind, NAME, {})
-        world.api.objects.delete(resource, NAMESPACE, NAME)
+        kube.delete(kind_name, NAME)
         with pytest.raises(KubernetesConflict):
             await client.replace(made, {})
-        assert (resource.name, NAMESPACE, NAME) not in world.api.objects.stored
+        assert kube.get(kind_name, NAME) is None
         anew = await client.create(kind, NAME, {})
         stale = KubernetesObject(kind, NAME, made.uid, anew.resource_version, {}, {})
         with pytest.raises(KubernetesConflict, match="UID"):
@@ -179,25 +175,24 @@ async def test_another_authority_is_not_believed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("verb", "kind"), [("get", Kind.LEASE), ("create", Kind.CONFIG_MAP)])
-async def test_a_missing_right_is_named(tmp_path: Path, verb: str, kind: Kind) -> None:
-    async with serving(tmp_path) as world:
-        config = world.place.with_token("b", user="someone", rules=())
-        client = world.client(config)
+async def test_a_missing_right_is_named(kube: Namespace, verb: str, kind: Kind) -> None:
+    async with real_client(kube, rules=[]) as client:
         with pytest.raises(KubernetesRefusal) as caught:
             await (client.read(kind, NAME) if verb == "get" else client.create(kind, NAME, {}))
         said = str(caught.value)
-        assert f'User "someone" cannot {verb} resource' in said
-        assert f"The Role of dnslb in namespace dns has to allow {verb}" in said
+        assert f'{kube.name}:dnslb" cannot {verb} resource' in said
+        assert f"The Role of dnslb in namespace {kube.name} has to allow {verb}" in said
         # The Role is for one name, which nobody can be given who creates.
-        assert (f"/{NAME} -n dns" in said) == (verb == "get")
-        assert "token-of" not in said
+        assert (f"/{NAME} -n {kube.name}" in said) == (verb == "get")
+        assert (kube.directory / "dnslb.token").read_text() not in said
 
 
-async def test_a_namespace_that_is_not_there_is_no_absent_lease(tmp_path: Path) -> None:
-    async with serving(tmp_path) as world:
-        world.api.objects.namespaces.clear()
-        with pytest.raises(KubernetesRefusal, match="There is no namespace dns there"):
-            await world.client().create(Kind.LEASE, NAME, SPEC)
+async def test_a_namespace_that_is_not_there_is_no_absent_lease(kube: Namespace) -> None:
+    """Only an account with cluster-wide permissions gets this far."""
+    path = kube.server.write_kubeconfig(kube.directory / "admin", kube.server.admin_token, "absent")
+    async with aclosing(KubernetesClient("absent", connector(path))) as client:
+        with pytest.raises(KubernetesRefusal, match="There is no namespace absent there"):
+            await client.create(Kind.LEASE, NAME, SPEC)
 
 
 @pytest.mark.parametrize("body", [b"404 page not found\n", b'{"kind":"Status","code":404}', b""])
@@ -208,12 +203,12 @@ async def test_another_404_is_no_absent_lease(tmp_path: Path, body: bytes) -> No
             await world.client().read(Kind.LEASE, NAME)
 
 
-async def test_a_config_map_that_is_too_large_is_refused(tmp_path: Path) -> None:
-    async with serving(tmp_path) as world:
-        with pytest.raises(KubernetesRefusal, match="at most 1048576 bytes"):
-            await world.client().create(Kind.CONFIG_MAP, NAME, {"state": "x" * 1024 * 1025})
+async def test_a_config_map_that_is_too_large_is_refused(kube: Namespace) -> None:
+    async with real_client(kube) as client:
+        with pytest.raises(KubernetesRefusal, match=r"Too long: .* 1048576 bytes"):
+            await client.create(Kind.CONFIG_MAP, NAME, {"state": "x" * 1024 * 1025})
         with pytest.raises(KubernetesRefusal, match="answered 413"):
-            await world.client().create(Kind.CONFIG_MAP, NAME, {"state": "x" * 4 * 1024 * 1024})
+            await client.create(Kind.CONFIG_MAP, NAME, {"state": "x" * 4 * 1024 * 1024})
 
 
 def lease(**said: object) -> bytes:

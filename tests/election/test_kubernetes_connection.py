@@ -17,8 +17,10 @@ from tests.build.kubernetes import CALLS_MAX, CancellableCall, Kind, KubernetesC
 from tests.build.net import boot_s
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE, USER, Place
 from tests.doubles.kubernetes_api.serving import World, idle, serving
-from tests.doubles.kubernetes_api.terms import Fault, Rule, least_rules
+from tests.doubles.kubernetes_api.terms import Fault
+from tests.election.kubernetes_real import real_client
 from tests.net.certificates import Authority
+from tests.system.kube_namespace import Namespace, shipped_rules
 
 SECRET = "c2VjcmV0-very-secret"
 
@@ -92,7 +94,6 @@ async def test_a_client_certificate(tmp_path: Path) -> None:
         files = world.place.authority.issue("dns", common_name="robot")
         assert files.cert is not None
         assert files.key is not None
-        world.api.rules["robot"] = least_rules(NAME)
         inline = {
             "client-certificate-data": base64.b64encode(files.cert.read_bytes()).decode(),
             "client-key-data": base64.b64encode(files.key.read_bytes()).decode(),
@@ -106,7 +107,7 @@ async def test_a_client_certificate(tmp_path: Path) -> None:
 
 async def test_a_plug_in_gives_the_token(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
-        world.api.allow("of-the-plug-in", "robot", *least_rules(NAME))
+        world.api.allow("of-the-plug-in", "robot")
         credential = {
             "apiVersion": "client.authentication.k8s.io/v1",
             "kind": "ExecCredential",
@@ -137,7 +138,7 @@ async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
     context.load_cert_chain(files.cert, files.key)
     monkeypatch.setattr(Place, "tls", lambda place: context)
     async with serving(tmp_path) as world:
-        world.api.allow("t", USER, *least_rules(NAME))
+        world.api.allow("t", USER)
         server = f"https://localhost:{world.place.port}"
         client = world.client(
             world.place.kubeconfig("eks", {"token": "t"}, ca=files.ca, server=server)
@@ -273,28 +274,25 @@ def test_what_an_errand_holds_is_let_go_of_once_whoever_comes_first() -> None:
 # -------------------------------------------------------------------------------- least rights
 
 
-async def test_the_rights_that_are_listed_are_enough_and_each_is_needed(tmp_path: Path) -> None:
-    """As the header of `dnslb.election.kubernetes.api_server` lists them."""
+@pytest.mark.parametrize("resource", ["leases", "configmaps"])
+@pytest.mark.parametrize("verb", ["create", "update", "get", "list", "watch"])
+async def test_each_permission_of_the_role_is_needed(
+    kube: Namespace, resource: str, verb: str
+) -> None:
+    kind = Kind.LEASE if resource == "leases" else Kind.CONFIG_MAP
 
     async def everything(client: KubernetesClient) -> None:
-        for kind in Kind:
-            made = await client.create(kind, NAME, {})
-            await client.replace(made, {})
-            await client.read(kind, NAME)
-            async with client.watch(kind, NAME) as changes:
-                await anext(changes)
-                with trio.move_on_after(0.1):
-                    await anext(changes)
+        await client.replace(await client.create(kind, NAME, {}), {})
+        await client.read(kind, NAME)
+        async with client.watch(kind, NAME) as changes:
+            await anext(changes)
+            await anext(changes)
 
-    async with serving(tmp_path) as world:
-        await everything(world.client())
-        for at, rule in enumerate(least_rules(NAME)):
-            for verb in rule.verbs:
-                rest = tuple(other for other in rule.verbs if other != verb)
-                rules = [*least_rules(NAME)]
-                rules[at] = Rule(rule.resources, rest, rule.names)
-                world.api.objects.stored.clear()
-                name = f"less-{verb}"
-                config = world.place.with_token(name, user=name, rules=tuple(rules))
-                with pytest.raises(KubernetesRefusal, match=f"has to allow {verb} of leases"):
-                    await everything(world.client(config))
+    reduced = [
+        {**rule, "verbs": [other for other in rule["verbs"] if other != verb]}
+        for rule in shipped_rules()
+        if rule["verbs"] != [verb]
+    ]
+    async with real_client(kube, reduced) as client:
+        with pytest.raises(KubernetesRefusal, match=f"has to allow {verb} of {resource}"):
+            await everything(client)

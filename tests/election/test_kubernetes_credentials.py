@@ -13,7 +13,6 @@ from dnslb.errors import ConfigError, KubernetesRefusal
 from tests.build.kubernetes import Kind, KubernetesClient, captured_root_log, connector
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, serving
-from tests.doubles.kubernetes_api.terms import least_rules
 
 SECRET = "c2VjcmV0-very-secret"
 API = "client.authentication.k8s.io/v1"
@@ -99,7 +98,6 @@ async def test_a_token_beside_a_failing_plug_in_is_used_with_a_warning(
 ) -> None:
     async with serving(tmp_path) as world:
         files = world.place.authority.issue("dns", common_name="robot")
-        world.api.rules["robot"] = least_rules(NAME)
         by_path = {"client-certificate": str(files.cert), "client-key": str(files.key)}
         client = world.client(world.place.kubeconfig("both", plug_in("/nope/aws") | by_path))
         assert await client.read(Kind.LEASE, NAME) is None
@@ -110,7 +108,7 @@ async def test_a_token_beside_a_failing_plug_in_is_used_with_a_warning(
 
 async def expiring(world: World, directory: Path) -> tuple[KubernetesClient, Path]:
     """Its token has expired already, so the plug-in is asked for each request."""
-    world.api.allow("first", "robot", *least_rules(NAME))
+    world.api.allow("first", "robot")
     answer = directory / "credential.json"
     expired = datetime.now(UTC) - timedelta(days=1)
     credential(answer, token="first", expirationTimestamp=expired.strftime("%Y-%m-%dT%H:%M:%SZ"))
@@ -141,7 +139,7 @@ async def test_a_plug_in_that_fails_later_is_an_error_in_a_sentence(
             assert caught.value.status is None
         assert SECRET not in caplog.text + str(caught.value)
         # Put right, it goes on by itself.
-        world.api.allow("first", "robot", *least_rules(NAME))
+        world.api.allow("first", "robot")
         answer.write_text(kept)
         assert await client.read(Kind.LEASE, NAME) is None
 
@@ -149,7 +147,7 @@ async def test_a_plug_in_that_fails_later_is_an_error_in_a_sentence(
 async def test_a_renewal_that_raises_is_an_error_in_a_sentence(tmp_path: Path) -> None:
     """The way of `auth-provider`: what goes wrong there is raised, not logged."""
     async with serving(tmp_path) as world:
-        world.api.allow("first", "robot", *least_rules(NAME))
+        world.api.allow("first", "robot")
         answer = tmp_path / "token.json"
         held = {"access_token": "first", "token_expiry": "2001-01-01T00:00:00Z"}
         answer.write_text(json.dumps({"credential": held}))

@@ -7,12 +7,14 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.errors import KubernetesNonsense, KubernetesRefusal, KubernetesTemporary
+from dnslb.errors import KubernetesNonsense, KubernetesTemporary
 from tests.build.kubernetes import WATCHES_MAX, Changes, Kind, KubernetesObject
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Resource
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, serving
-from tests.doubles.kubernetes_api.terms import Fault, Rule
+from tests.doubles.kubernetes_api.terms import Fault
+from tests.election.kubernetes_real import real_client
+from tests.system.kube_namespace import Namespace
 
 
 def put(world: World, resource: Resource, **said: object) -> None:
@@ -43,33 +45,30 @@ def requests(world: World) -> list[str]:
     return [seen.verb for seen in world.api.seen]
 
 
-async def test_it_begins_with_what_is_there_and_tells_each_change(tmp_path: Path) -> None:
-    async with serving(tmp_path) as world:
-        async with world.client().watch(Kind.LEASE, NAME) as changes:
-            assert await anext(changes) is None
-            put(world, LEASES, leaseTransitions=1)
-            made = await anext(changes)
-            assert isinstance(made, KubernetesObject)
-            assert made.payload == {"leaseTransitions": 1}
-            put(world, LEASES, leaseTransitions=2)
-            changed = await anext(changes)
-            assert changed is not None
-            assert (changed.uid, changed.payload) == (made.uid, {"leaseTransitions": 2})
-            world.api.objects.delete(LEASES, NAMESPACE, NAME)
-            assert await anext(changes) is None
-        assert requests(world) == ["list", "watch"]
+async def test_it_begins_with_what_is_there_and_tells_each_change(kube: Namespace) -> None:
+    async with real_client(kube) as client, client.watch(Kind.LEASE, NAME) as changes:
+        assert await anext(changes) is None
+        kube.create("Lease", NAME, spec={"leaseTransitions": 1})
+        made = await anext(changes)
+        assert isinstance(made, KubernetesObject)
+        assert made.payload == {"leaseTransitions": 1}
+        kube.patch("Lease", NAME, spec={"leaseTransitions": 2})
+        changed = await anext(changes)
+        assert changed is not None
+        assert (changed.uid, changed.payload) == (made.uid, {"leaseTransitions": 2})
+        kube.delete("Lease", NAME)
+        assert await anext(changes) is None
 
 
-async def test_another_object_is_not_told_of(tmp_path: Path) -> None:
-    async with serving(tmp_path) as world:
-        put(world, CONFIG_MAPS, state="x")
-        other = {"kind": "ConfigMap", "apiVersion": "v1", "metadata": {"name": "other"}}
-        async with world.client().watch(Kind.CONFIG_MAP, NAME) as changes:
+async def test_another_object_is_not_told_of(kube: Namespace) -> None:
+    async with real_client(kube) as client:
+        kube.create("ConfigMap", NAME, data={"state": "x"})
+        async with client.watch(Kind.CONFIG_MAP, NAME) as changes:
             first = await anext(changes)
             assert first is not None
             assert first.payload == {"state": "x"}
-            world.api.objects.create(CONFIG_MAPS, NAMESPACE, other, 0)
-            put(world, CONFIG_MAPS, state="y")
+            kube.create("ConfigMap", "other")
+            kube.patch("ConfigMap", NAME, data={"state": "y"})
             second = await anext(changes)
             assert second is not None
             assert second.payload == {"state": "y"}
@@ -174,17 +173,6 @@ async def following_in_vain(world: World, changes: Changes) -> None:
         nursery.start_soon(gone)
         with pytest.raises(KubernetesTemporary):
             await anext(changes)
-
-
-@pytest.mark.parametrize("verb", ["list", "watch"])
-async def test_a_missing_right_ends_it(tmp_path: Path, verb: str) -> None:
-    async with serving(tmp_path) as world:
-        verbs = tuple({"get", "list", "watch"} - {verb})
-        config = world.place.with_token("b", user="b", rules=(Rule(("leases",), verbs, (NAME,)),))
-        async with world.client(config).watch(Kind.LEASE, NAME) as changes:
-            with pytest.raises(KubernetesRefusal, match=f"has to allow {verb} of leases"):
-                async for _ in changes:
-                    pass
 
 
 async def test_lines_that_cannot_be_read_list_again(tmp_path: Path) -> None:

@@ -1,7 +1,6 @@
-"""Real replicas that compete for a Lease: daemons on loopback, and the double of an API server.
+"""Real replicas that compete for a Lease: daemons on loopback, and a real API server.
 
-The double is a process of its own, so that it can stand still as one that is away does; each
-replica has its built-in agent alone.
+Each replica has only its built-in agent.
 """
 
 from __future__ import annotations
@@ -11,65 +10,87 @@ import signal
 import ssl
 import subprocess
 import sys
-import urllib.request
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+import httpx
 import pytest
 
 from dnslbctl.client import Client, Failed
 from tests.doubles.kubernetes_api.terms import Framing
 from tests.patience import PATIENCE_S
 from tests.system.daemons import Process, ctl
-from tests.system.ports import free_port
+from tests.system.kube_namespace import Namespace, shipped_rules
+from tests.system.ports import HOST, free_port
 from tests.system.stage import Endpoint
+from tests.system.tcp_relay import TcpRelay
 from tests.system.waiting import leading, wait_for
 
 LEASE_S, DEADLINE_S, RETRY_S = 6, 4.0, 0.5
 
 
 class Server:
-    """The API server, with a kubeconfig for each of ``names``."""
+    """The real API server behind a relay, so that one test can make it hang or go away."""
 
-    def __init__(self, directory: Path, *names: str, framing: Framing = "kept") -> None:
-        self.directory = directory
-        options = ["--framing", framing, str(directory), *names]
-        command = [sys.executable, "-m", "tests.doubles.kubernetes_api", *options]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        assert self.process.stdout is not None
-        self.url = json.loads(self.process.stdout.readline())["url"]
-        self._token = (directory / f"{names[0]}.token").read_text()
-        self._trust = ssl.create_default_context(cafile=next(directory.rglob("ca.*")))
+    def __init__(self, kube: Namespace) -> None:
+        self.namespace = kube.name
+        self._kube = kube
+        self._relay = TcpRelay(kube.server.port)
 
     def kubeconfig(self, name: str) -> Path:
-        return self.directory / f"{name}.kubeconfig"
+        """Return the kubeconfig of a replica, which has a service account of the same name."""
+        kube, url = self._kube, f"https://{HOST}:{self._relay.port}"
+        path = kube.directory / f"{name}.kubeconfig"
+        if not path.exists():
+            kube.grant(shipped_rules(), name)
+            kube.server.write_kubeconfig(path, kube.token(name), kube.name, url)
+        return path
 
     def lease(self) -> Any:
-        """Its spec, or None while there is none."""
-        path = "/apis/coordination.k8s.io/v1/namespaces/dns/leases/dnslb"
-        request = urllib.request.Request(
-            self.url + path, headers={"Authorization": f"Bearer {self._token}"}
-        )
-        try:
-            with urllib.request.urlopen(request, timeout=PATIENCE_S, context=self._trust) as answer:
-                return json.load(answer)["spec"]
-        except urllib.error.HTTPError as error:
-            error.close()
-            return None
+        """Return the Lease's spec, or None while there is no Lease."""
+        return (self._kube.get("Lease", "dnslb") or {}).get("spec")
 
     def stand_still(self) -> None:
-        self.process.send_signal(signal.SIGSTOP)
+        self._relay.pause()
 
     def go_on(self) -> None:
-        self.process.send_signal(signal.SIGCONT)
+        self._relay.resume()
 
     def close(self) -> None:
-        self.process.kill()
-        self.process.wait()
-        assert self.process.stdout is not None
-        self.process.stdout.close()
+        self._relay.close()
+
+
+class DoubleServer:
+    """The double as a process, for HTTP framing that the real server does not produce."""
+
+    namespace = "dns"
+
+    def __init__(self, directory: Path, framing: Framing) -> None:
+        self._directory = directory
+        options = ["--framing", framing, str(directory)]
+        command = [sys.executable, "-m", "tests.doubles.kubernetes_api", *options]
+        self._process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        assert self._process.stdout is not None
+        self._url = json.loads(self._process.stdout.readline())["url"]
+
+    def kubeconfig(self, name: str) -> Path:
+        return self._directory / "dnslb.kubeconfig"
+
+    def lease(self) -> Any:
+        response = httpx.get(
+            f"{self._url}/apis/coordination.k8s.io/v1/namespaces/dns/leases/dnslb",
+            headers={"Authorization": f"Bearer {(self._directory / 'dnslb.token').read_text()}"},
+            verify=ssl.create_default_context(cafile=next(self._directory.rglob("ca.*"))),
+            trust_env=False,
+            timeout=PATIENCE_S,
+        )
+        return response.json().get("spec")
+
+    def close(self) -> None:
+        self._process.kill()
+        self._process.communicate()
 
 
 class Replica:
@@ -86,23 +107,21 @@ class Replica:
 
 class Fleet:
     """``publisher``: top-level keys that name a provider, with the name of the replica in place of
-    {member}; ``more``: of all replicas; ``others``: who else has a token at the API server, and the
-    rights of a replica."""
+    {member}; ``more``: of all replicas."""
 
     def __init__(
         self,
         directory: Path,
+        server: Server | DoubleServer,
         *,
         publisher: str,
         endpoints: int = 2,
         size: int = 2,
         more: str = "",
-        others: tuple[str, ...] = (),
-        framing: Framing = "kept",
     ) -> None:
         self.directory, self.publisher, self.more = directory, publisher, more
         names = [f"r{i}" for i in range(1, size + 1)]
-        self.server = Server(directory / "api", *names, *others, framing=framing)
+        self.server = server
         self.endpoints = [Endpoint() for _ in range(endpoints)]
         self.replicas = {name: Replica(directory, name) for name in names}
 
@@ -118,7 +137,8 @@ class Fleet:
         path.write_text(
             f'election = "k8s"\ninstance-identifier = "{replica.name}"\n'
             f'k8s-kubeconfig = "{self.server.kubeconfig(replica.name)}"\n'
-            f'k8s-lock-namespace = "dns"\nk8s-lease-duration = {LEASE_S}\n'
+            f'k8s-lock-namespace = "{self.server.namespace}"\n'
+            f"k8s-lease-duration = {LEASE_S}\n"
             f"k8s-renew-deadline = {DEADLINE_S}\nk8s-retry-period = {RETRY_S}\n"
             f'control-socket = "{replica.socket}"\nverify-servers = "off"\nport = {free_port()}\n'
             f"zone-sync-interval-upload = 0.05\n"
@@ -197,14 +217,15 @@ class Fleet:
 
 
 @pytest.fixture
-def make_fleet(tmp_path: Path) -> Iterator[Callable[..., Fleet]]:
+def make_fleet(kube: Namespace, tmp_path: Path) -> Iterator[Callable[..., Fleet]]:
     """Makes fleets, and ends them all with the test."""
     made: list[Fleet] = []
 
-    def make(**more: Any) -> Fleet:
+    def make(framing: Framing | None = None, **more: Any) -> Fleet:
         directory = tmp_path / f"fleet-{len(made)}"
-        (directory / "api").mkdir(parents=True)
-        made.append(Fleet(directory, **more))
+        directory.mkdir()
+        server = DoubleServer(directory / "api", framing) if framing else Server(kube)
+        made.append(Fleet(directory, server, **more))
         return made[-1]
 
     yield make

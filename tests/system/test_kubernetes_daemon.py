@@ -1,4 +1,4 @@
-"""Real replicas, the double of an API server, a real named: who writes, and what becomes of DNS.
+"""Real replicas, a real API server, a real named: who writes, and what becomes of DNS.
 
 One fleet, since it is the processes that take the time. The observer holds every single answer
 against what may be in it, and the marker against going back.
@@ -103,7 +103,7 @@ def tell_what_is_so(scene: Scene) -> None:
     fleet.wait(lambda: both <= set(fleet.ctl(follower, "members").stdout.split()))
     done = fleet.ctl(follower, "drain", FIRST, "--reason", "a new disk")
     assert done.returncode == 1
-    assert f"kubectl exec -n dns {holder} -- dnslbctl" in done.stderr
+    assert f"kubectl exec -n {fleet.server.namespace} {holder} -- dnslbctl" in done.stderr
     for words in (["leadership_transfer"], ["add_voter", "x", "localhost:1", "0"]):
         done = fleet.ctl(follower, "raft", *words)
         assert (done.returncode, done.stdout) == (1, "")

@@ -5,7 +5,6 @@ One fleet, since it is the processes that take the time.
 
 from __future__ import annotations
 
-import contextlib
 import json
 import threading
 import time
@@ -15,38 +14,31 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import httpx
 import pytest
 
 from tests.build.kubernetes import STATE
 from tests.system.grounds import ZONE, BindGround
+from tests.system.kube_namespace import Namespace
 from tests.system.kubernetes_stage import LEASE_S, Fleet
 from tests.system.named import StartNamed
 
 WWW = f"www.{ZONE}"
 FIRST, SECOND = "192.0.2.1", "192.0.2.2"
-LEASE = "/apis/coordination.k8s.io/v1/namespaces/dns/leases/dnslb"
-STATE_MAP = "/api/v1/namespaces/dns/configmaps/dnslb"
+LEASE, STATE_MAP = "Lease", "ConfigMap"
 EDITS_MAX = 400
 
 
 class Person:
-    """Somebody with the rights of a replica that is not part of the fleet."""
+    """An administrator who edits the objects."""
 
-    def __init__(self, fleet: Fleet) -> None:
-        server = fleet.server
-        token = (server.directory / "person.token").read_text()
-        self.client = httpx.Client(
-            base_url=server.url,
-            headers={"Authorization": f"Bearer {token}"},
-            verify=False,
-        )
+    def __init__(self, kube: Namespace) -> None:
+        self.kube = kube
 
-    def get(self, path: str) -> Any:
-        return self.client.get(path).raise_for_status().json()
+    def get(self, kind: str) -> Any:
+        return self.kube.get(kind, "dnslb")
 
-    def put(self, path: str, document: Any) -> int:
-        return self.client.put(path, json=document).status_code
+    def put(self, kind: str, document: Any) -> int:
+        return self.kube.admin.put(self.kube.path(kind, "dnslb"), json=document).status_code
 
     def edit_data(self, **data: str) -> None:
         while True:
@@ -56,15 +48,15 @@ class Person:
                 return
 
     @contextmanager
-    def labelling(self, path: str) -> Iterator[list[int]]:
+    def labelling(self, kind: str) -> Iterator[list[int]]:
         """Sets another label all the time; the outcomes."""
         stop, outcomes = threading.Event(), list[int]()
 
         def label() -> None:
             for number in range(EDITS_MAX):
-                document = self.get(path)
+                document = self.get(kind)
                 document["metadata"]["labels"] = {"edit": str(number)}
-                outcomes.append(self.put(path, document))
+                outcomes.append(self.put(kind, document))
                 if stop.wait(0.01):
                     return
 
@@ -78,9 +70,9 @@ class Person:
 
 
 class Scene:
-    def __init__(self, fleet: Fleet, ground: BindGround) -> None:
+    def __init__(self, fleet: Fleet, ground: BindGround, kube: Namespace) -> None:
         self.fleet, self.ground = fleet, ground
-        self.person = Person(fleet)
+        self.person = Person(kube)
         fleet.start(*fleet.replicas)
         self.wait_values(FIRST, SECOND)
         self.holder = fleet.holder()
@@ -107,24 +99,32 @@ class Scene:
 
 @pytest.mark.long
 def test_people_and_kubelets_change_what_is_theirs_to_change(
-    named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
+    kube: Namespace, named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
     ground = BindGround(tmp_path, named)
-    scene = Scene(make_fleet(publisher=ground.toml, others=("person",)), ground)
+    scene = Scene(make_fleet(publisher=ground.toml), ground, kube)
     term = scene.spec()["leaseTransitions"]
-    with contextlib.closing(scene.person.client):
-        replace_the_tokens(scene)
-        edit_the_lease_all_the_time(scene)
-        edit_the_state_all_the_time(scene)
-        assert (scene.fleet.holder(), scene.spec()["leaseTransitions"]) == (scene.holder, term)
-        damage_the_state(scene)
+    replace_the_tokens(scene)
+    edit_the_lease_all_the_time(scene)
+    edit_the_state_all_the_time(scene)
+    assert (scene.fleet.holder(), scene.spec()["leaseTransitions"]) == (scene.holder, term)
+    damage_the_state(scene)
 
 
 def replace_the_tokens(scene: Scene) -> None:
-    """The old ones are good no more at once: the Lease is kept all the same."""
-    before = time.monotonic()
+    """The Lease is kept when the old tokens are revoked."""
+    kube = scene.person.kube
     for name in scene.fleet.replicas:
-        (scene.fleet.server.directory / f"{name}.token").write_text(f"another-of-{name}")
+        token_file = scene.fleet.server.kubeconfig(name).with_suffix(".token")
+        revoked = token_file.read_text()
+        kube.delete("ServiceAccount", name)
+        kube.create("ServiceAccount", name)
+        token_file.write_text(kube.token(name))
+    # The server caches a successful authentication for 10 s.
+    with kube.server.client(revoked) as client:
+        while client.get(kube.path(LEASE, "dnslb")).status_code != 401:
+            scene.wait_renewed()
+    before = time.monotonic()
     while time.monotonic() - before < LEASE_S * 1.5:
         scene.wait_renewed()
     scene.check_flow(FIRST)
@@ -162,7 +162,7 @@ def test_a_start_without_an_api_server_says_so_and_ends_when_told(
     (tmp_path / "zones").mkdir()
     publisher = f'provider = "file"\nfile-dir = "{tmp_path / "zones"}"\nfile-shared = true\n'
     fleet = make_fleet(publisher=publisher, size=1)
-    fleet.server.process.kill()
+    fleet.server.close()
     fleet.start("r1")
     fleet.wait(lambda: "cannot be read: No answer" in fleet.row("r1", "kubernetes-state"))
     assert fleet.status("r1")["role"] != "leader"

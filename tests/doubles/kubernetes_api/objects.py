@@ -1,8 +1,7 @@
 """Leases and ConfigMaps as an API server keeps them: what it refuses, and how it counts versions.
 
 Written from the server's own rules (registry `store.go`, the strategies and validations of both
-kinds, `micro_time.go`), held against the record of one
-by `tests/election/test_kubernetes_double.py`.
+kinds, `micro_time.go`), for tests in simulated time and with injected faults.
 No I/O, no time but what is passed.
 """
 

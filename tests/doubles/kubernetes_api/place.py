@@ -7,7 +7,6 @@ import ssl
 from pathlib import Path
 
 from tests.doubles.kubernetes_api.server import KubernetesApi
-from tests.doubles.kubernetes_api.terms import Rule, least_rules
 from tests.doubles.pki import Authority
 
 NAMESPACE = "dns"
@@ -68,13 +67,11 @@ class Place:
         path.chmod(0o600)
         return path
 
-    def with_token(
-        self, name: str, *, user: str = USER, rules: tuple[Rule, ...] | None = None
-    ) -> Path:
+    def with_token(self, name: str, *, user: str = USER) -> Path:
         """A kubeconfig whose token stands in a file of its own, ``<name>.token``."""
         token = f"token-of-{name}"
         self._users[name] = user
-        self.api.allow(token, user, *(least_rules(NAME) if rules is None else rules))
+        self.api.allow(token, user)
         token_file = self.directory / f"{name}.token"
         token_file.write_text(token)
         return self.kubeconfig(name, {"tokenFile": str(token_file)})
@@ -97,7 +94,7 @@ class Place:
         directory = self.directory / "serviceaccount"
         directory.mkdir(exist_ok=True)
         token = "token-of-the-pod"
-        self.api.allow(token, USER, *least_rules(NAME))
+        self.api.allow(token, USER)
         (directory / "token").write_text(token)
         (directory / "ca.crt").write_bytes(self.authority.ca_file.read_bytes())
         (directory / "namespace").write_text(NAMESPACE)

@@ -1,8 +1,8 @@
 """A strict stand-in for a Kubernetes API server: Leases and ConfigMaps over TLS on loopback.
 
-Tokens and client certificates, RBAC by verb, resource and name, watches with bookmarks and expired
-versions, and everything that goes wrong between a client and such a server. What it says about
-objects is `objects`; what it does not know it refuses. It remembers every request.
+It exists for faults and timing that a real server cannot produce on demand: broken connections, odd
+responses, expired watches, tokens revoked at once. It authenticates, has no RBAC, and records every
+request. Everything else is tested with the `kube` fixture.
 """
 
 from __future__ import annotations
@@ -25,14 +25,13 @@ import trio
 
 from tests.doubles.kubernetes_api.kinds import RESOURCES, Document, Refused, Resource
 from tests.doubles.kubernetes_api.objects import Objects, read_body
-from tests.doubles.kubernetes_api.terms import Fault, Framing, Rule, Seen
+from tests.doubles.kubernetes_api.terms import Fault, Framing, Seen
 
 _PATHS = (
     re.compile(r"/apis/coordination\.k8s\.io/v1/namespaces/([^/]+)/(leases)(?:/([^/]+))?"),
     re.compile(r"/api/v1/namespaces/([^/]+)/(configmaps)(?:/([^/]+))?"),
 )
 _VERBS = {"POST": "create", "PUT": "update"}
-ANONYMOUS = "system:anonymous"
 
 
 class _Cut(Exception):
@@ -45,13 +44,12 @@ class _Cut(Exception):
 
 @dataclass
 class KubernetesApi:
-    """``tokens``: bearer token → user, seen to by ``look_for_tokens`` before each look. ``rules``:
-    user → what it may. ``watch_s_max``: a watch ends after that; ``bookmark_s``: between two
+    """``tokens``: bearer token → user, seen to by ``look_for_tokens`` before each look.
+    ``watch_s_max``: a watch ends after that; ``bookmark_s``: between two
     bookmarks; ``can_watch`` False: lists alone; ``framing``: of each answer."""
 
     objects: Objects = field(default_factory=Objects)
     tokens: dict[str, str] = field(default_factory=dict)
-    rules: dict[str, tuple[Rule, ...]] = field(default_factory=dict)
     faults: list[Fault] = field(default_factory=list)
     seen: list[Seen] = field(default_factory=list)
     watch_s_max: float = 300.0
@@ -69,9 +67,8 @@ class KubernetesApi:
         self._scopes: dict[trio.CancelScope, str] = {}
         self.objects.changed = self._wake
 
-    def allow(self, token: str, user: str, *rules: Rule) -> None:
+    def allow(self, token: str, user: str) -> None:
         self.tokens[token] = user
-        self.rules[user] = rules
 
     def go_offline(self) -> None:
         """Connections are reset, and new ones refused, until `go_online`."""
@@ -152,7 +149,9 @@ class KubernetesApi:
             if token not in self.tokens:
                 raise Refused(401, "Unauthorized", "Unauthorized")
             return self.tokens[token]
-        return certified or ANONYMOUS
+        if not certified:
+            raise Refused(401, "Unauthorized", "Unauthorized")
+        return certified
 
     def fault_for(self, verb: str, resource: str, user: str) -> Fault | None:
         for fault in self.faults:
@@ -235,7 +234,6 @@ class _Exchange:
             if fault is not None and fault.delay_s:
                 await trio.sleep(fault.delay_s)
             if fault is None or fault.lands or not _instead(fault):
-                self._authorize(resource, namespace)
                 if self.verb == "watch" and (fault is None or not _instead(fault)):
                     return await self._watch(resource, namespace, query)
                 answer = self._carry_out(resource, namespace, headers, body)
@@ -264,20 +262,6 @@ class _Exchange:
         else:
             self.verb = _VERBS.get(method, method.lower())
         return RESOURCES[self.resource], namespace
-
-    def _authorize(self, resource: Resource, namespace: str) -> None:
-        name = self.name
-        rules = self.api.rules.get(self.user, ())
-        if any(rule.allows(self.verb, resource.name, name) for rule in rules):
-            return
-        what = f'{resource.qualified} "{name}"' if name else resource.qualified
-        raise Refused(
-            403,
-            "Forbidden",
-            f'{what} is forbidden: User "{self.user}" cannot {self.verb} resource '
-            f'"{resource.name}" in API group "{resource.group}" in the namespace "{namespace}"',
-            resource.details(name),
-        )
 
     def _carry_out(
         self, resource: Resource, namespace: str, headers: dict[str, str], body: bytes

@@ -1,4 +1,4 @@
-"""What clients of the double may do, what they did, and what is to go wrong with it."""
+"""What clients of the double did, and what is to go wrong with it."""
 
 from __future__ import annotations
 
@@ -14,25 +14,6 @@ kept: a length or chunks, and another request may follow. closed: the same with 
 as proxies answer. unframed: neither length nor chunks, the end of the connection is that of the
 answer. http/1.0: the same from an HTTP/1.0 proxy.
 """
-
-
-@dataclass(frozen=True)
-class Rule:
-    """``names``: empty means all, which is what a `create` needs."""
-
-    resources: tuple[str, ...]
-    verbs: tuple[str, ...]
-    names: tuple[str, ...] = ()
-
-    def allows(self, verb: str, resource: str, name: str) -> bool:
-        is_named = not self.names or name in self.names
-        return verb in self.verbs and resource in self.resources and is_named
-
-
-def least_rules(name: str) -> tuple[Rule, ...]:
-    """What dnslb says that it needs, and no more."""
-    both = ("leases", "configmaps")
-    return Rule(both, ("get", "list", "watch", "update"), (name,)), Rule(both, ("create",))
 
 
 @dataclass(frozen=True)
