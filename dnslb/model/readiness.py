@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from dnslb.errors import ProviderRefusal
+from dnslb.errors import ProviderError, ProviderRefusal
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +28,7 @@ class WriteBlocked(ProviderRefusal):
         self.blocker = blocker
 
 
-def blocker_of(refusal: ProviderRefusal) -> Blocker:
+def blocker_of(refusal: ProviderError) -> Blocker:
     """Return the blocker behind any refusal of the code that writes."""
     if isinstance(refusal, WriteBlocked):
         return refusal.blocker

@@ -23,10 +23,9 @@ from dnslb.errors import (
     ProviderConflict,
     ProviderError,
     ProviderRefusal,
-    ProviderTemporary,
 )
 from dnslb.model.lease import FencingToken
-from dnslb.model.names import marker_name
+from dnslb.model.readiness import Blocker
 from dnslb.model.records import Capabilities, Change, Plan, Receipt, RRset, RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
 from dnslb.net.dns_wire import Request, Signer, query
@@ -39,8 +38,8 @@ from dnslb.providers.bind.messages import (
     Prerequisite,
     Update,
     address_rdata,
-    text_rdata,
 )
+from dnslb.providers.bind.permissions import check_permission, denied_rrsets
 from dnslb.providers.bind.reading import (
     ADDRESS_TYPES,
     Observed,
@@ -60,6 +59,7 @@ from dnslb.providers.bind.server import (
 )
 from dnslb.providers.bind.watch import ZoneWatch
 from dnslb.providers.bind.wildcards import WildcardFinder
+from dnslb.providers.readiness import at_names
 
 BATCH_MAX = 200
 REFUSED_S_MAX = 10.0
@@ -114,6 +114,7 @@ class Rfc2136Provider:
         # Which names another zone has taken, and why, until they are read again.
         self._elsewhere: dict[str, dict[str, str]] = {}
         self._no_transfer: dict[str, float] = {}
+        self._denied: dict[str, dict[RRsetKey, Blocker]] = {}
 
     def move(self, server: tuple[str, int], key: TsigKey | None) -> None:
         """From now on the zones are there. Nothing happens where that is so already."""
@@ -123,6 +124,7 @@ class Rfc2136Provider:
         """What is known of the server that was replaced."""
         self._elsewhere.clear()
         self._no_transfer.clear()
+        self._denied.clear()
         self._watch.forget()
 
     @property
@@ -156,15 +158,34 @@ class Rfc2136Provider:
                     if records.rdatas:
                         values = (str(ipaddress.ip_address(rdata)) for rdata in records.rdatas)
                         rrsets[key] = RRset(key, records.ttl, tuple(sorted(values)))
+            blockers = await self._denied_of(zone, rrsets)
             absent = names.difference(cnames, elsewhere, (key.name for key in rrsets))
             wildcards = await WildcardFinder(self._link, self._reader, zone).find(absent)
         known = self._elsewhere.setdefault(zone, {})
         for name in names & known.keys():
             del known[name]
         known.update(elsewhere)
+        for name, why in elsewhere.items():
+            blockers |= at_names([name], Blocker(why.removesuffix(".")))
         return ZoneReading(
-            zone, names, rrsets, cnames, hidden=frozenset(elsewhere), wildcards=wildcards
+            zone,
+            names,
+            rrsets,
+            cnames,
+            hidden=frozenset(elsewhere),
+            blockers=blockers,
+            wildcards=wildcards,
         )
+
+    async def _denied_of(self, zone: str, keys: Collection[RRsetKey]) -> dict[RRsetKey, Blocker]:
+        """Return those of ``keys`` that may not be changed; as last known if the probe fails."""
+        marked = self._fence is not None
+        try:
+            self._denied[zone] = await denied_rrsets(self._link, zone, sorted(keys), marked=marked)
+        except ProviderError as error:
+            # The records were read, and a failover may be waiting for them.
+            log.warning("the readiness check of %s is incomplete: %s", zone, error)
+        return {key: one for key, one in self._denied.get(zone, {}).items() if key in keys}
 
     async def _observe(self, zone: str, names: frozenset[str]) -> Observed:
         await self._watch.begin_reading(zone, names)
@@ -479,67 +500,3 @@ def _prerequisites(change: Change) -> list[Prerequisite]:
 
 def _rdatas(rrset: RRset) -> tuple[bytes, ...]:
     return tuple(address_rdata(value) for value in rrset.values)
-
-
-NAMES_MAX = 200
-# Addresses for documentation, and a text that no marker has: these records never exist.
-_NOWHERE = {"A": address_rdata("192.0.2.255"), "AAAA": address_rdata("2001:db8::ffff")}
-_NO_MARKER = text_rdata("dnslb asks whether it may write here")
-
-
-async def check_permission(
-    link: ServerLink, zone: str, names: Sequence[str], *, marked: bool
-) -> None:
-    """Whether the server would take our updates of ``zone``, without changing anything. Raises
-    `ProviderError` for the first name that may not be written, or for the marker.
-
-    The update asked for cannot take effect: its prerequisite, that the zone has no SOA, never
-    holds, and the records to be removed do not exist. BIND checks the policy of each record first
-    (since 9.18.11), so it answers REFUSED, or that the prerequisite does not hold. An older BIND,
-    or another server, may only ever say the latter.
-    """
-    if marked and (error := await _ask_marker(link, zone, [marker_name(zone)])) is not None:
-        try:
-            await check_permission(link, zone, names, marked=False)
-        except ProviderRefusal:  # then it is not about the marker alone
-            error = await _ask_marker(link, zone, []) or error
-        raise error
-    for at in range(0, len(names), NAMES_MAX):
-        await _check(link, zone, names[at : at + NAMES_MAX])
-
-
-async def _ask_marker(link: ServerLink, zone: str, names: Sequence[str]) -> ProviderError | None:
-    update = Update(zone)
-    update.discard(marker_name(zone), "TXT", _NO_MARKER)
-    return await _ask(link, zone, update, names, marked=True)
-
-
-async def _check(link: ServerLink, zone: str, names: Sequence[str]) -> None:
-    update = Update(zone)
-    for name in names:
-        for rtype, rdata in _NOWHERE.items():
-            update.discard(name, rtype, rdata)
-    error = await _ask(link, zone, update, names)
-    if error is None:
-        return
-    if len(names) == 1:
-        raise type(error)(f"{names[0]}: {error}") from error
-    half = len(names) // 2
-    await _check(link, zone, names[:half])
-    await _check(link, zone, names[half:])
-
-
-async def _ask(
-    link: ServerLink, zone: str, update: Update, names: Sequence[str], *, marked: bool = False
-) -> ProviderError | None:
-    update.require(Prerequisite(zone, "SOA"))
-    answer = await link.ask(update.to_wire)
-    rcode = answer.rcode
-    if rcode in UNMET:
-        return None
-    if rcode == dns.rcode.NOERROR:
-        return ProviderTemporary(
-            f"The server {link.server} took an update of {zone} whose prerequisite does not hold: "
-            "it does not keep RFC 2136, and nothing should be written by it."
-        )
-    return update_error(link.server, zone, rcode, marked=marked, names=names)

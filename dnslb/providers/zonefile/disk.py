@@ -30,6 +30,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import is_newer
 from dnslb.net.clock import Clock
 from dnslb.net.files import sync_directory
@@ -212,25 +213,7 @@ def lay_beside(snapshot: Snapshot, data: bytes) -> Path:
     attributes. Returns its path. If it fails, no file is left."""
     target = snapshot.target
     with _translated(f"The new version of {snapshot.path}"):
-        status = os.stat(target)
-        if not os.access(target, os.W_OK):
-            # A new version has the same owner, which only root can give to somebody else.
-            is_theirs = os.geteuid() not in (0, status.st_uid)
-            cure = "give it to the user that runs dnslb" if is_theirs else "make it writable"
-            raise ProviderRefusal(
-                f"The zone file {snapshot.path} is read-only for this user; {cure}, so that dnslb "
-                "may change it."
-            )
-        if not os.access(target.parent, os.W_OK | os.X_OK):
-            raise ProviderRefusal(
-                f"This user may not write to the directory {target.parent}; dnslb replaces zone "
-                "files by new ones, so let it write there."
-            )
-        if status.st_nlink > 1:
-            raise ProviderRefusal(
-                f"The zone file {snapshot.path} has {status.st_nlink} hard links, which a new "
-                "version would part; use a symbolic link."
-            )
+        status = _replaceable_status(snapshot)
         beside = target.with_name(f".{target.name}{_LEFT_OVER}{secrets.token_hex(6)}")
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
         descriptor = os.open(beside, flags, 0o600)
@@ -244,6 +227,70 @@ def lay_beside(snapshot: Snapshot, data: bytes) -> Path:
             discard(beside)
             raise
     return beside
+
+
+def check_replaceable(snapshot: Snapshot) -> None:
+    """Raise the `ProviderError` that `lay_beside` would raise, without writing anything."""
+    directory = snapshot.target.parent
+    with _translated(f"The new version of {snapshot.path}"):
+        status = _replaceable_status(snapshot)
+        space = os.statvfs(directory)
+        free_blocks = space.f_bfree if os.geteuid() == 0 else space.f_bavail
+        # Some network file systems report no blocks at all.
+        if space.f_blocks and free_blocks * space.f_frsize < status.st_size:
+            cause = f"the file system of {directory} has no room for a new version of the zone file"
+            raise WriteBlocked(Blocker(cause, "free some disk space"))
+        try:
+            # A file without a name: nobody sees it, and it is gone when it is closed.
+            descriptor = os.open(directory, os.O_WRONLY | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
+        except OSError as e:
+            if e.errno != errno.EOPNOTSUPP:
+                raise
+            _check_owner_can_be_kept(snapshot, status)
+            return
+        try:
+            _keep_attributes(snapshot, status, descriptor)
+        finally:
+            os.close(descriptor)
+
+
+def _check_owner_can_be_kept(snapshot: Snapshot, status: os.stat_result) -> None:
+    """Apply the rules of chown(2), for file systems without O_TMPFILE, such as NFS."""
+    parent = os.stat(snapshot.target.parent)
+    groups = {os.getegid(), *os.getgroups()}
+    if parent.st_mode & stat.S_ISGID:
+        groups.add(parent.st_gid)
+    if os.geteuid() != 0 and (status.st_uid != os.geteuid() or status.st_gid not in groups):
+        raise _owner_refusal(snapshot, status)
+
+
+def _replaceable_status(snapshot: Snapshot) -> os.stat_result:
+    """Return the metadata of a zone file. Raises `WriteBlocked` if it may not be replaced."""
+    path, target = snapshot.path, snapshot.target
+    status = os.stat(target)
+    if not os.access(target, os.W_OK):
+        # A new version has the same owner, which only root can give to somebody else.
+        is_theirs = os.geteuid() not in (0, status.st_uid)
+        cure = "give it to the user that runs dnslb" if is_theirs else "make it writable"
+        cause = f"the zone file {path} is read-only for this user"
+        raise WriteBlocked(Blocker(cause, f"{cure}, so that dnslb may change it"))
+    if not os.access(target.parent, os.W_OK | os.X_OK):
+        cause = f"this user may not write to the directory {target.parent}"
+        fix = "dnslb replaces zone files by new ones, so let it write there"
+        raise WriteBlocked(Blocker(cause, fix))
+    if (links := status.st_nlink) > 1:
+        cause = f"the zone file {path} has {links} hard links, which a new version would part"
+        raise WriteBlocked(Blocker(cause, "use a symbolic link"))
+    return status
+
+
+def _owner_refusal(snapshot: Snapshot, status: os.stat_result) -> WriteBlocked:
+    cause = (
+        f"a new version of {snapshot.path} could not be given to its owner (uid {status.st_uid}, "
+        f"gid {status.st_gid})"
+    )
+    fix = "give the file to the user that runs dnslb, in a group of that user"
+    return WriteBlocked(Blocker(cause, fix))
 
 
 def put_in_place(beside: Path, snapshot: Snapshot, data: bytes) -> Snapshot:
@@ -316,11 +363,7 @@ def _keep_attributes(snapshot: Snapshot, status: os.stat_result, descriptor: int
         try:
             os.fchown(descriptor, status.st_uid, status.st_gid)
         except OSError as e:
-            raise ProviderRefusal(
-                f"A new version of {snapshot.path} could not be given to its owner (uid "
-                f"{status.st_uid}, gid {status.st_gid}); give the file to the user that runs "
-                "dnslb, in a group of that user."
-            ) from e
+            raise _owner_refusal(snapshot, status) from e
     for name in _attributes(snapshot.target):
         try:
             value = os.getxattr(snapshot.target, name)

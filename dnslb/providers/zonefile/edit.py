@@ -10,10 +10,13 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from itertools import accumulate
 from typing import NoReturn
 
 from dnslb.errors import PlanRefused, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.loadbalancer import LoadBalancer, rtype_of
+from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import Change, Plan, RRset, RRsetKey, is_newer
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.text import (
@@ -38,11 +41,11 @@ Located = dict[str, list[int]]
 """Owner name → positions in the row of entries; only names that were asked for."""
 
 
-class _Uprooted(ProviderRefusal):
+class _Uprooted(WriteBlocked):
     """A record of others would take its owner from another line than before."""
 
-    def __init__(self, sentence: str, position: int, owner: str) -> None:
-        super().__init__(sentence)
+    def __init__(self, blocker: Blocker, position: int, owner: str) -> None:
+        super().__init__(blocker)
         self.position = position
         self.owner = owner
 
@@ -130,80 +133,120 @@ def revise(zone: ZoneText, plan: Plan, place: str, above: int | None = None) -> 
     Raises `ProviderConflict` if the file is not as the plan expects, and `ProviderRefusal` if text
     of others would have to change.
     """
-    located = locate(zone, {change.key.name for change in plan.changes})
-    _check(zone, plan, located, place)
-    try:
-        entries = _settled_with_anchors(zone, plan, located, place, append=False)
-    except ProviderRefusal:
-        # Lines at the end have nobody after them who could inherit from them.
-        entries = _settled_with_anchors(zone, plan, located, place, append=True)
+    editor = Editor(zone, {change.key.name for change in plan.changes}, place)
+    plan.check(editor.names)
+    if plan.zone != zone.zone:
+        raise PlanRefused(f"{place} holds {zone.zone}, not {plan.zone}")
+    editor.check_file()
+    entries = editor.edit(plan.changes).settled()
     return zone._replace(entries=_with_raised_serial(zone, entries, place, above))
 
 
-def refuse_signed(zone: ZoneText, place: str) -> None:
-    """Raises `ProviderRefusal` for a file that was signed, such as by `dnssec-signzone`."""
-    if zone.signed:
-        raise ProviderRefusal(
-            f"{place} holds {zone.signed} records: it was signed before it was put here, and a "
-            "change would break the signatures; let the name server sign"
-        )
+class Editor:
+    """A file, indexed for changes at ``names``. ``place``: its path, for messages.
 
+    Real writes and the readiness check both use it. Trying a change costs time only for the lines
+    around it, so that each of thousands of names can be tried separately.
+    """
 
-def _check(zone: ZoneText, plan: Plan, located: Located, place: str) -> None:
-    plan.check(located)
-    if plan.zone != zone.zone:
-        raise PlanRefused(f"{place} holds {zone.zone}, not {plan.zone}")
-    refuse_signed(zone, place)
-    existing, cnames = rrsets_of(zone, located), cnames_of(zone, located)
-    for key, before, after in ((c.key, c.before, c.after) for c in plan.changes):
-        if existing.get(key) != before:
+    def __init__(self, zone: ZoneText, names: Collection[str], place: str) -> None:
+        self.zone = zone
+        self.names = names
+        self.place = place
+        self.located = locate(zone, names)
+        self.rrsets = rrsets_of(zone, self.located)
+        self.cnames = cnames_of(zone, self.located)
+        found = (i for i, entry in enumerate(zone.entries) if entry.stated_ttl == DEFAULT_TTL)
+        self.ttl_from = next(found, len(zone.entries))
+        """The position of the first $TTL."""
+        self._made_by = {(made.owner, made.rtype): made.by for made in reversed(zone.made)}
+
+    def check_file(self) -> None:
+        """Raise `ProviderRefusal` if nothing in the file may be changed."""
+        if self.zone.signed:
+            raise WriteBlocked(_signed(self.zone.signed, self.place))
+        _with_raised_serial(self.zone, self.zone.entries, self.place, None)
+
+    def edit(self, changes: Sequence[Change]) -> _Edit:
+        """Return where the lines of ``changes`` go. Raises as `revise` does."""
+        for change in changes:
+            self._check(change)
+        try:
+            return self._with_anchors(changes, append=False)
+        except ProviderRefusal:
+            # Lines at the end have nobody after them who could inherit from them.
+            return self._with_anchors(changes, append=True)
+
+    def line_of(self, position: int) -> int:
+        """Return the line on which the first record of the entry at ``position`` begins."""
+        alone = self.zone._replace(entries=(self.zone.entries[position],))
+        return self._lines_before[position] + alone.line_of(0)
+
+    @cached_property
+    def _lines_before(self) -> list[int]:
+        return [0, *accumulate(entry.text.count("\n") for entry in self.zone.entries)]
+
+    def _check(self, change: Change) -> None:
+        key, place = change.key, self.place
+        if self.rrsets.get(key) != change.before:
             raise ProviderConflict(f"{key} in {place} is not as it was read; reading it again")
-        if key.name in cnames and after is not None:
+        if key.name in self.cnames and change.after is not None:
             raise ProviderConflict(f"{key.name} has become a CNAME in {place}; reading it again")
-        if cut := cut_above(zone, key.name):
-            raise ProviderRefusal(
+        if cut := cut_above(self.zone, key.name):
+            cause = (
                 f"{key.name} is below the {cut[1]} record of {cut[0]} in {place}, so this zone "
                 "does not answer for it"
             )
-        by = next((made.by for made in zone.made if (made.owner, made.rtype) == key), None)
-        if by is not None:
-            raise ProviderRefusal(
-                f"{key} in {place} comes from {by}; take it out there, and write it as a record of "
-                "its own into this file"
-            )
+            fix = "remove that record, or take the name out of the configuration"
+            raise WriteBlocked(Blocker(cause, fix))
+        if (by := self._made_by.get(key)) is not None:
+            cause = f"an address in {place} comes from {by}"
+            fix = "take it out there, and write it as a record of its own into the zone file"
+            raise WriteBlocked(Blocker(cause, fix), f"{key} in {place} comes from {by}; {fix}")
+
+    def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _Edit:
+        located = {change.key.name: self.located[change.key.name] for change in changes}
+        anchors: dict[int, str] = {}
+        while True:
+            edit = _Edit(self, located, append=append)
+            for change in changes:
+                edit.change(change, anchors)
+            try:
+                edit.settle()
+                return edit
+            except _Uprooted as e:
+                if e.position in anchors:
+                    raise
+                anchors[e.position] = e.owner
 
 
-def _settled_with_anchors(
-    zone: ZoneText, plan: Plan, located: Located, place: str, *, append: bool
-) -> tuple[Entry, ...]:
-    anchors: dict[int, str] = {}
-    while True:
-        edit = _Edit(zone, located, place, append=append)
-        for change in plan.changes:
-            edit.change(change, anchors)
-        try:
-            return edit.settled()
-        except _Uprooted as e:
-            if e.position in anchors:
-                raise
-            anchors[e.position] = e.owner
+def _signed(rtype: str, place: str) -> Blocker:
+    """Explain a file that `dnssec-signzone` made, or that Knot wrote back after signing."""
+    return Blocker(
+        f"{place} holds {rtype} records: it was signed, and a change would break the signatures",
+        'use provider = "bind" (dynamic updates), or put back the unsigned file and let the name '
+        "server sign without changing it (BIND: inline-signing yes; Knot: zonefile-sync: -1, "
+        "zonefile-load: difference-no-serial, journal-content: all)",
+    )
 
 
 class _Edit:
     """Where each of our lines goes: ``before`` an entry, ``instead`` of it (None: it goes),
     ``after`` it, or at the end of the file."""
 
-    def __init__(self, zone: ZoneText, located: Located, place: str, *, append: bool) -> None:
-        self.zone = zone
+    def __init__(self, editor: Editor, located: Located, *, append: bool) -> None:
+        self.zone = editor.zone
         self.located = located
-        self.place = place
+        self.place = editor.place
         self.append = append
         self.before: dict[int, Entry] = {}
         self.instead: dict[int, Entry | None] = {}
         self.after: dict[int, list[Entry]] = {}
         self.tail: list[Entry] = []
-        found = (i for i, entry in enumerate(zone.entries) if entry.stated_ttl == DEFAULT_TTL)
-        self._ttl_from = next(found, len(zone.entries))
+        self._line_of = editor.line_of
+        self._ttl_from = editor.ttl_from
+        self._stretches: list[tuple[int, int, list[Entry]]] = []
+        """The result of `settle`: the entries that replace those between two positions."""
 
     def change(self, change: Change, anchors: Mapping[int, str]) -> None:
         """Keeps the lines that may stay, uses those that become free, and adds the rest."""
@@ -269,19 +312,28 @@ class _Edit:
             raise ProviderRefusal(f"{self.place}: {text.strip()!r} would not mean {key} {value}")
         return made._replace(stated_ttl=stated)
 
-    def settled(self) -> tuple[Entry, ...]:
-        """The new entries, each of which takes owner and TTL from the same line as before.
+    def settle(self) -> None:
+        """Make each entry take its owner and TTL as before, or raise `ProviderRefusal`.
 
         Address lines at the plan's names get their own owner and TTL if needed. Those of others
         stay as they are.
         """
-        entries = self.zone.entries
-        settled: list[Entry] = []
         done = 0
         for position in sorted({*self.before, *self.instead, *self.after}):
             if position >= done:
-                settled += entries[done:position]
-                done = self._settle(position, settled)
+                stretch: list[Entry] = []
+                done = self._settle(position, stretch)
+                self._stretches.append((position, done, stretch))
+
+    def settled(self) -> tuple[Entry, ...]:
+        """Return the entries of the new file, after `settle`."""
+        entries = self.zone.entries
+        settled: list[Entry] = []
+        done = 0
+        for start, end, stretch in self._stretches:
+            settled += entries[done:start]
+            settled += stretch
+            done = end
         settled += entries[done:]
         for entry in self.tail:
             self._append(settled, entry)
@@ -303,6 +355,7 @@ class _Edit:
             # Others' records after one of ours begin with a name of their own.
             states_owner = entries[i].kind != "gap" and not entries[i].inherits_owner
             knows_ttl = i > self._ttl_from or entries[i].stated_ttl is not None
+            knows_ttl = knows_ttl or entries[i].borrowed_ttl == ttl
             if states_owner and knows_ttl and not touched:
                 return i + 1
         return len(entries)
@@ -343,18 +396,14 @@ class _Edit:
         settled.append(entry)
 
     def _refuse(self, position: int, entry: Entry, lost_owner: bool) -> NoReturn:
-        at = f"{self.place}, line {self.zone.line_of(position)}"
+        at = f"{self.place}, line {self._line_of(position)}"
         if lost_owner:
-            raise _Uprooted(
-                f"{at}: this {entry.rtype} record takes its name from a line that is to go; "
-                f"write {entry.owner}. at its beginning",
-                position,
-                entry.owner,
-            )
-        raise ProviderRefusal(
-            f"{at}: this record takes its TTL from a line that is to change; put a $TTL line at "
-            "the top of the file, or a TTL into this record"
-        )
+            cause = f"{at}: this {entry.rtype} record takes its name from a line that is to go"
+            fix = f"write {entry.owner}. at its beginning"
+            raise _Uprooted(Blocker(cause, fix), position, entry.owner)
+        cause = f"{at}: this record takes its TTL from a line that is to change"
+        fix = "put a $TTL line at the top of the file, or a TTL into this record"
+        raise WriteBlocked(Blocker(cause, fix))
 
 
 def _relative(name: str, origin: str) -> str:
@@ -376,7 +425,8 @@ def _with_raised_serial(
 ) -> tuple[Entry, ...]:
     serial = serial_of(zone)
     if serial is None:
-        raise ProviderRefusal(f"{place}: the serial in the SOA record is no plain number")
+        cause = f"{place}: the serial in the SOA record is no plain number"
+        raise WriteBlocked(Blocker(cause, "write it as a decimal number below 4294967296"))
     raised = str(raised_serial(serial, above))
     position = next(i for i, e in enumerate(entries) if e.rtype == "SOA")
     soa = entries[position]

@@ -19,21 +19,22 @@ import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken
-from dnslb.model.records import Capabilities, Plan, Receipt, TakeBack, ZoneReading
+from dnslb.model.readiness import Blocker, blocker_of
+from dnslb.model.records import Capabilities, Plan, Receipt, RRsetKey, TakeBack, ZoneReading
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, ZoneNews
+from dnslb.providers.readiness import at_names
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.checkzone import BrokenFiles, FileVersion, ZoneCheck
 from dnslb.providers.zonefile.disk import DirectorySync, FileWatch, Signatures, refuse_dynamic
 from dnslb.providers.zonefile.edit import (
     CHECK_NAMES,
-    cnames_of,
+    Editor,
     cut_above,
     limits_lifted,
     limits_passed,
     locate,
     refuse_many_types,
-    refuse_signed,
     refuse_unservable,
     revise,
     rrsets_of,
@@ -41,6 +42,7 @@ from dnslb.providers.zonefile.edit import (
     with_notes,
 )
 from dnslb.providers.zonefile.finding import ZoneSearch
+from dnslb.providers.zonefile.readiness import text_blockers
 from dnslb.providers.zonefile.reload import ReloadCommand, ReloadQueue
 from dnslb.providers.zonefile.served import (
     OTHERS_S,
@@ -101,6 +103,14 @@ class _KnownFile:
         return hashlib.blake2b(b"".join(digests), digest_size=16).hexdigest()
 
 
+class _Tried(NamedTuple):
+    """The blockers in the text of a zone with this ``digest``, at ``names``."""
+
+    digest: str
+    names: frozenset[str]
+    blockers: Mapping[RRsetKey, Blocker]
+
+
 def _command_of(text: str | None) -> ReloadCommand | None:
     return None if text is None else ReloadCommand(text)
 
@@ -131,6 +141,7 @@ class ZoneFileProvider:
         self._clock = clock or Clock()
         self._news: ZoneNews | None = None
         self._known: dict[str, _KnownFile] = {}
+        self._tried: dict[str, _Tried] = {}
         self._check = ZoneCheck()
         self._served = None if ask is None else ServedCheck(ask, self._clock)
         self._loaded = None if ask is None else self._watch_loading(ask)
@@ -179,15 +190,8 @@ class ZoneFileProvider:
         return await self._in_thread(lambda: self._read(zone, names, wall))
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
-        """Finds out whether the file can be changed and replaced: makes a copy beside it, and
-        removes that. Returns a sentence. Raises `ProviderError`."""
-
-        def lay() -> None:
-            refuse_signed(self._read_apart(zone, frozenset(names)), str(self._path(zone)))
-            snapshot, data = disk.read_zone_file(self._files.find(zone))
-            disk.discard(disk.lay_beside(snapshot, data))
-
-        await self._in_thread(lay)
+        """Return what a reading without blockers has shown, for ``dnslb check provider``."""
+        await trio.lowlevel.checkpoint()
         return f"{self._path(zone)} can be replaced by a new version"
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedZoneFile:
@@ -450,16 +454,31 @@ class ZoneFileProvider:
 
     def _read(self, zone: str, names: frozenset[str], wall: float) -> ZoneReading:
         known = self._load(zone, names, wall, parsed=True)
-        located = locate(known.text, names)
+        editor = Editor(known.text, names, str(self._path(zone)))
         return ZoneReading(
             zone=zone,
             names=names,
-            rrsets=rrsets_of(known.text, located),
-            cnames=cnames_of(known.text, located),
+            rrsets=editor.rrsets,
+            cnames=editor.cnames,
             wildcards=wildcards_of(known.text, names, known.snapshot.path),
             basis=known.snapshot.digest,
             serial_fell=self._serial_in_the_way(zone) is not None,
+            blockers=self._blockers(known, editor, names),
         )
+
+    def _blockers(
+        self, known: _KnownFile, editor: Editor, names: frozenset[str]
+    ) -> Mapping[RRsetKey, Blocker]:
+        """Run the readiness check. The text is tried again only if it or ``names`` changed."""
+        zone, digest = known.text.zone, known.digest
+        tried = self._tried.get(zone)
+        if tried is None or (tried.digest, tried.names) != (digest, names):
+            tried = self._tried[zone] = _Tried(digest, names, text_blockers(editor))
+        try:
+            disk.check_replaceable(known.snapshot)
+        except ProviderError as error:
+            return {**at_names(names, blocker_of(error)), **tried.blockers}
+        return tried.blockers
 
     def _revise(self, plan: Plan, wall: float) -> _KnownFile:
         """The text with the changes of the plan, and the snapshot of the file that it replaces."""

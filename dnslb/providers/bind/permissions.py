@@ -1,0 +1,140 @@
+"""Asks a primary which records our key may change, by updates that cannot take effect.
+
+The prerequisite of such a probe, that the zone has no SOA, never holds, and the records that it
+removes do not exist. BIND checks its policy for each record first (since 9.18.11), so it returns
+REFUSED, or that the prerequisite failed. An older BIND, or another server, may evaluate the
+prerequisite first: a permission that is missing only for some names then goes unnoticed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import dns.rcode
+
+from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.model.names import marker_name
+from dnslb.model.readiness import Blocker, blocker_of
+from dnslb.model.records import RRsetKey
+from dnslb.providers.bind.connections import ServerLink
+from dnslb.providers.bind.messages import Prerequisite, Update, address_rdata, text_rdata
+from dnslb.providers.bind.server import UNMET, update_error
+
+NAMES_MAX = 200
+RRSETS_MAX = 2 * NAMES_MAX
+"""In one probe."""
+SEARCH_PROBES_MAX = 128
+"""For finding the denied RRsets in one reading, since the server logs each refusal. If there are
+more than that finds, the rest is reported when the first ones have been corrected."""
+# Addresses for documentation, and a text that no marker has: these records never exist.
+_NOWHERE = {"A": address_rdata("192.0.2.255"), "AAAA": address_rdata("2001:db8::ffff")}
+_NO_MARKER = text_rdata("dnslb asks whether it may write here")
+
+
+async def denied_rrsets(
+    link: ServerLink, zone: str, keys: Sequence[RRsetKey], *, marked: bool
+) -> dict[RRsetKey, Blocker]:
+    """Return those of ``keys`` that the server would refuse to change.
+
+    Needs one probe for each `RRSETS_MAX` if all are allowed. Raises `ProviderError` if the server
+    gives no usable response.
+    """
+    batches = [keys[at : at + RRSETS_MAX] for at in range(0, len(keys), RRSETS_MAX)]
+    denied = [batch for batch in batches if await _is_denied(link, zone, batch)]
+    if not denied:
+        return {}
+    if (refusal := await _refusal(link, zone, Update(zone), marked=marked)) is not None:
+        return dict.fromkeys(keys, blocker_of(refusal))
+    found: dict[RRsetKey, Blocker] = {}
+    probes = 0
+    denied.reverse()
+    while denied:
+        batch = denied.pop()
+        if len(batch) == 1:
+            found[batch[0]] = _denial(link, zone, batch[0].name)
+        elif probes < SEARCH_PROBES_MAX:
+            halves = batch[len(batch) // 2 :], batch[: len(batch) // 2]
+            denied += [half for half in halves if await _is_denied(link, zone, half)]
+            probes += len(halves)
+    return found
+
+
+def _denial(link: ServerLink, zone: str, name: str) -> Blocker:
+    server = link.server
+    cause = f"the server {server} refuses to change {name} for {server.key_words}"
+    if server.key is None:
+        return Blocker(cause, "set bind-key-file to a key that may change it")
+    return Blocker(
+        cause,
+        f"add 'grant \"{server.key.name}.\" name {name}. A AAAA;' to the update-policy of {zone}, "
+        "before any rule that denies it (Knot: check the acl), and reload the server",
+    )
+
+
+async def _is_denied(link: ServerLink, zone: str, keys: Sequence[RRsetKey]) -> bool:
+    update = Update(zone)
+    for name, rtype in keys:
+        update.discard(name, rtype, _NOWHERE[rtype])
+    return await _refusal(link, zone, update) is not None
+
+
+async def _refusal(
+    link: ServerLink, zone: str, update: Update, *, marked: bool = False
+) -> ProviderRefusal | None:
+    error = await _ask(link, zone, update, (), marked=marked)
+    if error is None or isinstance(error, ProviderRefusal):
+        return error
+    raise error
+
+
+async def check_permission(
+    link: ServerLink, zone: str, names: Sequence[str], *, marked: bool
+) -> None:
+    """Whether the server would take our updates of ``zone``, without changing anything. Raises
+    `ProviderError` for the first name that may not be written, or for the marker.
+    """
+    if marked and (error := await _ask_marker(link, zone, [marker_name(zone)])) is not None:
+        try:
+            await check_permission(link, zone, names, marked=False)
+        except ProviderRefusal:  # then it is not about the marker alone
+            error = await _ask_marker(link, zone, []) or error
+        raise error
+    for at in range(0, len(names), NAMES_MAX):
+        await _check(link, zone, names[at : at + NAMES_MAX])
+
+
+async def _ask_marker(link: ServerLink, zone: str, names: Sequence[str]) -> ProviderError | None:
+    update = Update(zone)
+    update.discard(marker_name(zone), "TXT", _NO_MARKER)
+    return await _ask(link, zone, update, names, marked=True)
+
+
+async def _check(link: ServerLink, zone: str, names: Sequence[str]) -> None:
+    update = Update(zone)
+    for name in names:
+        for rtype, rdata in _NOWHERE.items():
+            update.discard(name, rtype, rdata)
+    error = await _ask(link, zone, update, names)
+    if error is None:
+        return
+    if len(names) == 1:
+        raise type(error)(f"{names[0]}: {error}") from error
+    half = len(names) // 2
+    await _check(link, zone, names[:half])
+    await _check(link, zone, names[half:])
+
+
+async def _ask(
+    link: ServerLink, zone: str, update: Update, names: Sequence[str], *, marked: bool = False
+) -> ProviderError | None:
+    update.require(Prerequisite(zone, "SOA"))
+    answer = await link.ask(update.to_wire)
+    rcode = answer.rcode
+    if rcode in UNMET:
+        return None
+    if rcode == dns.rcode.NOERROR:
+        return ProviderTemporary(
+            f"The server {link.server} took an update of {zone} whose prerequisite does not hold: "
+            "it does not keep RFC 2136, and nothing should be written by it."
+        )
+    return update_error(link.server, zone, rcode, marked=marked, names=names)

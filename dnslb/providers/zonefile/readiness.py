@@ -1,0 +1,39 @@
+"""The readiness check of a zone file: tries withdrawals on its text, and discards them. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from dnslb.errors import ProviderRefusal
+from dnslb.model.readiness import Blocker, blocker_of
+from dnslb.model.records import Change, RRset, RRsetKey
+from dnslb.providers.readiness import at_names, refused_changes, trial_withdrawal
+from dnslb.providers.zonefile.edit import Editor
+
+ADDRESSES_TRIED_MAX = 8
+"""For each RRset. Whether a line can be removed depends on its neighbours, so each is tried."""
+
+
+def text_blockers(editor: Editor) -> dict[RRsetKey, Blocker]:
+    """Return the RRsets at the editor's names that could not fail over, because of the text."""
+    try:
+        editor.check_file()
+    except ProviderRefusal as refusal:
+        return at_names(editor.names, blocker_of(refusal))
+    trials = _trials(editor.rrsets, editor.cnames)
+    return refused_changes(trials, lambda change: editor.edit([change]))
+
+
+def _trials(rrsets: Mapping[RRsetKey, RRset], cnames: Mapping[str, str]) -> Iterator[Change]:
+    for key, rrset in rrsets.items():
+        if key.name in cnames:
+            continue
+        trial = trial_withdrawal(rrset)
+        yield trial
+        for address in rrset.values[1:ADDRESSES_TRIED_MAX]:
+            values = tuple(value for value in rrset.values if value != address)
+            yield replace(trial, after=replace(rrset, values=values))
+        if RRsetKey(key.name, "A" if key.rtype == "AAAA" else "AAAA") in rrsets:
+            # If one address family fails and the other does not, the whole RRset is removed.
+            yield replace(trial, after=None)
