@@ -11,6 +11,7 @@ from typing import Literal, NamedTuple
 from dnslb.config.config import Config
 from dnslb.daemon.publication import Publication
 from dnslb.decide.people.messages import way_to_a_zone
+from dnslb.decide.people.readiness import names_by_blocker
 from dnslb.errors import ProviderError
 from dnslb.model.records import Capabilities, RRsetKey, ZoneReading
 from dnslb.ports import Fence
@@ -96,16 +97,22 @@ class Examination:
         except ProviderError as error:
             self._tell(Finding("error", zone, str(error)))
             return
+        blocked: set[str] = set()
+        for blocker, some in names_by_blocker(reading.blockers, reading.names).items():
+            blocked.update(some)
+            for name in some:
+                self._tell(Finding("error", name, f"cannot fail over: {blocker}"))
+        names = [name for name in names if name not in blocked]
         for name in names:
             self._tell(_standing(reading, name))
         if self._publication.fence is not None:
             self._tell(await look_at_marker(self._publication.fence, zone, self._config.owner_id))
-        await self._rehearse(zone, names)
+        if names:
+            await self._rehearse(zone, names)
 
     async def _rehearse(self, zone: str, names: list[str]) -> None:
         if self._publication.rehearse is None:
-            sentence = "whether it may be written shows only a write (--canary NAME)"
-            self._tell(Finding("ok", zone, sentence))
+            self._tell(_unproven(zone, is_marked=self._publication.fence is not None))
             return
         try:
             sentence = await self._publication.rehearse(zone, names)
@@ -142,6 +149,15 @@ async def look_at_marker(fence: Fence, zone: str, owner_id: str | None) -> Findi
         f"{owner_id!r}: nothing is written here until 'dnslb adopt {zone} -cfg FILE' takes it over"
     )
     return Finding("error", zone, sentence)
+
+
+def _unproven(zone: str, *, is_marked: bool) -> Finding:
+    """Report that only a write can show the permission to write."""
+    untested = "write permission was not tested: use --canary NAME"
+    if is_marked:
+        return Finding("ok", zone, f"{untested}; a running dnslb tests it by writing the marker")
+    sentence = f"{untested}; without a marker, a running dnslb finds out only at its first change"
+    return Finding("warning", zone, sentence)
 
 
 def _standing(reading: ZoneReading, name: str) -> Finding:

@@ -19,6 +19,7 @@ from dnslb.model.lease import Lease
 from dnslb.model.loadbalancer import Endpoint, MonitorList
 from dnslb.model.names import plain_name, ways_to_say
 from dnslb.model.operator import OperatorState, Override, Pause, scopes_over
+from dnslb.model.readiness import Blocker
 from dnslb.model.recent_votes import RecentVotes
 from dnslb.model.records import Cause, Lag, RRsetKey
 
@@ -254,6 +255,8 @@ class ZoneView:
     answered: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
     silent: bool = False
     unsure: frozenset[str] = frozenset()
+    blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
+    """The RRsets that failed the last readiness check."""
 
     @property
     def is_observed(self) -> bool:

@@ -259,10 +259,11 @@ async def test_records_are_read_along_with_the_marker(
         count = len(peer.seen)
         clock.mono += later_s
         kept = await provider.read(ZONE, names)
-        assert (len(peer.seen) == count) == is_kept
+        # A kept reading needs only the permission probe.
+        assert (len(peer.seen) == count + 1) == is_kept
         count = len(peer.seen)
         assert await provider.read(ZONE, names) == kept
-        assert len(peer.seen) > count
+        assert len(peer.seen) > count + 1
         assert kept.rrsets[RRsetKey(WWW, "A")] == a(WWW, "192.0.2.1", "192.0.2.2")
     await provider.aclose()
 

@@ -27,9 +27,9 @@ async def test_hundreds_of_names_are_judged_and_nothing_changes(named: StartName
     before = server.serial(ZONE), server.records(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
     sentence = await provider.rehearse(ZONE, NAMES)
-    assert sentence == (
+    assert sentence.startswith(
         "the server lets the key 'dnslb-key' change the A and AAAA records of all names and the "
-        "marker"
+        "marker (BIND before 9.18.11"
     )
     assert (server.serial(ZONE), server.records(ZONE)) == before
     await provider.aclose()
@@ -63,4 +63,31 @@ async def test_what_is_asked_is_void_twice(nursery: trio.Nursery) -> None:
         assert (claim.name.to_text(), claim.rdtype, claim.deleting) == (f"{ZONE}.", 6, 254)
         # Each names one record to be removed; nothing is added, no RRset goes as a whole.
         assert {rrset.deleting for rrset in update.update} == {254}
+    await provider.aclose()
+
+
+async def test_reading_reports_what_the_policy_denies(named: StartNamed) -> None:
+    """The key may write the marker in each zone, so taking it would reveal nothing."""
+    marker_only = 'update-policy { grant "dnslb-key." name _dnslb.%(zone)s. TXT; };'
+    records = "".join(f"n{number} A 192.0.2.7\n" for number in range(450))
+    server = named(
+        NamedZone(ZONE, records, BUT_ONE), NamedZone("example.net", records, marker_only)
+    )
+    before = server.serial(ZONE), server.records(ZONE)
+    provider = Rfc2136Provider(server.address, KEY, "tests")
+    blockers = (await provider.read(ZONE, frozenset(NAMES))).blockers
+    assert list(blockers) == [(f"n321.{ZONE}", "A")]
+    assert f'grant "dnslb-key." name n321.{ZONE}. A AAAA;' in blockers[f"n321.{ZONE}", "A"].fix
+    assert (server.serial(ZONE), server.records(ZONE)) == before
+
+    names = frozenset(name.replace(ZONE, "example.net") for name in NAMES)
+    # The search is limited, since the server logs each refusal.
+    assert 10 < len((await provider.read("example.net", names)).blockers) < len(names)
+
+    await trio.to_thread.run_sync(server.rndc, "freeze", ZONE)
+    blockers = (await provider.read(ZONE, frozenset(NAMES))).blockers
+    (blocker,) = set(blockers.values())
+    assert (len(blockers), "rndc thaw" in blocker.cause) == (len(NAMES), True)
+    await trio.to_thread.run_sync(server.rndc, "thaw", ZONE)
+    assert (await provider.read(ZONE, frozenset(NAMES[:3]))).blockers == {}
     await provider.aclose()

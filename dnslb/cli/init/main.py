@@ -73,7 +73,7 @@ NAMES_MAX = 100
 
 
 def run(argv: Sequence[str]) -> int:
-    """The exit code is that of ``dnslb plan``. Raises `DnslbError`."""
+    """Return the exit code of ``dnslb plan``. Raises `DnslbError`, also for an unready name."""
     if asks_for_help(argv):
         print(HELP)
         return 0
@@ -182,7 +182,7 @@ def _plan(text: str) -> int:
         file = Path(directory) / "dnslb.toml"
         file.write_text(text, encoding="utf-8")
         try:
-            return plan.run(["-cfg", str(file), f"-state-dir={directory}"])
+            return plan.run(["-cfg", str(file), f"-state-dir={directory}"], requires_readiness=True)
         except ConfigProblems as problems:
             told = [str(problem).removeprefix(f"{file}:") for problem in problems.problems]
             raise DnslbError(f"it is not complete: line {'; line '.join(told)}") from problems

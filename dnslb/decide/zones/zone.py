@@ -361,4 +361,5 @@ class Zone:
             is_answered=self.is_answered,
             silent=self.silent,
             unsure=frozenset(key.name for key in (*self.keys_under_way(), *self.unanswered)),
+            blockers=self.blockers,
         )

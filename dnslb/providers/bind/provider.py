@@ -242,7 +242,10 @@ class Rfc2136Provider:
         async with self._link.at_one_server():
             await check_permission(self._link, zone, sorted(names), marked=marked)
         what = "the A and AAAA records of all names" + (" and the marker" if marked else "")
-        return f"the server lets {self._link.server.key_words} change {what}"
+        return (
+            f"the server lets {self._link.server.key_words} change {what} (BIND before 9.18.11 and "
+            "PowerDNS reveal a rule for single names only at the first real change)"
+        )
 
     async def watch(self, news: ZoneNews) -> None:
         """Notices what others change at the server, until cancelled."""
