@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 import pytest
@@ -280,6 +280,37 @@ async def test_what_the_server_has_loaded_is_no_error(
     await stage.put(BROKEN, "broken.example")  # comes later
     await until(lambda: "broken.example" in stage.rows())
     assert stage.rows().get(ZONE, (None,))[0] == severity
+
+
+@pytest.mark.usefixtures("real")
+@pytest.mark.parametrize("restarts", [False, True])
+async def test_file_is_accepted_once_the_server_has_loaded_our_write(
+    stage: Stage, tmp_path: Path, restarts: bool
+) -> None:
+    """The write comes before the first check, and may come from the process before this one."""
+    memory, written = tmp_path / "versions.json", list[int]()
+
+    async def ask(zone: str) -> Collection[ServerSerial]:
+        return await servers(written[0] if zone == ZONE else None)(zone)
+
+    stage.provider = ZoneFileProvider(stage.directory, ask=ask, memory=memory)
+    await stage.put(TEXT + "@ ALIAS lb.example.net.\n")
+    await stage.replace_address(1, 2)
+    _, serial = stage.provider.serials(ZONE) or (0, 0)
+    written.append(serial)
+    if restarts:
+        async with trio.open_nursery() as saving:
+            saving.start_soon(stage.provider.run, Board())
+            await until(memory.exists)
+            saving.cancel_scope.cancel()
+        stage.provider = ZoneFileProvider(stage.directory, ask=ask, memory=memory)
+        await stage.provider.read(ZONE, frozenset({f"www.{ZONE}"}))
+    stage.news.kept = [ZONE, "broken.example"]
+    await stage.put(BROKEN, "broken.example")
+    stage.nursery.start_soon(stage.provider.run, stage.board)
+    stage.nursery.start_soon(stage.provider.watch, stage.news)
+    await until(lambda: "broken.example" in stage.rows())
+    assert ZONE not in stage.rows()
 
 
 @pytest.mark.usefixtures("real")

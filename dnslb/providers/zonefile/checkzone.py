@@ -346,6 +346,8 @@ class BrokenFiles:
         self._due_mono: dict[str, float] = {}
         # The serial of a server that has not loaded the errors.
         self._serial_before: dict[str, int | None] = {}
+        # The newest serial that proves nothing about a file that this process found at its start.
+        self._first_serial: dict[str, int | None] = {}
         self._rows: dict[str, _Row] = {}
         self._shown: set[str] = set()
         self._rests_until_mono = -math.inf
@@ -355,6 +357,13 @@ class BrokenFiles:
         """The file was read for the first time, or others have changed it; before that it had
         ``serial_before``. May be called from any thread."""
         self._new[zone] = serial_before
+
+    def note_first_serial(self, zone: str, serial: int | None) -> None:
+        """Record the serial that a server may have from before the file got its errors.
+
+        Call it when the file is first read, since dnslb may raise the serial before the file is
+        checked. May be called from any thread."""
+        self._first_serial.setdefault(zone, serial)
 
     def add_again(self, zone: str) -> None:
         """The file was written again with the same content. May be called from any thread."""
@@ -413,7 +422,7 @@ class BrokenFiles:
         """Whether a server has loaded the file in spite of these errors: it has the serial of the
         file, and that is not just a serial that somebody forgot to raise."""
         if self._serial_before[zone] is None and not all(error.is_by_setting for error in errors):
-            self._serial_before[zone] = serial
+            self._serial_before[zone] = self._first_serial.get(zone, serial)
         if self._ask is None or serial in (None, self._serial_before[zone]):
             return False
         return any(one.serial == serial for one in await self._ask(zone))

@@ -372,6 +372,9 @@ class ZoneFileProvider:
             self._broken.add(zone, None if known is None else serial_of(known.text))
         known = self._parse(snapshot, data.decode("latin-1"), zone, names)
         self._versions.load()
+        if zone not in self._known and (serial := serial_of(known.text)) is not None:
+            unproven = self._versions.unproven_serial(zone, serial, known.digest)
+            self._broken.note_first_serial(zone, unproven)
         self._note_version(known, OTHERS_S)
         self._refuse_dynamic(snapshot, known.text)
         self._known[zone] = known

@@ -77,6 +77,14 @@ class Versions:
             return None
         return known.serial if known.first is None else known.first, known.serial
 
+    def unproven_serial(self, zone: str, serial: int, digest: str) -> int:
+        """Return a serial that servers may have loaded with other content than this version's.
+
+        That is ``serial`` itself, unless it was seen to rise together with this very content."""
+        known = self._by_zone.get(zone)
+        is_recorded = known is not None and (known.serial, known.digest) == (serial, digest)
+        return known.first if known and is_recorded and known.first is not None else serial
+
     def note(self, zone: str, serial: int, digest: str) -> None:
         """The file has this version now."""
         known = self._by_zone.get(zone)
