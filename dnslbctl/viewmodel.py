@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dnslb.api.about import about
 from dnslb.api.codec import from_time
-from dnslbctl.delays import Withdrawals
+from dnslbctl.pages.failovers import failover_times_s
 from dnslbctl.pages.members import spare_of, voters_of
 from dnslbctl.pages.words import FORCED
 from dnslbctl.selection import rank
@@ -204,7 +204,6 @@ class Picture:
         self.foretold: dict[bytes, messages.Preview] = {}
         """What the daemon says that orders would do, see `console.foresight`."""
         self._open: dict[str, list[messages.Change]] = {}
-        self._withdrawals = Withdrawals()
         self._sorted: list[Balancer] = []
         self._counts: Counter[str] | None = None
         self._to_row: Callable[[list[Any]], Row] = Row._make
@@ -246,8 +245,6 @@ class Picture:
                     balancer.put(int(index), self._row(values))
         if "status" in event:
             self._complete_attention()
-        if "changes" in event:
-            self._withdrawals.update(self.changes, self.lbs)
         self.known = True
         return changed
 
@@ -330,10 +327,15 @@ class Picture:
         """Changes of this name that are not at their end."""
         return self._open.get(name, [])
 
-    def delays_s(self, name: str | None = None, count: int = 15) -> list[float]:
-        """Of the newest deaths of this name or of all, see `Withdrawals.delays_s`."""
-        changes = [change for change in self.changes if name in (None, change["name"])]
-        return self._withdrawals.delays_s(changes, count)
+    def delays_s(self, name: str | None = None) -> list[float]:
+        """Return the latest failover times of this name or of all, the newest last."""
+        return failover_times_s(one for one in self.changes if name in (None, one["name"]))
+
+    def dns_state(self, lb: str, row: Row) -> str:
+        """Return whether the endpoint's address is in DNS, in words."""
+        if self.lbs[lb].head["published"] is None:
+            return "DNS state unknown"
+        return "in DNS" if row.published else "not in DNS"
 
     def held_change(self, id_: str) -> messages.Change | None:
         return next((c for c in self.changes if c["id"] == id_ and c["state"] == "held"), None)

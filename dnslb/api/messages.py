@@ -281,6 +281,8 @@ class Endpoint(TypedDict):
     history: str
     settles_at: str | None
     asks: NotRequired[str]
+    unread: NotRequired[bool]
+    """Present if the name's records have not been read, so that ``published`` says nothing."""
 
 
 class Change(TypedDict):
@@ -301,6 +303,10 @@ class Change(TypedDict):
     published_at: str | None
     cause: str
     plan_id: str | None
+    failover_seconds: NotRequired[float | None]
+    """From the first failed check until the address left DNS; null if this is no failover."""
+    cached_until: NotRequired[str | None]
+    """Until when resolvers may return ``before``; null if it is not applied."""
 
 
 class Availability(TypedDict):

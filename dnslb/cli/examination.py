@@ -13,10 +13,11 @@ from dnslb.daemon.publication import Publication
 from dnslb.decide.people.messages import way_to_a_zone
 from dnslb.decide.people.readiness import names_by_blocker
 from dnslb.errors import ProviderError
+from dnslb.model.long_ttl import long_ttl
 from dnslb.model.records import Capabilities, RRsetKey, ZoneReading
 from dnslb.ports import Fence
 
-Level = Literal["ok", "warning", "error"]
+Level = Literal["ok", "info", "warning", "error"]
 SKEW_S_MAX = 2.0
 """HTTP and TSIG have times in whole seconds."""
 _NOBODYS_NAME = "canary.invalid"
@@ -41,6 +42,7 @@ class Examination:
         self._publication = publication
         self._provider = publication.provider
         self._tell = tell
+        self._policies = {lb.name: lb.policy for lb in config.loadbalancers}
 
     async def run(self) -> None:
         """Checks the provider, then each zone with its names."""
@@ -105,6 +107,7 @@ class Examination:
         names = [name for name in names if name not in blocked]
         for name in names:
             self._tell(_standing(reading, name))
+            self._tell_long_ttl(reading, name)
         if self._publication.fence is not None:
             self._tell(await look_at_marker(self._publication.fence, zone, self._config.owner_id))
         if names:
@@ -120,6 +123,12 @@ class Examination:
             self._tell(Finding("error", zone, str(error)))
         else:
             self._tell(Finding("ok", zone, sentence))
+
+    def _tell_long_ttl(self, reading: ZoneReading, name: str) -> None:
+        rrsets = (reading.rrsets.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA"))
+        ttl = max((rrset.ttl for rrset in rrsets if rrset), default=0)
+        if slow := long_ttl(name, self._policies[name], ttl, self._provider.capabilities.ttl_min):
+            self._tell(Finding("info", name, slow.sentence.removeprefix(f"{name} ")))
 
     def _tell_skew(self, skew_s: float) -> None:
         provider = self._config.provider_text

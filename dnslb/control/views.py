@@ -300,7 +300,8 @@ def is_shown(change: ChangeView, now: Now) -> bool:
     if change.state in _OPEN:
         return True
     ended = change.published_wall or change.applied_wall or change.created_wall
-    return change.state != "superseded" and now.wall - ended <= ENDED_SHOWN_S
+    is_cached = change.cached_until_wall is not None and now.wall < change.cached_until_wall
+    return change.state != "superseded" and (now.wall - ended <= ENDED_SHOWN_S or is_cached)
 
 
 def change_message(change: ChangeView) -> messages.Change:
@@ -322,6 +323,8 @@ def change_message(change: ChangeView) -> messages.Change:
         "published_at": time_or_none(change.published_wall),
         "cause": change.cause,
         "plan_id": change.plan_id,
+        "failover_seconds": None if change.failover_s is None else round(change.failover_s, 3),
+        "cached_until": time_or_none(change.cached_until_wall),
     }
 
 
@@ -584,7 +587,10 @@ def endpoint_pieces(
             continue
         for endpoint in view.endpoints:
             if called is None or endpoint.endpoint.is_called(called):
-                piece.append(to_json(endpoint_message(view.name, endpoint, votes)))
+                message = endpoint_message(view.name, endpoint, votes)
+                if view.published is None:
+                    message["unread"] = True
+                piece.append(to_json(message))
             if len(piece) >= at_once:
                 yield lead + b",\n".join(piece)
                 lead = b",\n"

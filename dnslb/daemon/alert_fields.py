@@ -12,7 +12,7 @@ ADDRESSES_MAX = 10
 _OF_FAILED_ADDRESSES = frozenset({"all-down", "degraded", "family-down"})
 _OF_NAMES = _OF_FAILED_ADDRESSES | {
     *("awaited", "cname", "disagreement", "drift", "drift-restored", "frozen", "held-return"),
-    *("rival-writer", "unknown", "visitors", "would-empty"),
+    *("long-ttl", "rival-writer", "unknown", "visitors", "would-empty"),
 }
 """Kinds whose subject is a load balancer even if a zone has the same name."""
 

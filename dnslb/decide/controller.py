@@ -70,7 +70,7 @@ from dnslb.model.loadbalancer import Endpoint
 from dnslb.model.operator import ANY_SCOPE
 from dnslb.model.records import Failure
 from dnslb.model.settings import Settings
-from dnslb.model.status import Status
+from dnslb.model.status import ChangeView, Status
 from dnslb.model.visits import Ways
 
 _TURNS_LOGGED_MAX = 20
@@ -115,7 +115,7 @@ class Controller:
         self._store = Store()
         self._gate = StartupGate()
         self._journal = Journal()
-        self._writer = Writer(self._zones, self._store, self._journal)
+        self._writer = Writer(self._zones, self._store, self._journal, self._failing_for_s)
         self._relocation = Relocation(self._zones, self._store, self._journal)
         self._status = StatusBuilder(
             self._agents, self._zones, self._store, self._writer, self._learning
@@ -473,6 +473,21 @@ class Controller:
             for key in [k for k in decisions.owned if k.name in accepted.forget]:
                 decisions.remember(key, None)
             self._want_zones()
+
+    def _failing_for_s(self, change: ChangeView, now: Now) -> float | None:
+        """Return the time since the first failed check of the addresses that a change withdraws."""
+        balancer = self._balancers.get(change.key.name)
+        if change.cause != "health" or balancer is None or balancer.view is None:
+            return None
+        down_since = balancer.view.down_since
+        gone = (down_since.keys() & change.before).difference(change.after)
+        if not gone:
+            return None
+        monitors = (one.monitor for one in balancer.lb.endpoints if one.address in gone)
+        reported = (at for at in map(self._agents.first_failure_mono, monitors) if at is not None)
+        # Agents that give no reason for a failure are known only by their votes.
+        by_votes_s = now.wall - min(down_since[address] for address in gone)
+        return max(now.mono - min(reported, default=now.mono - by_votes_s), 0.0)
 
     def _live_state(self) -> LiveState:
         return LiveState(

@@ -14,6 +14,7 @@ from functools import cache, reduce
 from operator import or_
 from typing import NamedTuple
 
+from dnslb.decide.first_failures import FirstFailures, first_failure
 from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, Report, Verdict
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor, MonitorList
@@ -90,6 +91,7 @@ class _Agent:
     is_back: bool = False
     proven: bytes = b""
     doubted_until_mono: float = float("-inf")
+    failures: FirstFailures = field(default_factory=FirstFailures)
 
     @property
     def skew_s(self) -> float | None:
@@ -184,6 +186,7 @@ class Agents:
         if report.sent_wall is not None and not report.stored and report.age_s == 0.0:
             agent.note_skew(report.arrived_wall - report.sent_wall)
         self._note_reworded(agent.report, report)
+        agent.failures.add_report(report, seen_mono)
         knows_before = self._anchors and agent.report is not None and not agent.blind
         before = self._votes_of(agent) if knows_before else None
         agent.report, agent.seen_mono = report, max(seen_mono, agent.seen_mono)
@@ -207,6 +210,11 @@ class Agents:
                 continue
             if _VARYING.sub("", said) != _VARYING.sub("", text):
                 self._reworded.add(report.monitors.monitors[index])
+
+    def first_failure_mono(self, monitor: Monitor) -> float | None:
+        """Return the first failed check of a monitor that a majority of the agents sees fail."""
+        fresh = (agent.failures for agent in self._agents.values() if agent.fresh)
+        return first_failure(fresh, monitor, len(self._agents) // 2 + 1)
 
     def pop_reworded(self) -> list[int]:
         """Monitors that fail for another reason than at the last call, with the same votes."""

@@ -18,7 +18,7 @@ from dnslb.decide.events import Action, Apply, Recall
 from dnslb.decide.guard import StartupGate, Withdrawal
 from dnslb.decide.people import attention, messages
 from dnslb.decide.people.event_log import Journal
-from dnslb.decide.people.history import ChangeHistory
+from dnslb.decide.people.history import ChangeHistory, FailingFor
 from dnslb.decide.plan import Draft, Kept, Planner, PlanningInputs, ZonePlan
 from dnslb.decide.state.precedent import ActiveConfiguration
 from dnslb.decide.state.store import Store
@@ -95,11 +95,13 @@ class Writer:
     on changes.
     """
 
-    def __init__(self, zones: Zones, store: Store, journal: Journal) -> None:
+    def __init__(
+        self, zones: Zones, store: Store, journal: Journal, failing_for_s: FailingFor
+    ) -> None:
         self._zones = zones
         self._store = store
         self._planner = Planner()
-        self.history = ChangeHistory()
+        self.history = ChangeHistory(failing_for_s)
         self.plans: dict[str, ZonePlan] = {}
         self._open: dict[str, set[str]] = {}
         """By zone: names that are not as wanted, or were not looked at yet."""

@@ -288,6 +288,23 @@ class ChangeView:
     decided_to_applied_s: float | None = None
     dropped: bool = False
     ttl_before: int = 0
+    failed_to_applied_s: float | None = None
+    """From the first failed check of an address that it withdraws; None if it is no failover."""
+
+    @property
+    def failover_s(self) -> float | None:
+        """Return the time from the first failed check until the name servers answered the change.
+
+        Until they do, or if none is queried, the time ends when the provider accepted it."""
+        if self.failed_to_applied_s is None or self.applied_wall is None:
+            return None
+        return self.failed_to_applied_s + max(0.0, self.ended_wall - self.applied_wall)
+
+    @property
+    def cached_until_wall(self) -> float | None:
+        """Return when the previous answer expires from the resolvers' caches, once applied."""
+        is_replaced = self.applied_wall is not None and self.before
+        return self.ended_wall + self.ttl_before if is_replaced else None
 
     @property
     def ended_wall(self) -> float:

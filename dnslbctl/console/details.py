@@ -59,7 +59,9 @@ def of_endpoint(rows: Rows, key: Key | str, votes: Votes) -> list[Line]:
             return []
         return balancer_lines(balancer, picture.delays_s(key), rows)
     row = picture.find(key)
-    return [] if row is None else endpoint_lines(key[0], row, picture.agents, votes, rows)
+    if row is None:
+        return []
+    return endpoint_lines(key[0], row, picture.agents, votes, rows, picture.dns_state(key[0], row))
 
 
 def of_change(rows: Rows, key: str) -> list[Line]:

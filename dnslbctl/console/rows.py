@@ -168,6 +168,8 @@ class Rows(Sight):
 
     def in_dns(self, lb: str, row: Row) -> Span:
         """Whether it is in DNS, and what is on its way."""
+        if self.picture.lbs[lb].head["published"] is None:
+            return "?", "warn"
         word = "in" if row.published else "out"
         for change in self.picture.open_changes(lb):
             goes = row.address in change["before"] and row.address not in change["after"]

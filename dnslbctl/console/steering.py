@@ -34,7 +34,7 @@ class OnEndpoint(Foretold):
             (plain(id_), "bold"),
             (f" of {plain(lb)}, now ", ""),
             (row.state, tone),
-            (", in DNS" if row.published else ", not in DNS", ""),
+            (f", {picture.dns_state(lb, row)}", ""),
         ]
         if row.override is None:
             return (state,)

@@ -25,7 +25,6 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
     from dnslbctl.pages.words import Sight
 
 SHOWN_MAX = 6
-DEATHS_MAX = 15
 
 
 def moved(change: messages.Change) -> tuple[list[str], list[str], list[str]]:
@@ -143,16 +142,6 @@ def follows(times_s: Sequence[float]) -> str:
     """How long DNS had the addresses of endpoints that had died."""
     median_s = sorted(times_s)[len(times_s) // 2]
     return f"{median_s:.1f} s after a death (median), longest {max(times_s):.1f} s"
-
-
-def withdrawals_s(changes: Iterable[messages.Change]) -> list[float]:
-    """How long the last withdrawals of dead addresses took, from the decision on."""
-    deaths = [
-        change
-        for change in changes
-        if change["applied_at"] and change["cause"] == "health" and moved(change)[0]
-    ]
-    return [_took_s(change) for change in deaths[-DEATHS_MAX:]]
 
 
 def _took_s(change: messages.Change) -> float:

@@ -66,7 +66,10 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
     return (
         named(endpoint, terminal),
         (f"{terminal.mark(mark)} {word}", tone),
-        ("yes" if endpoint["published"] else "no", "warn" if odd else ""),
+        (
+            "?" if endpoint.get("unread") else "yes" if endpoint["published"] else "no",
+            "warn" if odd else "",
+        ),
         votes_of(endpoint),
         "".join(trips),  # one agent's at most
         # The verdict may be much older than the order that stands in its place.
@@ -117,11 +120,12 @@ def votes_of(endpoint: messages.Endpoint) -> str:
 
 
 def endpoint_lines(
-    lb: str, row: Row, agents: Sequence[messages.Agent], votes: Votes, sight: Sight
+    lb: str, row: Row, agents: Sequence[messages.Agent], votes: Votes, sight: Sight, where: str
 ) -> list[Line]:
-    """``votes``: each agent's, with its message; empty until the daemon was asked."""
+    """Describe one endpoint. ``where`` says whether it is in DNS.
+
+    ``votes``: each agent's, with its message; empty until the daemon was asked."""
     mark, tone = STATES[row.state]
-    where = "in DNS" if row.published else "not in DNS"
     lines: list[Line] = [
         [
             (plain(row.named), "bold"),

@@ -11,6 +11,7 @@ from dnslb.api.codec import from_time
 from dnslbctl import strips
 from dnslbctl.output import addresses, brief, count, plain
 from dnslbctl.pages.changes import follows, last_write
+from dnslbctl.pages.failovers import still_cached
 from dnslbctl.pages.members import cluster_line
 from dnslbctl.pages.status import dead_in_dns, published
 from dnslbctl.pages.words import FORCED, STATES
@@ -70,6 +71,10 @@ def users(picture: Picture, sight: Sight) -> list[Line]:
     if dead and dead["addresses"]:  # it is a matter of seconds as a rule
         said = f"get {count(dead['addresses'], 'dead address', 'dead addresses')} at the moment"
         tone = "warn"
+    elif cached := still_cached(picture.changes, sight.now_s):
+        said, tone = cached, "warn"
+    elif status["provider"] is not None and (unread := status["unread_names"]):
+        said, tone = f"unknown: the records of {count(unread, 'name')} have not been read", "warn"
     elif unknown:
         said = f"get no address known to be dead; {count(unknown, 'endpoint')} unknown"
         tone = "warn"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dnslb.api.about import not_serving
+from dnslb.api.codec import from_time
 from dnslbctl.output import (
     clock,
     count,
@@ -15,7 +16,8 @@ from dnslbctl.output import (
     until,
 )
 from dnslbctl.pages.attention import OUTAGE, attention_page, incidents
-from dnslbctl.pages.changes import follows, last_write, withdrawals_s
+from dnslbctl.pages.changes import follows, last_write
+from dnslbctl.pages.failovers import failover_times_s, still_cached
 from dnslbctl.pages.members import borne
 from dnslbctl.pages.words import FORCED, STATES, at_provider
 
@@ -103,8 +105,10 @@ def status_page(
     rows.append(("changes", *_changes_summary(status)))
     if newest := last_write(changes, lambda then: since(then, at)):
         rows.append(("last write", text_of(newest)))
-    if times_s := withdrawals_s(changes):
+    if times_s := failover_times_s(changes):
         rows.append(("DNS follows", follows(times_s)))
+    if cached := still_cached(changes, from_time(at)):
+        rows.append(("caches", (cached, "warn")))
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
     if status["gate"] and status["role"] == "leader":
         rows.append(("gate", (f"nothing is written yet: {status['gate']}", "warn")))

@@ -174,7 +174,8 @@ def _endpoint(
     mark, tone = STATES[endpoint["state"]]
     name = plain(named(endpoint, terminal))
     verdict = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
-    where = _where(endpoint, answered) or "not in DNS"
+    absent = "DNS state unknown" if why["published"] is None else "not in DNS"
+    where = _where(endpoint, answered) or absent
     held = f"{since(endpoint['since'], at)}, {_COUNTS[endpoint['counts_as']]}, {where}"
     lines = [f"{terminal.paint(name, 'bold')}  {verdict} for {held}"]
     lines += paragraph(_capital(endpoint["reason"]), terminal, 2)

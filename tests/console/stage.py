@@ -142,6 +142,7 @@ CROWD: Status = picture(
             created_wall=WALL - 1840,
             applied_wall=WALL - 1839.6,
             published_wall=WALL - 1838.2,
+            failed_to_applied_s=0.4,
             before=("192.0.2.10", "192.0.2.11"),
             after=("192.0.2.10",),
             reason="192.0.2.11 is down: 3 of 3 agents say so",

@@ -11,7 +11,7 @@ from tests.build.ctl import Terminal
 from tests.console.driving import Hands, drive
 from tests.console.stage import CROWD, DRAINED, of
 from tests.dnslbctl.daemon import Daemon
-from tests.doubles.operations import ep, lb, picture
+from tests.doubles.operations import WALL, change, ep, lb, picture
 
 CONTRAST_MIN = 4.5
 """What the Web Content Accessibility Guidelines ask for text."""
@@ -42,6 +42,20 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         told = "flapping    192.0.2.13 of www.example.org died soon after a return"
         await hands.until_shown("users       get no dead address", told)
+
+    drive(daemon.path, hand)
+
+
+def test_withdrawn_address_is_said_to_be_cached_until_its_ttl_has_passed(daemon: Daemon) -> None:
+    www = lb("www.example.org", *of("192.0.2", 1), ep("http://192.0.2.13:80", flaps=3))
+    recent = change(state="applied", applied_wall=WALL - 5, ttl_before=600, failed_to_applied_s=1)
+    expired = replace(recent, applied_wall=WALL - 601)
+    daemon.shown.show(picture(www, changes=(recent,)))
+
+    async def hand(hands: Hands) -> None:
+        await hands.until_shown("users       resolvers may still return 192.0.2.2")
+        daemon.shown.show(picture(www, changes=(expired,)))
+        await hands.until_shown("users       get no dead address")
 
     drive(daemon.path, hand)
 

@@ -84,35 +84,10 @@ def test_a_returning_endpoint_shows_when_it_counts_again() -> None:
     assert rows.endpoint((NAME, "tcp://192.0.2.1:80"))[1] == ("✓ up in 10s", "ok")
 
 
-def test_the_strip_tells_how_long_dns_had_what_was_dead() -> None:
-    dead, alive = ep("tcp://192.0.2.2:80", "down", since_wall=WALL - 30), ep("tcp://192.0.2.1:80")
-    died = change(created_wall=WALL - 25, applied_wall=WALL - 22, state="applied")
-    both = ("192.0.2.1", "192.0.2.2")
-    others = (
-        change("a", cause="operator", created_wall=WALL - 9, applied_wall=WALL - 8),  # a drain
-        change("b", after=both, before=both[:1], created_wall=WALL - 9, applied_wall=WALL - 8),
-        change("c", created_wall=WALL - 5),  # not done yet
-    )
-    found = seen(picture(lb(NAME, alive, dead), changes=(died, *others)))
-    assert found.delays_s() == found.delays_s(NAME) == [8]
+def test_strip_shows_the_failover_times_that_the_daemon_measured() -> None:
+    newer = change("a", applied_wall=WALL - 22, published_wall=WALL - 20, failed_to_applied_s=8)
+    older = change("b", applied_wall=WALL - 90, failed_to_applied_s=3)
+    drain = change("c", cause="operator", applied_wall=WALL - 8)
+    found = seen(picture(lb(NAME, ep("tcp://192.0.2.1:80")), changes=(drain, newer, older)))
+    assert found.delays_s() == found.delays_s(NAME) == [3, 10]
     assert found.delays_s("other.example.org") == []
-    # It lives again, and the name servers answered meanwhile.
-    published = replace(died, published_wall=WALL - 20)
-    again = picture(lb(NAME, alive, ep("tcp://192.0.2.2:80")), changes=(published, *others))
-    found.apply(parsed(b"".join(snapshot_pieces(2, sight(again)))))
-    assert found.delays_s() == [10]
-    # Who looks only now knows when it was decided, if this instance did.
-    assert seen(again).delays_s() == []
-    planned = replace(published, plan_id="p1")
-    assert seen(replace(again, changes=(planned,))).delays_s() == [5]
-
-
-def test_a_member_may_learn_of_a_change_before_it_sees_the_death() -> None:
-    alive = ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80")
-    waits = change(created_wall=WALL - 25)
-    found = seen(picture(lb(NAME, *alive), changes=(waits,)))
-    dead = ep("tcp://192.0.2.2:80", "down", since_wall=WALL - 24)
-    done = replace(waits, applied_wall=WALL - 5, state="applied", plan_id="p1")
-    later = picture(lb(NAME, alive[0], dead), changes=(done,))
-    found.apply(parsed(b"".join(snapshot_pieces(2, sight(later)))))
-    assert found.delays_s() == [20]

@@ -182,6 +182,8 @@ SITES = picture(
             created_wall=WALL - 70,
             applied_wall=WALL - 69.5,
             published_wall=WALL - 67,
+            failed_to_applied_s=0.5,
+            ttl_before=300,
         ),
         change("done3", zone="example.com", state="published", published_wall=WALL - 5),
         change("blind", zone="example.net", state="applied", applied_wall=WALL - 6),

@@ -20,6 +20,7 @@ from dnslb.errors import PlanRefused
 from dnslb.model.health import UNKNOWN, UP
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import share_of
+from dnslb.model.long_ttl import long_ttl
 from dnslb.model.operator import OperatorState, Override, Pause
 from dnslb.model.pitfalls import pitfalls
 from dnslb.model.records import RRset, RRsetKey
@@ -70,6 +71,9 @@ def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attentio
         rows += [
             Attention.new("warning", one.kind, view.name, one.sentence, one.mend) for one in found
         ]
+        ttl_min = settings.provider_of(view.name).capabilities.ttl_min
+        if view.published and (slow := long_ttl(view.name, lb.policy, view.ttl, ttl_min)):
+            rows.append(Attention.new("info", slow.kind, view.name, slow.sentence, slow.mend))
     if view.state == "down":
         shown = messages.published(view.published)
         text = f"{view.name} is down: {view.sentence}; in DNS now: {shown}"

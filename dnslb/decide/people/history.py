@@ -7,7 +7,7 @@ Finished ones are kept in a bounded list.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from dnslb.decide.people.questions import Question
@@ -17,6 +17,8 @@ from dnslb.model.instant import Now
 from dnslb.model.records import Change, Expected, Failure, Plan
 from dnslb.model.status import ChangeState, ChangeView
 
+FailingFor = Callable[[ChangeView, Now], float | None]
+"""Returns for how many seconds the addresses that a change withdraws have failed, if they have."""
 DONE_MAX = 200
 """Finished changes that are kept. Each one is listed at least once, for the journal."""
 
@@ -81,7 +83,8 @@ class _Zone:
 class ChangeHistory:
     """Open and finished changes."""
 
-    def __init__(self) -> None:
+    def __init__(self, failing_for_s: FailingFor) -> None:
+        self._failing_for_s = failing_for_s
         self._done: list[ChangeView] = []
         self._unlisted = 0
         """How many of them `views` has not returned yet."""
@@ -194,6 +197,7 @@ class ChangeHistory:
             error=None,
             applied_wall=now.wall,
             decided_to_applied_s=None if decided is None else now.mono - decided,
+            failed_to_applied_s=self._failing_for_s(view, now),
         )
 
     def failed(self, plan: Plan, failure: Failure) -> None:

@@ -38,8 +38,8 @@ _TOLD_MAX = 100
 """Of older outages people see the effects."""
 _first = attrgetter("first_mono")
 
-Fate = Literal["withdrawn", "still in DNS", "not in DNS"]
-"""The last: it was not there when it died."""
+Fate = Literal["withdrawn", "still in DNS", "not in DNS", "DNS state unknown"]
+"""Not in DNS: it was not there when it failed. Unknown: the name's records have not been read."""
 
 
 class _Dead(NamedTuple):
@@ -142,6 +142,7 @@ class DeathBook:
         self.revision += 1
         self._total += (0 if view is None else view.total) - (0 if before is None else before.total)
         deaths = () if view is None else view.deaths
+        is_read = view is not None and view.published is not None
         known = self._dead.pop(name, {})
         dead: dict[str, _Dead] = {}
         losses: dict[_Outage, list[_Loss]] = {}
@@ -152,7 +153,7 @@ class DeathBook:
             else:
                 outage, was_published = self._outage_of(name, death), death.published
             dead[death.address] = _Dead(outage, was_published, death.endpoints)
-            fate = _fate(death, was_published=was_published)
+            fate = _fate(death, was_published=was_published) if is_read else "DNS state unknown"
             loss = _Loss(fate, death.site, death.address, death.endpoints)
             losses.setdefault(outage, []).append(loss)
         if dead:
@@ -314,6 +315,7 @@ def _became(outage: _Outage, waiting: _Waiting, limit: str) -> Iterator[str]:
         f"held{limit}": waiting.endpoints,
         "still in DNS": outage.fates.get("still in DNS", 0) - waiting.endpoints,
         "not in DNS": outage.fates.get("not in DNS", 0),
+        "DNS state unknown": outage.fates.get("DNS state unknown", 0),
     }
     for words, endpoints in fates.items():
         if endpoints > 0:

@@ -38,6 +38,7 @@ from dnslb.election.raft.peers import (
 from dnslb.election.raft.removals import RemovalNotices
 from dnslb.election.surroundings import Note
 from dnslb.model.cluster import ClusterView, MemberView, Role, Suffrage
+from dnslb.model.long_ttl import LONG_TTL
 from dnslb.model.status import DRIFT_RESTORED, Attention
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
@@ -330,7 +331,8 @@ class ClusterStatus:
         rows = tuple(
             row
             for row in self.alerts
-            if row.part_of is None and (row.severity != "info" or row.kind == DRIFT_RESTORED)
+            if row.part_of is None
+            and (row.severity != "info" or row.kind in (DRIFT_RESTORED, LONG_TTL))
         )[:ALERTS_MAX]
         self._sent_alerts = {
             peer: sent for peer, sent in self._sent_alerts.items() if peer in peers

@@ -1,0 +1,57 @@
+"""Tracks since when the agents have seen each monitor fail, to measure failover times.
+
+An agent reports its first failed check as a message while its vote is still up. Agents of older
+releases report only the vote "down". No decision depends on these times.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from dnslb.model.commands import WARNS
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor
+
+
+class FirstFailures:
+    """The start of one agent's current run of failed checks, for each failing monitor."""
+
+    def __init__(self) -> None:
+        self._report: Report | None = None
+        self._since_mono: dict[int, float] = {}
+        """By index in the monitor list of `_report`."""
+
+    def add_report(self, report: Report, seen_mono: float) -> None:
+        before, self._report = self._report, report
+        known = self._since_mono
+        if before is not None and before.monitors is report.monitors:
+            if before.votes == report.votes and before.messages == report.messages:
+                return
+        elif before is not None and known:
+            monitors, index_of = before.monitors.monitors, report.monitors.index_of
+            known = {index_of.get(monitors[index], -1): at for index, at in known.items()}
+        votes = report.votes
+        self._since_mono = {
+            index: known.get(index, seen_mono)
+            for index, text in report.messages.items()
+            if votes[index] == DOWN or (votes[index] == UP and text != WARNS)
+        }
+
+    def since_mono(self, monitor: Monitor) -> float | None:
+        """Return when the monitor began to fail, or None if it is not failing."""
+        if self._report is None:
+            return None
+        return self._since_mono.get(self._report.monitors.index_of.get(monitor, -2))
+
+
+def first_failure(agents: Iterable[FirstFailures], monitor: Monitor, quorum: int) -> float | None:
+    """Return the first failed check of the present outage, or None if too few agents report one.
+
+    An agent that failed more than one check cycle before the majority has a problem of its own, and
+    does not count.
+    """
+    times = sorted(at for agent in agents if (at := agent.since_mono(monitor)) is not None)
+    if len(times) < quorum:
+        return None
+    earliest = times[quorum - 1] - monitor.interval_s - monitor.timeout_s
+    return next(at for at in times if at >= earliest)

@@ -1,0 +1,85 @@
+"""The status tells what clients get: failover times, long TTLs, and zones that were not read."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.decide.world import World, balancer, settings
+
+WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
+
+
+def healthy(**policy: object) -> World:
+    world = World(settings(balancer(WWW, A, B, **policy))).start()
+    world.vote_all("up")
+    world.wait(5)
+    return world
+
+
+def failovers_s(world: World) -> list[float]:
+    return [one.failover_s for one in world.status.changes if one.failover_s is not None]
+
+
+def test_failover_time_includes_the_time_a_change_was_held() -> None:
+    world = healthy(max_withdraw=0.0)
+    world.vote_all({B: "down"})
+    world.wait(12)
+    world.command("approve", *world.held())
+    world.vote_all("up")
+    world.wait(10)
+    assert world.dns(WWW) == (A, B)
+    assert failovers_s(world) == [pytest.approx(12, abs=0.1)]
+
+
+def test_failover_time_counts_from_the_first_failed_check() -> None:
+    world = healthy()
+    world.vote(world.settings.agents[0], {}, messages={1: "no answer"})
+    world.wait(0.5, keep_fresh=False)
+    world.vote_all({B: "down"})
+    assert failovers_s(world) == [pytest.approx(0.5, abs=0.1)]
+
+
+def test_agent_that_failed_long_before_the_majority_does_not_start_the_clock() -> None:
+    world = healthy()
+    world.vote(world.settings.agents[0], {B: "down"})
+    world.wait(600)
+    world.vote_all({B: "down"})
+    assert failovers_s(world) == [pytest.approx(0, abs=0.1)]
+
+
+def test_drain_is_no_failover() -> None:
+    world = healthy()
+    world.command("drain", B)
+    assert (world.dns(WWW), failovers_s(world)) == ((A,), [])
+
+
+@pytest.mark.parametrize(
+    ("ttl", "policy", "is_reported"),
+    [
+        (86400, {"keeps_ttl": True}, True),
+        (301, {"keeps_ttl": True}, True),
+        (300, {"keeps_ttl": True}, False),
+        (86400, {"ttl": 86400}, False),
+    ],
+)
+def test_long_ttl_is_reported_unless_it_is_configured(
+    ttl: int, policy: dict[str, object], is_reported: bool
+) -> None:
+    world = World(settings(balancer(WWW, A, B, **policy)))
+    world.publish(WWW, A, B, ttl=ttl)
+    world.start().vote_all("up")
+    world.wait(5)
+    alerts = [
+        (one.severity, one.kind, "ttl = 60" in one.sentence) for one in world.status.attention
+    ]
+    assert alerts == [("info", "long-ttl", True)] * is_reported
+
+
+def test_failed_address_of_an_unread_zone_is_not_called_absent() -> None:
+    world = World(settings(balancer(WWW, A, B)))
+    world.publish(WWW, A, B)
+    world.refuse_reads("connection refused")
+    world.start().vote_all({A: "up", B: "down"})
+    world.wait(5)
+    (outage,) = [one for one in world.status.attention if one.kind == "outage"]
+    assert "DNS state unknown" in outage.sentence
