@@ -1,6 +1,7 @@
 """What tests use of `octodns`."""
 
 from dnslb.providers.octodns import foreign, messages, process, provider
+from dnslb.providers.octodns.adapters.selection import with_defaults
 from dnslb.providers.octodns.foreign import (
     PACKAGED_PLACE,
     ForeignCodeFailed,

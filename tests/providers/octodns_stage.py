@@ -155,6 +155,11 @@ class LocalService(OctodnsService):
         self._provider = provider
         self._hooks = hooks
 
+    async def _ask_class(self) -> frozenset[str]:
+        answer = await LocalJob(self._provider).ask(messages.ListZones(), messages.Zones)
+        assert isinstance(answer, messages.Zones)
+        return answer.zones
+
     def session(self, purpose: str = "") -> OctodnsSession:
         job: Any = LocalJob(self._provider, **self._hooks)
         return OctodnsSession(job, self._metadata)

@@ -1,0 +1,60 @@
+"""deSEC's API for RRsets.
+
+As documented: a bulk PATCH is atomic, no records delete an RRset, and the domain's minimum TTL
+applies to every type.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from tests.doubles.hosted.api import (
+    INNER_ZONE,
+    SECRET,
+    ZONE,
+    Call,
+    HostedApi,
+    Reply,
+    RRsets,
+    full_name,
+    subname,
+)
+
+
+@dataclass
+class Desec(HostedApi):
+    sets: RRsets = field(default_factory=dict)
+    minimum_ttl: int = 60
+
+    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+        self.sets.pop((name, rtype), None)
+        if values:
+            self.sets[name, rtype] = ttl, sorted(values)
+
+    def rrsets(self) -> RRsets:
+        return dict(self.sets)
+
+    def handle(self, call: Call) -> Reply:
+        if call.headers.get("Authorization") != f"Token {SECRET}":
+            return Reply(401, {"detail": "Invalid token."})
+        if call.method != "GET" and self.is_read_only:
+            return Reply(403, {"detail": "Insufficient token permissions."})
+        if (call.method, call.path) == ("GET", "/"):
+            minimum = self.minimum_ttl
+            return Reply(200, [{"name": n, "minimum_ttl": minimum} for n in (ZONE, INNER_ZONE)])
+        if (call.method, call.path) == ("GET", f"/{ZONE}/rrsets/"):
+            listed = [
+                {"subname": subname(name), "type": rtype, "ttl": ttl, "records": values}
+                for (name, rtype), (ttl, values) in self.sets.items()
+            ]
+            return Reply(200, listed)
+        if (call.method, call.path) != ("PATCH", f"/{ZONE}/rrsets/"):
+            return Reply(404, {"detail": "Not found."})
+        changes = json.loads(call.body)
+        if any(not self.minimum_ttl <= int(one["ttl"]) <= 86400 for one in changes):
+            return Reply(400, [{"ttl": [f"The minimum is {self.minimum_ttl}."]}])
+        for one in changes:
+            self.put(full_name(one["subname"]), one["type"], int(one["ttl"]), one["records"])
+        return Reply(200, changes)

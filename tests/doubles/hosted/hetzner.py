@@ -1,0 +1,98 @@
+"""The zones of Hetzner's Cloud API.
+
+As documented: set_records replaces all records with their comments, TTLs start at 60, TXT values
+are quoted, and protected RRsets and secondary zones accept no changes.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from tests.doubles.hosted.api import (
+    INNER_ZONE,
+    SECRET,
+    ZONE,
+    Call,
+    HostedApi,
+    Rejected,
+    Reply,
+    RRsets,
+    full_name,
+    subname,
+)
+
+_ACTION = {"action": {"id": 1, "status": "success"}}
+
+
+def error(status: int, code: str) -> Reply:
+    return Reply(status, {"error": {"code": code, "message": code.replace("_", " ")}})
+
+
+@dataclass
+class Hetzner(HostedApi):
+    sets: dict[tuple[str, str], dict[str, Any]] = field(default_factory=dict)
+    """By relative name and type."""
+    mode: str = "primary"
+
+    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+        key = subname(name) or "@", rtype
+        self.sets.pop(key, None)
+        if values:
+            self._store(key, {"ttl": ttl, "records": [{"value": value} for value in values]})
+
+    def rrsets(self) -> RRsets:
+        return {
+            (full_name(name), rtype): (one["ttl"], sorted(r["value"] for r in one["records"]))
+            for (name, rtype), one in self.sets.items()
+        }
+
+    def handle(self, call: Call) -> Reply:
+        if call.headers.get("Authorization") != f"Bearer {SECRET}":
+            return error(401, "unauthorized")
+        if call.method != "GET" and self.is_read_only:
+            return error(403, "token_readonly")
+        if call.method != "GET" and self.mode != "primary":
+            return error(422, "incorrect_zone_mode")
+        zone = {"id": 1, "name": ZONE, "ttl": 3600, "mode": self.mode}
+        match call.method, call.path.split("/")[1:]:
+            case "GET", ["zones"]:
+                return Reply(200, {"zones": [zone, {**zone, "id": 2, "name": INNER_ZONE}]})
+            case "GET", ["zones", "1"]:
+                return Reply(200, {"zone": zone})
+            case "GET", ["zones", "1", "rrsets"]:
+                return Reply(200, {"rrsets": list(self.sets.values())})
+            case "POST", ["zones", "1", "rrsets"]:
+                body = json.loads(call.body)
+                if (key := (body["name"], body["type"])) in self.sets:
+                    return error(409, "uniqueness_error")
+                return Reply(201, {"rrset": self._store(key, body), **_ACTION})
+            case _, ["zones", "1", "rrsets", name, rtype, *action] if (name, rtype) in self.sets:
+                return self._change(call, (name, rtype), action)
+        return error(404, "not_found")
+
+    def _change(self, call: Call, key: tuple[str, str], action: list[str]) -> Reply:
+        if self.sets[key]["protection"]["change"]:
+            return error(423, "protected")
+        match call.method, action:
+            case "DELETE", []:
+                del self.sets[key]
+            case "POST", ["actions", "set_records"]:
+                self._store(key, self.sets[key] | {"records": json.loads(call.body)["records"]})
+            case "POST", ["actions", "change_ttl"]:
+                self._store(key, self.sets[key] | {"ttl": json.loads(call.body)["ttl"]})
+            case _:
+                return error(404, "not_found")
+        return Reply(201, _ACTION)
+
+    def _store(self, key: tuple[str, str], fields: dict[str, Any]) -> dict[str, Any]:
+        name, rtype = key
+        values = [record["value"] for record in fields["records"]]
+        is_unquoted = rtype == "TXT" and not all(value.startswith('"') for value in values)
+        if fields["ttl"] < 60 or not values or is_unquoted:
+            raise Rejected(error(422, "invalid_input"))
+        base = {"id": f"{name}/{rtype}", "zone": 1, "protection": {"change": False}}
+        self.sets[key] = base | fields | {"name": name, "type": rtype}
+        return self.sets[key]

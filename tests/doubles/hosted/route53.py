@@ -1,0 +1,93 @@
+"""Route 53's API for record sets, with an IAM policy that allows nothing else.
+
+As documented: a batch is atomic, a DELETE must match the record set, a CREATE must not find one,
+and a simple record set cannot stand beside one with a SetIdentifier.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any
+from xml.etree import ElementTree
+from xml.sax.saxutils import escape
+
+from tests.doubles.hosted.api import INNER_ZONE, ZONE, Call, HostedApi, Rejected, Reply, RRsets
+
+
+def _xml(value: object) -> str:
+    if isinstance(value, dict):
+        return "".join(f"<{key}>{_xml(inner)}</{key}>" for key, inner in value.items())
+    return "".join(map(_xml, value)) if isinstance(value, list) else escape(str(value))
+
+
+def error(status: int, code: str, message: str) -> Reply:
+    return Reply(status, _xml({"ErrorResponse": {"Error": {"Code": code, "Message": message}}}))
+
+
+DENIED = error(403, "AccessDenied", "not authorized to perform this action")
+
+
+@dataclass
+class Route53(HostedApi):
+    sets: list[dict[str, Any]] = field(default_factory=list)
+
+    def add(self, name: str, rtype: str, ttl: int, values: Sequence[str], **fields: str) -> None:
+        listed = name.replace("*", r"\052") + "."
+        self.sets.append({"Name": listed, "Type": rtype, "TTL": ttl, "values": [*values], **fields})
+
+    def put(self, name: str, rtype: str, ttl: int, values: Sequence[str]) -> None:
+        self.sets = [one for one in self.sets if (one["Name"], one["Type"]) != (f"{name}.", rtype)]
+        if values:
+            self.add(name, rtype, ttl, values)
+
+    def rrsets(self) -> RRsets:
+        return {(s["Name"][:-1], s["Type"]): (s["TTL"], sorted(s["values"])) for s in self.sets}
+
+    def handle(self, call: Call) -> Reply:
+        if not call.headers.get("Authorization", "").startswith("AWS4-HMAC-SHA256 Credential="):
+            return error(403, "MissingAuthenticationToken", "the request is not signed")
+        match call.method, call.path.strip("/").split("/")[1:]:
+            case "GET", ["hostedzone"]:
+                zones = {"Z": ZONE, "Y": INNER_ZONE}.items()
+                listed = [{"Id": f"/hostedzone/{id_}", "Name": f"{name}."} for id_, name in zones]
+                return _listing("HostedZone", listed)
+            case "GET", ["hostedzone", "Z", "rrset"]:
+                return _listing("ResourceRecordSet", [*map(_shown, self.sets)])
+            case "POST", ["hostedzone", "Z", "rrset"] if not self.is_read_only:
+                sets = list(self.sets)
+                for change in ElementTree.fromstring(call.body).iterfind(".//{*}Change"):
+                    _change(sets, change)
+                self.sets = sets
+                info = {"Id": "/change/C", "Status": "PENDING"}
+                return Reply(200, _xml({"Response": {"ChangeInfo": info}}))
+        return DENIED
+
+
+def _change(sets: list[dict[str, Any]], change: ElementTree.Element) -> None:
+    action, name, rtype, ttl = (
+        change.findtext(f".//{{*}}{tag}", "") for tag in ("Action", "Name", "Type", "TTL")
+    )
+    values = sorted(value.text or "" for value in change.iterfind(".//{*}Value"))
+    name = name.replace("*", r"\052")
+    same = [one for one in sets if (one["Name"], one["Type"]) == (name, rtype)]
+    matches = [(one["TTL"], sorted(one["values"])) for one in same] == [(int(ttl), values)]
+    if any("SetIdentifier" in one for one in same):
+        raise Rejected(error(400, "InvalidChangeBatch", "other RRSets have this name and type"))
+    if (action == "CREATE" and same) or (action == "DELETE" and not matches):
+        raise Rejected(error(400, "InvalidChangeBatch", f"cannot {action} {name} {rtype}"))
+    sets[:] = [one for one in sets if one not in same]
+    if action != "DELETE":
+        sets.append({"Name": name, "Type": rtype, "TTL": int(ttl), "values": values})
+
+
+def _shown(one: dict[str, Any]) -> dict[str, Any]:
+    records = [{"ResourceRecord": {"Value": value}} for value in one["values"]]
+    return {key: value for key, value in one.items() if key != "values"} | {
+        "ResourceRecords": records
+    }
+
+
+def _listing(tag: str, items: Sequence[object]) -> Reply:
+    content = {f"{tag}s": [{tag: item} for item in items], "IsTruncated": "false", "MaxItems": 300}
+    return Reply(200, _xml({"Response": content}))
