@@ -278,14 +278,15 @@ async def test_a_protected_zone_says_so_when_a_change_is_refused(stage: Stage) -
         await stage.write(a(WWW, "192.0.2.1"))
 
 
-async def test_a_rehearsal_names_what_would_be_refused(stage: Stage) -> None:
-    assert "stands in the way" in await stage.provider.rehearse(ZONE, [WWW])
+async def test_reading_reports_what_would_be_refused_with_one_call(stage: Stage) -> None:
+    names, key = frozenset({WWW}), RRsetKey(WWW, "A")
+    assert (await stage.provider.read(ZONE, names)).blockers == {}
     stage.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
-    with pytest.raises(ProviderRefusal, match=r"under DomainSafe: .*switch it off"):
-        await stage.provider.rehearse(ZONE, [WWW])
+    calls = len(stage.api.methods)
+    assert "under DomainSafe" in (await stage.provider.read(ZONE, names)).blockers[key].cause
+    assert stage.api.methods[calls:] == ["GET"]
     stage.api.zones.records(ZONE).append(record("www", "ALIAS", "example.net."))
-    with pytest.raises(ProviderRefusal, match="record ALIAS"):
-        await stage.provider.rehearse(ZONE, [WWW])
+    assert "record ALIAS" in (await stage.provider.read(ZONE, names)).blockers[key].cause
 
 
 async def test_a_refusal_without_messages_is_still_a_refusal(stage: Stage) -> None:

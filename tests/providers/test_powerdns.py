@@ -94,8 +94,7 @@ async def test_names_that_are_more_than_addresses_are_refused(
 ) -> None:
     pdns.add(ZONE, record, MARKER)
     it = provider(pdns.url)
-    with pytest.raises(ProviderRefusal, match=words):
-        await it.rehearse(ZONE, [name])
+    assert words in (await it.read(ZONE, frozenset({name}))).blockers[name, "A"].cause
     with pytest.raises(ProviderRefusal, match=words):
         await write(it, None, RRset(RRsetKey(name, "A"), 60, ("192.0.2.1",)))
 
@@ -110,10 +109,10 @@ async def test_a_copied_zone_is_written_elsewhere(pdns: Pdns) -> None:
 async def test_a_serial_that_never_rises_is_said_before_the_start(pdns: Pdns) -> None:
     pdns.add(ZONE, MARKER, kind="Master")
     it = provider(pdns.url)
-    assert "stands in the way" in await it.rehearse(ZONE, [WWW])
+    assert (await it.read(ZONE, frozenset({WWW}))).blockers == {}
     pdns.ask("PUT", f"/{ZONE}.", {"soa_edit_api": ""})
-    with pytest.raises(ProviderRefusal, match=r"pdnsutil set-meta example\.org SOA-EDIT-API"):
-        await it.rehearse(ZONE, [WWW])
+    blocker = (await it.read(ZONE, frozenset({WWW}))).blockers[WWW, "A"]
+    assert "pdnsutil set-meta example.org SOA-EDIT-API" in blocker.fix
 
 
 async def test_zones_are_found_whatever_their_names(pdns: Pdns) -> None:

@@ -54,5 +54,5 @@ def test_endpoints_leave_and_return_and_all_else_stays(stage: Stage, pdns: Pdns)
 def test_check_provider_tells_what_can_be_written(stage: Stage) -> None:
     done = daemons.run("check", "provider", "-cfg", str(stage.config))
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "nothing that can be read stands in the way" in done.stdout
+    assert "write permission was not tested" in done.stdout
     assert KEY not in done.stdout + done.stderr

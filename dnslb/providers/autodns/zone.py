@@ -115,7 +115,15 @@ def to_contents(answer: Answer, zone: str, name_server: str, names: Collection[s
         updated=_settled(_text(whole.get("updated")), answer.headers.get("date", "")),
     )
     wildcards = find_wildcards(zone, names, reader.owners)
-    return Contents(records, len(raws), reader.refused, head, wildcards=wildcards)
+    unready = domainsafe_blocker(zone) if head.domainsafe else None
+    return Contents(records, len(raws), reader.refused, head, unready, wildcards=wildcards)
+
+
+def domainsafe_blocker(zone: str) -> Blocker:
+    return Blocker(
+        f"{zone} is under DomainSafe, which asks for a PIN with each change",
+        "switch it off for this zone in the AutoDNS interface",
+    )
 
 
 def _settled(updated: str, date: str) -> str:
