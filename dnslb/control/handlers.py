@@ -54,6 +54,7 @@ from dnslb.control.views import (
 from dnslb.control.watch import Elsewhere, LeaderChanges, Watchers, as_led
 from dnslb.control.why import parse_at, why_message, why_message_at
 from dnslb.errors import CommandRefused, DnslbError, InvalidValue, NoLeader, NotKept, NotLeader
+from dnslb.model.cluster import Backup
 from dnslb.model.names import plain_name, to_shown_name
 from dnslb.model.operator import CommandReply
 from dnslb.model.status import LoadBalancerView, LogEntry
@@ -102,6 +103,7 @@ class Handlers:
         self.reload_configuration: Reload | None = None
         self.past: PastAnswers | None = None
         self.take_snapshot: Callable[[], bytes] | None = None
+        self.take_backup: Callable[[], Awaitable[Backup]] | None = None
         self._routes = Routes(
             {
                 ("GET", f"{PREFIX}/status"): self.status,
@@ -225,6 +227,9 @@ class Handlers:
     async def snapshot(self, request: Request) -> Response:
         """A state file, as text, since it has a digest of its bytes."""
         try:
+            if self.take_backup is not None:
+                backup = await self.take_backup()
+                return self._json({"snapshot": backup.data.decode(), "stale": backup.stale})
             if self.take_snapshot is None:
                 raise CommandRefused("this instance has no state that could be saved")
             return self._json({"snapshot": self.take_snapshot().decode()})
