@@ -201,15 +201,15 @@ groups:
 
       - alert: DnslbAsks
         expr: >-
-          sum by (job) (dnslb_attention_rows{kind=~"held-first-contact|held-configuration"}
+          sum by (job) (dnslb_attention_rows{kind=~"held-(first-contact|wildcard|configuration)"}
           and on (job, instance) dnslb_lease_held == 1) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} changes of {{ $labels.job }} wait for an approval"
           description: >-
-            dnslb found addresses that it did not write, or another configuration than the one in
-            force. DNS stays as it was.
+            dnslb found addresses that it did not write, a name that a wildcard answers for, or
+            another configuration than the one in force. DNS stays as it was.
           runbook: >-
             dnslbctl changes shows them and why; dnslbctl approve ID lets one out, dnslbctl drop ID
             ends it.

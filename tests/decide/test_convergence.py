@@ -1,0 +1,132 @@
+"""A TTL that the provider stores instead of ours is ours, and repeated repairs back off."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.build.decide import SettingsChanged, WriteEnded, ZonesTouched
+from tests.build.election import Saved, from_bytes, to_bytes
+from tests.build.model import Plan, Receipt, RRset, RRsetKey, Settings, WriteOutcome
+from tests.decide.world import World, balancer, settings
+
+WWW = "www.example.org"
+KEY = RRsetKey(WWW, "A")
+A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+
+
+class MinimumTtl(World):
+    """A provider that silently raises TTLs to ``ttl_min``."""
+
+    ttl_min = 120
+
+    def _write(self, plan: Plan) -> WriteEnded:
+        ended = super()._write(plan)
+        for key, (ttl, values) in self.records.items():
+            self.records[key] = (max(ttl, self.ttl_min), values)
+        if not isinstance(ended.outcome.result, Receipt):
+            return ended
+        stored = tuple(RRset(key, *found) for key, found in self.records.items())
+        return WriteEnded(WriteOutcome(plan, Receipt(stored)))
+
+
+def configured(ttl: int = 60, drift: str = "restore", keeps_ttl: bool = False) -> Settings:
+    return settings(balancer(WWW, A, B, C, ttl=ttl, keeps_ttl=keeps_ttl), drift=drift)
+
+
+def running(world: World) -> World:
+    world.start().vote_all("up")
+    world.wait(700)
+    return world
+
+
+def restarted(world: World, new: Settings) -> World:
+    state = from_bytes(to_bytes(Saved(world.state)), "state.json").state
+    return running(MinimumTtl(new, records=world.records, state=state))
+
+
+@pytest.mark.parametrize("keeps_ttl", [False, True])
+@pytest.mark.parametrize("drift", ["restore", "hold", "report"])
+def test_raised_ttl_is_not_drift_even_after_a_restart(drift: str, keeps_ttl: bool) -> None:
+    world = running(MinimumTtl(configured(drift=drift, keeps_ttl=keeps_ttl)))
+    assert (len(world.applied), world.kinds()) == (1, [])
+    world = restarted(world, world.settings)
+    assert (world.applied, world.kinds()) == ([], [])
+    world.vote_all({A: "down"})
+    world.wait(700)
+    assert (len(world.applied), world.records[KEY]) == (1, (120, (B, C)))
+
+
+def test_raised_ttl_is_ours_if_the_answer_to_the_write_was_lost() -> None:
+    world = MinimumTtl(configured(drift="hold"))
+    world.lose_answers(landed=True)
+    running(world)
+    assert (len(world.applied), world.kinds()) == (1, [])
+
+
+def test_raised_ttl_is_ours_if_the_leader_stopped_during_the_write() -> None:
+    world = running(MinimumTtl(configured(drift="hold"), slow=True))
+    world._write(world.waiting.pop())
+    world = restarted(world, world.settings)
+    assert len(world.applied) <= 1
+    assert world.kinds() == []
+
+
+def test_ttl_that_was_configured_during_a_restart_is_written() -> None:
+    world = restarted(running(MinimumTtl(configured())), configured(ttl=600))
+    assert (len(world.applied), world.records[KEY][0]) == (1, 600)
+
+
+def test_next_change_asks_for_the_configured_ttl_again() -> None:
+    world = MinimumTtl(configured())
+    running(world)
+    world.ttl_min = 30
+    world.vote_all({A: "down"})
+    world.wait(700)
+    assert (len(world.applied), world.records[KEY]) == (2, (60, (B, C)))
+
+
+def test_configuring_the_stored_ttl_writes_nothing() -> None:
+    world = running(MinimumTtl(configured()))
+    world.feed(SettingsChanged(configured(ttl=120)))
+    world.wait(700)
+    assert len(world.applied) == 1
+
+
+def test_somebody_elses_ttl_is_still_drift() -> None:
+    world = running(MinimumTtl(configured(drift="report")))
+    world.publish(WWW, A, B, C, ttl=3600)
+    world.wait(400)
+    assert world.kinds() == ["drift"]
+
+
+def undo(world: World, *values: str, seconds: int) -> None:
+    """Let another writer put the same record back every five seconds."""
+    for _ in range(seconds // 5):
+        world.publish(WWW, *values, ttl=3600)
+        world.feed(ZonesTouched(("example.org",)))
+        world.wait(5)
+
+
+def test_same_edit_again_and_again_backs_off_and_alerts_until_it_ends() -> None:
+    world = running(World(configured()))
+    undo(world, A, B, C, seconds=600)
+    assert len(world.applied) < 10
+    world.wait(400)
+    assert world.records[KEY] == (60, (A, B, C))
+    assert "rival-writer" in world.kinds()
+    world.wait(900)
+    assert "rival-writer" not in world.kinds()
+
+
+def test_failure_and_recovery_do_not_wait_for_the_back_off() -> None:
+    world = running(World(configured()))
+    undo(world, A, B, C, seconds=400)
+    world.vote_all({A: "down"})
+    world.wait(3)
+    assert world.dns(WWW) == (B, C)
+    undo(world, A, B, C, seconds=5)
+    assert world.dns(WWW) == (B, C)
+    undo(world, B, C, seconds=5)
+    world.vote_all({A: "up"})
+    world.wait(5)
+    assert world.dns(WWW) == (A, B, C)

@@ -1,0 +1,94 @@
+"""Comparisons and drift repair stay within half of a rate limit, and no failover waits for them."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+
+from tests.build.decide import WriteEnded, ZonesTouched
+from tests.build.model import CallLimits, Capabilities, Failure, Plan, RateLimit, ZoneReading
+from tests.decide.world import World, balancer, settings
+
+A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
+LIMITS = CallLimits((RateLimit(600, 300.0),), reads_per_write=4, calls_per_record=2)
+READ_CALLS = 5
+ZONES = tuple(f"zone{n}.example" for n in range(20))
+LAST = f"www.{ZONES[-1]}"
+
+
+class Metered(World):
+    """A provider that counts its calls, by the second."""
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        self.calls = Counter[int]()
+
+    def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
+        self.calls[int(self.now.mono)] += READ_CALLS
+        found = super()._read(zone, names)
+        return found if isinstance(found, Failure) else replace(found, calls=READ_CALLS)
+
+    def _write(self, plan: Plan) -> WriteEnded:
+        self.calls[int(self.now.mono)] += 4 * READ_CALLS + 4 * len(plan.changes)
+        return super()._write(plan)
+
+    def busiest_window(self) -> int:
+        return max(sum(self.calls[at + s] for s in range(300)) for at in list(self.calls))
+
+
+def saturated(names: list[str]) -> Metered:
+    """Return a world in which comparisons alone would exceed the limit several times."""
+    balancers = [balancer(name, *((C, D) if name == LAST else (A, B))) for name in names]
+    capabilities = Capabilities(call_limits=LIMITS)
+    world = Metered(settings(*balancers, capabilities=capabilities, download_interval_s=5.0), ZONES)
+    world.start().vote_all("up")
+    world.wait(60)
+    world.calls.clear()
+    return world
+
+
+def test_every_zone_is_compared_and_repaired_within_half_of_the_limit() -> None:
+    names = [f"www.{zone}" for zone in ZONES]
+    world = saturated(names)
+    for name in names:
+        world.publish(name, *world.dns(name), ttl=9)
+    world.wait(1800)
+    assert 150 < world.busiest_window() <= 300
+    assert all(ttl != 9 for ttl, _ in world.records.values())
+
+
+def test_large_repair_is_spread_over_several_writes() -> None:
+    names = [f"host{n}.{ZONES[0]}" for n in range(80)]
+    world = saturated(names)
+    for name in names:
+        world.publish(name, A, B, ttl=9)
+    world.wait(1800)
+    assert world.busiest_window() <= 300
+    assert all(ttl != 9 for ttl, _ in world.records.values())
+
+
+def test_withdrawal_does_not_wait_for_the_budget_even_after_a_conflict() -> None:
+    world = saturated([f"www.{zone}" for zone in ZONES])
+    world.publish(LAST, C, D, ttl=9)
+    world.vote_all({C: "down"})
+    world.wait(3)
+    assert world.dns(LAST) == (D,)
+
+
+def test_failed_comparisons_are_paced_until_a_withdrawal_needs_the_zone() -> None:
+    world = saturated([f"www.{zone}" for zone in ZONES])
+    world.refuse_reads("HTTP 429")
+    world.wait(900)
+    assert world.busiest_window() <= 300
+    world.refuse_reads(None)
+    world.vote_all({C: "down"})
+    world.wait(25)
+    assert world.dns(LAST) == (D,)
+
+
+def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
+    world = saturated([f"www.{zone}" for zone in ZONES])
+    world.publish(LAST)
+    world.feed(ZonesTouched((ZONES[-1],)))
+    world.wait(8)
+    assert world.dns(LAST) == (C, D)
