@@ -14,6 +14,7 @@ from dnslb.decide.people.messages import way_to_a_zone
 from dnslb.decide.people.readiness import names_by_blocker
 from dnslb.errors import ProviderError
 from dnslb.model.long_ttl import long_ttl
+from dnslb.model.proxying import proxy_blockers
 from dnslb.model.records import Capabilities, RRsetKey, ZoneReading
 from dnslb.ports import Fence
 
@@ -100,7 +101,9 @@ class Examination:
             self._tell(Finding("error", zone, str(error)))
             return
         blocked: set[str] = set()
-        for blocker, some in names_by_blocker(reading.blockers, reading.names).items():
+        proxied = (lb for lb in self._config.loadbalancers if lb.name in reading.proxied)
+        blockers = {**proxy_blockers(proxied), **reading.blockers}
+        for blocker, some in names_by_blocker(blockers, reading.names).items():
             blocked.update(some)
             for name in some:
                 self._tell(Finding("error", name, f"cannot fail over: {blocker}"))

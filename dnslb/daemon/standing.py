@@ -40,7 +40,7 @@ class StandingRecords:
             return None
         # While writes fail, they change nothing, and people still get something.
         is_changing = zone.in_flight and not zone.error
-        if view.unserved or is_changing or not zone.is_answered:
+        if view.unserved or is_changing or not zone.is_answered or view.name in zone.proxied:
             return None
         found: dict[RRsetKey, tuple[str, ...]] = {}
         for address in view.published or ():

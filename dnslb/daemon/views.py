@@ -140,6 +140,7 @@ class _Provider:
             rrsets={_key(key, back): _rrset(one, back) for key, one in found.rrsets.items()},
             cnames={back(name): target for name, target in found.cnames.items()},
             hidden=frozenset(map(back, found.hidden)),
+            proxied=frozenset(map(back, found.proxied)),
             blockers={_key(key, back): one for key, one in found.blockers.items()},
             wildcards={back(name): one for name, one in found.wildcards.items()},
         )

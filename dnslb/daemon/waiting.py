@@ -118,7 +118,7 @@ def _answered_wall(
     since = [*takewhile(lambda change: (address in change.after) == is_wanted, changes)]
     if seen := [one.published_wall for one in since if one.published_wall is not None]:
         return min(seen)
-    if zone.unverified is not None:
+    if zone.unverified is not None or view.name in zone.proxied:
         return since[-1].ended_wall if since else began_wall
     if zone.is_answered and not zone.lagging:
         return status.at.wall if since else began_wall
@@ -164,6 +164,8 @@ def _unseen(status: Status, answer: Answer) -> Iterator[str]:
             yield f"nobody saw what the name servers of {name} answer: {zone.unverified}"
         elif zone.unasked:
             yield f"some name servers of {name} cannot be asked: {messages.listed(zone.unasked)}"
+        if proxied := sorted(zone.proxied.intersection(answer.lbs)):
+            yield f"DNS queries cannot verify proxied names ({messages.listed(proxied)})"
 
 
 def lagging(status: Status, answer: Answer) -> Iterator[str]:

@@ -100,6 +100,7 @@ class _Read(msgspec.Struct, omit_defaults=True):
     serial_fell: bool = False
     failure: Failure | None = None
     blockers: list[tuple[Blocker, list[RRsetKey]]] = []
+    proxied: list[str] = []
     wildcards: dict[str, Wildcard] = {}
     calls: int = 1
 
@@ -184,6 +185,7 @@ def _told(event: Event) -> tuple[str, object]:
                 reading.marker,
                 reading.serial_fell,
                 blockers=_grouped(reading.blockers),
+                proxied=sorted(reading.proxied),
                 wildcards=dict(reading.wildcards),
                 calls=reading.calls,
             )
@@ -231,6 +233,7 @@ def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Eve
             {one.key: one for one in _rrsets(read.rrsets)},
             read.cnames,
             hidden=frozenset(read.hidden),
+            proxied=frozenset(read.proxied),
             shows_marker=read.shows_marker,
             marker=read.marker,
             serial_fell=read.serial_fell,

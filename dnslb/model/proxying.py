@@ -6,7 +6,37 @@ which are meant to stay hidden.
 
 from __future__ import annotations
 
+import ipaddress
+from collections.abc import Iterable
+
+from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.readiness import Blocker
+from dnslb.model.records import RRsetKey
+
+_PRIVATE = tuple(
+    ipaddress.ip_network(network)
+    for network in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8", "fc00::/7")
+)
+"""Cloudflare rejects a proxied record with such an address (error 9003)."""
+
+
+def proxy_blockers(proxied: Iterable[LoadBalancer]) -> dict[RRsetKey, Blocker]:
+    """Return what in the configuration of these proxied names would make a failover fail."""
+    blockers: dict[RRsetKey, Blocker] = {}
+    for lb in proxied:
+        if lb.policy.when_all_down == "none":
+            blockers |= {RRsetKey(lb.name, t): last_proxied_record(lb.name) for t in lb.rtypes}
+        for address in filter(_is_private, (*lb.addresses, *lb.policy.fallback)):
+            blockers[RRsetKey(lb.name, rtype_of(address))] = Blocker(
+                f"it is proxied, and the proxy does not accept the private address {address}",
+                "configure the public address of that endpoint, or turn the proxy off",
+            )
+    return blockers
+
+
+def _is_private(address: str) -> bool:
+    ip = ipaddress.ip_address(address)
+    return any(ip in network for network in _PRIVATE)
 
 
 def last_proxied_record(name: str) -> Blocker:

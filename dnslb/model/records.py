@@ -64,6 +64,9 @@ class ZoneReading:
     """The result of the readiness check: the RRsets at ``names`` that could not fail over."""
     wildcards: Mapping[str, Wildcard] = field(default_factory=dict)
     """For each of ``names`` that does not exist, the wildcard that answers for it, if one does."""
+    proxied: frozenset[str] = frozenset()
+    """The names for which the name servers return the service's proxy, so that no DNS query can
+    verify their records."""
     calls: int = 1
     """What this reading took from the provider's `Capabilities.call_limits`."""
 

@@ -255,6 +255,8 @@ class ZoneView:
     answered: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
     silent: bool = False
     unsure: frozenset[str] = frozenset()
+    proxied: frozenset[str] = frozenset()
+    """See `ZoneReading.proxied`."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The RRsets that failed the last readiness check."""
 

@@ -98,7 +98,12 @@ EVENTS = (
         ReadOutcome(
             ZONE,
             ZoneReading(
-                ZONE, frozenset({NAME}), {}, wildcards={NAME: Wildcard("*.a", ("MX",))}, calls=3
+                ZONE,
+                frozenset({NAME}),
+                {},
+                wildcards={NAME: Wildcard("*.a", ("MX",))},
+                proxied=frozenset({NAME}),
+                calls=3,
             ),
         )
     ),
@@ -150,7 +155,7 @@ def test_none_is_forgotten() -> None:
             ZoneReading,
             (
                 "zone names rrsets cnames basis hidden shows_marker marker serial_fell blockers "
-                "wildcards calls"
+                "wildcards proxied calls"
             ),
         ),
         (RRset, "key ttl values basis"),

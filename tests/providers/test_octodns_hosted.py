@@ -162,6 +162,7 @@ async def test_proxied_name_stays_proxied_across_restarts(
         cf.restart()
         await cf.publish(WWW, *addresses)
         assert cf.api.at(WWW, "proxied") == dict.fromkeys(addresses, (True,))
+        assert (await cf.read()).proxied == {WWW}
 
 
 async def test_withdrawing_the_only_proxied_record_keeps_the_proxy(

@@ -6,6 +6,7 @@ from collections.abc import Container, Mapping
 
 from dnslb.decide.people.messages import listed
 from dnslb.decide.zones.zone import Zone
+from dnslb.model.proxying import proxy_blockers
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 from dnslb.model.settings import Settings
@@ -20,17 +21,23 @@ class ReadinessAlerts:
     """The alerts of each zone, rebuilt only when its blockers or the configuration change."""
 
     def __init__(self) -> None:
-        self._built: dict[str, tuple[object, Settings, list[Attention]]] = {}
+        self._built: dict[str, tuple[object, Settings, list[Attention], frozenset[str]]] = {}
 
     def alerts(self, name: str, zone: Zone | None, settings: Settings) -> list[Attention]:
         """Return the alerts of the zone ``name``; ``zone`` is None if it is no longer managed."""
-        if zone is None or not zone.blockers:
+        if zone is None or not (zone.blockers or zone.proxied):
             self._built.pop(name, None)
             return []
         built = self._built.get(name)
-        if built is None or built[0] is not zone.blockers or built[1] is not settings:
-            rows = _alerts(name, zone.blockers, settings.by_name)
-            built = self._built[name] = zone.blockers, settings, rows
+        if (
+            built is None
+            or built[0] is not zone.blockers
+            or built[1] is not settings
+            or built[3] is not zone.proxied
+        ):
+            lbs = (settings.by_name[one] for one in zone.proxied if one in settings.by_name)
+            rows = _alerts(name, {**proxy_blockers(lbs), **zone.blockers}, settings.by_name)
+            built = self._built[name] = zone.blockers, settings, rows, zone.proxied
         return built[2]
 
 

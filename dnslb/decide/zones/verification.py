@@ -69,7 +69,8 @@ class Verification:
         self._written_mono = now.mono
         expected = self._expected.setdefault(zone.name, {})
         for key, plan_id in plans.items():
-            expected[key] = Expected(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
+            if key.name not in zone.proxied:
+                expected[key] = Expected(key, zone.rrsets.get(key), plan_id, now.mono, now.wall)
         self._changed.add(zone.name)
 
     def review(self, leads: bool, now: Now) -> Iterator[None]:
@@ -150,6 +151,8 @@ class Verification:
                 yield
                 if key in expected or key.name not in self._settings.by_name:
                     continue
+                if key.name in zone.proxied:
+                    continue
                 if (known := owned.get(key)) is None or is_as_left(rrset, known):
                     expected[key] = Expected(key, rrset, None, now.mono, now.wall)
                     self._changed.add(name)
@@ -158,9 +161,10 @@ class Verification:
 
     def _compare(self, zone: Zone) -> None:
         expected = self._expected[zone.name]
-        for key in [k for k, e in expected.items() if zone.rrsets.get(k) != e.rrset]:
-            del expected[key]
-            self._changed.add(zone.name)
+        for key, one in list(expected.items()):
+            if zone.rrsets.get(key) != one.rrset or key.name in zone.proxied:
+                del expected[key]
+                self._changed.add(zone.name)
 
     def record(self, sighting: Sighting, zone: Zone | None, now: Now) -> list[Expected]:
         """Returns what is published now; the verifier does not ask for it any more either."""

@@ -67,6 +67,7 @@ class Zone:
     rrsets: dict[RRsetKey, RRset] = field(default_factory=dict)
     cnames: dict[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
+    proxied: frozenset[str] = frozenset()
     names_read: frozenset[str] = frozenset()
     basis: object = None
     read_mono: float | None = None
@@ -146,6 +147,7 @@ class Zone:
         self.cnames.pop(name, None)
         self.wildcards.pop(name, None)
         self.hidden -= {name}
+        self.proxied -= {name}
         self._note_blockers({k: one for k, one in self.blockers.items() if k.name != name})
         self.came_from.pop(name, None)
         self.revision += 1
@@ -180,7 +182,7 @@ class Zone:
     def is_confirmed_by(self, reading: ZoneReading) -> bool:
         """Whether it shows only what is known and trusted."""
         known = (self.names_read, self.rrsets, self.cnames, self.hidden)
-        if self.wildcards != reading.wildcards:
+        if self.wildcards != reading.wildcards or self.proxied != reading.proxied:
             return False
         is_in_doubt = self.stale or self.missing or self.serial_fell or reading.serial_fell
         return not (is_in_doubt or self.came_from or self.unanswered) and known == (
@@ -200,6 +202,7 @@ class Zone:
         self.cnames = dict(reading.cnames)
         self.wildcards = dict(reading.wildcards)
         self.hidden = reading.hidden
+        self.proxied = reading.proxied
         self.names_read = reading.names
         self.basis = reading.basis
         self.serial_fell = reading.serial_fell
@@ -361,5 +364,6 @@ class Zone:
             is_answered=self.is_answered,
             silent=self.silent,
             unsure=frozenset(key.name for key in (*self.keys_under_way(), *self.unanswered)),
+            proxied=self.proxied,
             blockers=self.blockers,
         )

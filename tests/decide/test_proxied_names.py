@@ -1,0 +1,68 @@
+"""Names behind the proxy of their DNS service: DNS cannot verify them, and they have limits."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from tests.build.decide import ZonesTouched
+from tests.build.model import Failure, LoadBalancer, ZoneReading
+from tests.decide.world import World, balancer, settings
+
+ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"
+A, B = "192.0.2.1", "192.0.2.2"
+
+
+class Proxying(World):
+    proxied = frozenset({WWW})
+
+    def _read(self, zone: str, names: frozenset[str]) -> ZoneReading | Failure:
+        reading = super()._read(zone, names)
+        return reading if isinstance(reading, Failure) else replace(reading, proxied=self.proxied)
+
+    def verified_names(self) -> set[str]:
+        return {key.name for key in self.expected.get(ZONE, ())}
+
+
+def started(www: LoadBalancer) -> Proxying:
+    world = Proxying(settings(www, balancer(API, A, B), unverified=None))
+    world.publish(WWW, *www.addresses)
+    world.publish(API, A, B)
+    world.start()
+    world.vote_all("up")
+    world.wait(5)
+    return world
+
+
+def test_proxied_name_is_not_verified_before_or_after_a_failover() -> None:
+    world = started(balancer(WWW, A, B))
+    assert world.verified_names() == {API}
+    world.vote_all({A: "down"})
+    world.wait(30)
+    assert world.dns(WWW) == (B,)
+    assert world.verified_names() == {API}
+
+
+def test_verification_ends_when_the_proxy_is_turned_on() -> None:
+    world = started(balancer(WWW, A, B))
+    world.proxied = frozenset({WWW, API})
+    world.feed(ZonesTouched((ZONE,)))
+    world.wait(5)
+    assert world.verified_names() == set()
+
+
+@pytest.mark.parametrize(
+    ("www", "cause"),
+    [
+        (balancer(WWW, A, B), None),
+        (balancer(WWW, A, "10.0.0.2"), "does not accept the private address 10.0.0.2"),
+        (balancer(WWW, A, B, when_all_down="none"), "could expose the origin server"),
+    ],
+)
+def test_configuration_that_the_proxy_rules_out_is_critical(
+    www: LoadBalancer, cause: str | None
+) -> None:
+    alerts = [row for row in started(www).status.attention if row.kind == "not-ready"]
+    assert [(row.severity, row.subject) for row in alerts] == ([("critical", WWW)] if cause else [])
+    assert all(cause and cause in row.sentence for row in alerts)
