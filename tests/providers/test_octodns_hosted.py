@@ -283,7 +283,10 @@ async def test_routing_policy_blocks_only_its_name(
     bench = host(Route53())
     empty(bench.api, name)
     bench.api.add(name, "A", 60, [ONE], **fields)
-    blockers = (await bench.provider.read(ZONE, frozenset({name, API}))).blockers
+    bench.api.add(name, "A", 60, [THREE], **fields | {"SetIdentifier": "b"})
+    reading = await bench.provider.read(ZONE, frozenset({name, API}))
+    assert reading.rrsets[RRsetKey(name, "A")].values == (ONE, THREE)
+    blockers = reading.blockers
     assert {key.name for key in blockers} == {name}
     assert f"uses {cause}" in blockers[RRsetKey(name, "A")].cause
     await bench.publish(API, TWO)

@@ -10,7 +10,7 @@ from typing import Any
 from dnslb.model.readiness import Blocker
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.view import Contents
+from dnslb.providers.view import Contents, Record
 
 _SIMPLE = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
 """The fields of a simple record set. AWS keeps adding others, so any other one counts."""
@@ -40,7 +40,7 @@ class Route53Adapter(Adapter):
 
     def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
         """Refuse names with routing policies: the class shows one of their sets, or none."""
-        refused = dict(contents.refused)
+        refused, records = dict(contents.refused), list(contents.records)
         for rrset in self.instance._load_records(self.instance._get_zone_id(zone.name)):
             name = _unescaped(rrset["Name"]).rstrip(".").lower()
             is_ours = name in names and rrset["Type"] in ("A", "AAAA", "CNAME")
@@ -51,7 +51,12 @@ class Route53Adapter(Adapter):
                     "replace its record sets with a simple one, or remove the name from the "
                     "configuration",
                 )
-        return replace(contents, refused=refused)
+                # Clients get these addresses, so the status must not call them absent.
+                records += (
+                    Record(name, rrset["Type"], rrset["TTL"], one["Value"])
+                    for one in rrset.get("ResourceRecords", ())
+                )
+        return replace(contents, records=records, refused=refused)
 
     def is_refusal(self, status: int, error: BaseException) -> bool:
         # Throttling and PriorRequestNotComplete are HTTP 400, too.
