@@ -14,6 +14,7 @@ what this process left:
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
@@ -69,7 +70,7 @@ class StoreWatch:
         self._is_given_up = False
         self.is_taken = False
         """Whether another process has the directory, so that this one must not write to DNS."""
-        self.on_change = lambda: None
+        self.on_change: Callable[[], None] = lambda: None
         """Called when `is_taken` has changed."""
 
     async def run(self) -> None:
