@@ -736,7 +736,7 @@ class Controller:
         if self._settings.providers:
             self._actions += self._relocation.requests(leads, now)
             token = None if self._lease is None else self._lease.token
-            self._actions += self._zones.requests(token, now)
+            self._actions += self._zones.requests(token, now, self._store.operator.pauses)
             yield
             context = self._context(now)
             self._actions += yield from self._writer.plan(evaluated, self._to_evaluate, context)

@@ -180,7 +180,9 @@ class SlowWorld:
                 assert token == self.lease.token
                 self.workers.setdefault(zone, _Worker()).jobs.append(intent)
             case ReadZone(zone, _):
-                self.check_marker(zone)
+                # A paused zone is read without its marker, which may not be written.
+                if {"", zone}.isdisjoint(self.state.operator.pauses):
+                    self.check_marker(zone)
                 self.workers.setdefault(zone, _Worker()).jobs.append(intent)
             case Apply(plan):
                 self.check_marker(plan.zone)

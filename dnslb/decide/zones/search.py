@@ -16,6 +16,7 @@ from dnslb.decide.zones.zone import Zone
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
 from dnslb.model.names import plain_name
+from dnslb.model.operator import scopes_over
 from dnslb.model.records import (
     Failure,
     RRsetKey,
@@ -76,6 +77,9 @@ class Zones:
         self.news: set[str] = set()
         self.to_ask: set[str] = set()
         self._due = Schedule()
+        self._paused: set[str] = set()
+        """Zones whose marker is not taken yet because of ``_pauses``."""
+        self._pauses: frozenset[str] = frozenset()
         self.pacing = Pacing()
 
     def configure(self, settings: Settings) -> list[str]:
@@ -292,10 +296,16 @@ class Zones:
         zone = self.by_name.get(self.of_owner.get(name, ""))
         return zone is not None and ((name, "A") in zone.rrsets or (name, "AAAA") in zone.rrsets)
 
-    def requests(self, token: FencingToken | None, now: Now) -> list[Action]:
+    def requests(
+        self, token: FencingToken | None, now: Now, pauses: Collection[str] = ()
+    ) -> list[Action]:
         """What the providers must be asked now. ``token``: what the marker of a zone must hold
-        before the zone is read, where one is kept; None without a lease."""
+        before the zone is read, where one is kept; None without a lease. ``pauses``: the scopes of
+        all pauses."""
         settings = self._settings
+        if self._paused and (scopes := frozenset(pauses)) != self._pauses:
+            self.to_ask |= self._paused
+            self._paused, self._pauses = set(), scopes
         actions: list[Action] = []
         if now.mono >= self._search_due_mono:
             names = [
@@ -328,7 +338,12 @@ class Zones:
             marked = settings.provider_of(name).capabilities.marked
             if (wait_until_mono := self._waits_for_names(zone)) > now.mono:
                 self._contact(name).waiting.put(name, wait_until_mono)
-            elif marked and token is not None and zone.fence != token:
+            elif (
+                marked
+                and token is not None
+                and zone.fence != token
+                and self._may_mark(name, pauses)
+            ):
                 if zone.needs_fence(token, now.mono):
                     zone.taking = token
                     # The marker may not have room for all: names without a configuration go first.
@@ -342,6 +357,15 @@ class Zones:
                 actions.append(ReadZone(name, frozenset(members), scan))
                 self.news.add(name)
         return actions
+
+    def _may_mark(self, zone: str, pauses: Collection[str]) -> bool:
+        """Return whether the marker may be written. A paused zone is only read, as in a dry run."""
+        scopes = scopes_over(self._settings.provider_of(zone).name, zone) if pauses else ()
+        if not any(scope in pauses for scope in scopes):
+            return True
+        self._paused.add(zone)
+        self._pauses = frozenset(pauses)
+        return False
 
     def _routine(self, zone: Zone, members: AbstractSet[str]) -> Routine | None:
         """Return which kind of routine work the next read is; None if a write may depend on it."""
