@@ -541,7 +541,9 @@ class Writer:
             self.history.failed(plan, result)
             if zone is not None and result.kind in ("unknown", "temporary", "unmarked"):
                 zone.record_unanswered(plan, approvals)
-            if zone is not None and result.kind == "refused":
+            if zone is not None and (
+                result.kind == "refused" or zone.quarantine.foresaw(plan.changes, result)
+            ):
                 zone.record_refusal(plan, result, now)
             elif zone is not None:
                 zone.record_write_failure(result, now)

@@ -27,6 +27,7 @@ class Blocking(World):
 
     blockers: dict[str, Blocker]
     refuses = True
+    failure = Failure("refused", "not allowed")
     attempts = 0
     readings = 0
 
@@ -39,7 +40,7 @@ class Blocking(World):
     def _write(self, plan: Plan) -> WriteEnded:
         self.attempts += 1
         if self.refuses and any(change.key.name in self.blockers for change in plan.changes):
-            return WriteEnded(WriteOutcome(plan, Failure("refused", "not allowed")))
+            return WriteEnded(WriteOutcome(plan, self.failure))
         return super()._write(plan)
 
     def alerts(self) -> list[tuple[str, str, str]]:
@@ -129,6 +130,16 @@ def test_blocked_names_do_not_delay_the_others(blocked: list[str]) -> None:
     assert (len(world.applied), world.attempts) == (1, 2)
 
 
+def test_blocked_name_whose_writes_end_unknown_does_not_delay_a_later_failover() -> None:
+    world = started({NAMES[0]: INCLUDED})
+    world.failure = Failure("unknown", "no signed response")
+    world.vote_all({pair(0)[0]: "down"})
+    world.wait(90)
+    world.fail_one_endpoint_of_each()
+    world.wait(1)
+    assert world.not_failed_over() == NAMES[:1]
+
+
 def test_blocked_names_share_one_back_off() -> None:
     world = started(dict.fromkeys(NAMES, INCLUDED))
     world.fail_one_endpoint_of_each()
@@ -163,3 +174,17 @@ def test_refused_marker_is_critical_at_once(kind: str, severity: str) -> None:
     world.start()
     (row,) = [row for row in world.status.attention if row.kind == "zone-error"]
     assert row.severity == severity
+
+
+@pytest.mark.parametrize("scope", [(), ("example.org",)], ids=["everything", "zone"])
+def test_marker_of_a_paused_zone_is_written_only_after_resume(scope: tuple[str, ...]) -> None:
+    world = started({NAMES[0]: INCLUDED}, capabilities=Capabilities(marked=True))
+    assert world.command("pause", *scope).ok
+    world.feed(LeaseChanged(None))
+    world.feed(LeaseChanged(world.lease(term=1)))
+    world.fail_one_endpoint_of_each()
+    world.wait(30)
+    assert (world.fences, world.attempts, len(world.alerts())) == (1, 0, 1)
+    assert world.command("resume", *scope).ok
+    world.wait(3)
+    assert (world.fences, world.not_failed_over()) == (2, NAMES[:1])

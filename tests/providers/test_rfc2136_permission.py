@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dns.message
+import dns.opcode
 import dns.rcode
 import dns.update
 import pytest
@@ -90,4 +91,29 @@ async def test_reading_reports_what_the_policy_denies(named: StartNamed) -> None
     assert (len(blockers), "rndc thaw" in blocker.cause) == (len(NAMES), True)
     await trio.to_thread.run_sync(server.rndc, "thaw", ZONE)
     assert (await provider.read(ZONE, frozenset(NAMES[:3]))).blockers == {}
+    await provider.aclose()
+
+
+async def test_acl_denial_in_the_form_of_an_unknown_key_is_a_blocker(
+    named: StartNamed, nursery: trio.Nursery
+) -> None:
+    """Knot 3.2 responds with BADKEY to an update that its ACL denies for one name."""
+    server = named(NamedZone(ZONE, "n0 A 192.0.2.7\nn1 A 192.0.2.7\n", ALL))
+
+    async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+        message = dns.message.from_wire(wire, keyring=False)
+        changed = message.sections[2] if message.opcode() == dns.opcode.UPDATE else []
+        if any(rrset.name.labels[0] == b"n1" for rrset in changed):
+            await stream.send_all(response(wire, KEY, tsig_error=dns.rcode.BADKEY))
+            return
+        async with await trio.open_tcp_stream(*server.address) as upstream:
+            await upstream.send_all(len(wire).to_bytes(2, "big") + wire)
+            data = b""
+            while len(data) < 2 + int.from_bytes(data[:2], "big"):
+                data += await upstream.receive_some()
+        await stream.send_all(data)
+
+    provider = Rfc2136Provider((HOST, PORT), KEY, "tests", connect=Peer(nursery, behave).connect)
+    reading = await provider.read(ZONE, frozenset(NAMES[:2]))
+    assert list(reading.blockers) == [(NAMES[1], "A")]
     await provider.aclose()

@@ -123,6 +123,13 @@ class Quarantine:
         if self._disproved:
             self._disproved.intersection_update(blockers.values())
 
+    def foresaw(self, changes: Collection[Change], failure: Failure) -> bool:
+        """Return whether a failed write is to be blamed on its blocker, and not on the zone.
+
+        Not every refusal is recognizable: Knot's has no signature, so its outcome is unknown.
+        """
+        return failure.kind in ("unknown", "temporary") and bool(self._blockers_of(changes))
+
     def _blockers_of(self, changes: Iterable[Change]) -> set[Blocker]:
         found = (self._blockers.get(change.key) for change in changes)
         return {one for one in found if one is not None and one not in self._disproved}

@@ -18,7 +18,7 @@ from dnslb.model.readiness import Blocker, blocker_of
 from dnslb.model.records import RRsetKey
 from dnslb.providers.bind.connections import ServerLink
 from dnslb.providers.bind.messages import Prerequisite, Update, address_rdata, text_rdata
-from dnslb.providers.bind.server import UNMET, update_error
+from dnslb.providers.bind.server import UNMET, KeyRefused, update_error
 
 NAMES_MAX = 200
 RRSETS_MAX = 2 * NAMES_MAX
@@ -81,7 +81,14 @@ async def _is_denied(link: ServerLink, zone: str, keys: Sequence[RRsetKey]) -> b
 async def _refusal(
     link: ServerLink, zone: str, update: Update, *, marked: bool = False
 ) -> ProviderRefusal | None:
-    error = await _ask(link, zone, update, (), marked=marked)
+    try:
+        error = await _ask(link, zone, update, (), marked=marked)
+    except KeyRefused:
+        # Knot reports what its ACL denies as an unknown key; this key has just read the zone.
+        return ProviderRefusal(
+            f"The server {link.server} refuses updates of {zone} for {link.server.key_words}: "
+            "allow them in the acl of the zone."
+        )
     if error is None or isinstance(error, ProviderRefusal):
         return error
     raise error
