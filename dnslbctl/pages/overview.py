@@ -13,7 +13,7 @@ from dnslbctl.output import addresses, brief, count, plain
 from dnslbctl.pages.changes import follows, last_write
 from dnslbctl.pages.failovers import still_cached
 from dnslbctl.pages.members import cluster_line
-from dnslbctl.pages.status import dead_in_dns, published
+from dnslbctl.pages.status import addresses_in_dns, dead_in_dns
 from dnslbctl.pages.words import FORCED, STATES
 
 if TYPE_CHECKING:
@@ -106,7 +106,7 @@ def _endpoints(picture: Picture) -> Line:
     return [
         (f"{total:,}", "bold"),
         (alive if total else "", "" if living + counts["drained"] == total else "warn"),
-        (f"; {published(picture.status)}", ""),
+        (f"; {addresses_in_dns(picture.status)}", ""),
     ]
 
 

@@ -95,7 +95,7 @@ def status_page(
     rows: list[Sequence[Cell]] = [_loadbalancer_counts(status)]
     if (endpoints := status["endpoints"])["total"]:
         living, total = endpoints["living"], endpoints["total"]
-        rows.append(("endpoints", f"{living:,} of {total:,} living, {_in_dns(status)}"))
+        rows.append(("endpoints", f"{living:,} of {total:,} living, {addresses_in_dns(status)}"))
     rows += _orders(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
     rows.append(("agents", *_agents(status["agents"])))
@@ -156,7 +156,7 @@ def _site(site: messages.Site, status: messages.Status) -> Cell:
     return text, "warn" if living < total else ""
 
 
-def _in_dns(status: messages.Status) -> str:
+def addresses_in_dns(status: messages.Status) -> str:
     """What is not known is not called zero."""
     unread, names = status["unread_names"], status["loadbalancers"]["total"]
     if status["provider"] is None:
