@@ -1,0 +1,45 @@
+"""``check provider``, ``plan`` and ``init`` on a name whose addresses are in an included file."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from dnslb.errors import DnslbError
+from tests.build.cli import main_run as run, plan
+
+pytestmark = pytest.mark.usefixtures("log_settings")
+ZONE = "$TTL 60\n@ SOA ns h 1 3600 600 86400 300\n@ NS ns.example.net.\napi A 192.0.2.3\n"
+
+
+@pytest.fixture
+def flags(tmp_path: Path) -> list[str]:
+    (tmp_path / "example.org.zone").write_text(f"{ZONE}$INCLUDE hosts\n")
+    (tmp_path / "hosts").write_text("www A 192.0.2.1\n")
+    (tmp_path / "dnslb.toml").write_text(
+        f'election = "singleton"\nprovider = "file"\nfile-dir = "{tmp_path}"\n'
+        f'state-dir = "{tmp_path}/state"\nverify-servers = "off"\n[lb]\n'
+        '"www.example.org" = [{ monitor = "tcp://127.0.0.1:9", address = "192.0.2.1" }]\n'
+        '"api.example.org" = [{ monitor = "tcp://127.0.0.1:9", address = "192.0.2.3" }]\n'
+    )
+    return ["-cfg", str(tmp_path / "dnslb.toml")]
+
+
+def test_check_provider_fails_for_the_blocked_name_only(
+    flags: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["check", "provider", *flags, "--json"]) == 1
+    findings = json.loads(capsys.readouterr().out)["findings"]
+    (error,) = [finding for finding in findings if finding["level"] == "error"]
+    assert error["subject"] == "www.example.org"
+    assert "comes from the included file hosts; take it out there" in error["sentence"]
+
+
+def test_plan_shows_the_blocked_name_and_the_plan_of_init_fails(
+    flags: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(DnslbError, match=r"^www\.example\.org cannot fail over: .*included file"):
+        plan.run(flags, requires_readiness=True)
+    assert "critical: www.example.org cannot fail over" in capsys.readouterr().out
