@@ -12,14 +12,14 @@ import trio
 
 from dnslb.config.config import Config
 from dnslb.control.handlers import Handlers
-from dnslb.election.surroundings import Surroundings
+from dnslb.election.surroundings import Successors, Surroundings
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import MemberAnswers
 from dnslb.model.health import Report
 from dnslb.model.operator import Command, CommandReply
 from dnslb.model.records import Plan
 from dnslb.model.status import Attention
-from dnslb.ports import Cluster, Elector, Fence, Source, StateStore
+from dnslb.ports import Alerts, Cluster, Elector, Fence, Source, StateStore
 
 
 class Coordinator:
@@ -37,6 +37,8 @@ class Coordinator:
     """Where reports from other members come in."""
     own_alerts: frozenset[str] = frozenset()
     """Kinds of alerts about this instance that another one may not know."""
+    successors: Successors | None = None
+    """Who could take over the lease; None for a singleton."""
 
     def __init__(
         self, daemon: Surroundings, store: StateStore, elector: Elector, cluster: Cluster
@@ -45,6 +47,8 @@ class Coordinator:
         self.store = store
         self.elector = elector
         self.cluster = cluster
+        self.member_alerts: Alerts = daemon.alerts
+        """For alerts about this instance that the other members should show too, if they can."""
 
     # ------------------------------------------------------------------------------- its life
 

@@ -5,8 +5,11 @@ from __future__ import annotations
 import secrets
 from random import SystemRandom
 
+import trio
+
 from dnslb import __version__
 from dnslb.config.config import Config
+from dnslb.control.handlers import Handlers
 from dnslb.daemon.alerts import CONFIG_REFUSED
 from dnslb.daemon.coordinator import Coordinator
 from dnslb.election.kubernetes.client import KubernetesClient, connector
@@ -21,9 +24,11 @@ from dnslb.election.kubernetes.elector import (
 )
 from dnslb.election.kubernetes.lease import LeaseContest, Timing
 from dnslb.election.kubernetes.state import KubernetesStateStore
+from dnslb.election.kubernetes.successors import LeaseSuccessors
 from dnslb.election.surroundings import Surroundings
 from dnslb.errors import CommandRefused
 from dnslb.metrics.families import Counters
+from dnslb.model.handover import PROVIDER_UNREACHABLE
 from dnslb.model.lease import Lease
 from dnslb.model.operator import Command, CommandReply
 from dnslb.net.clock import Clock
@@ -75,7 +80,9 @@ class KubernetesCoordinator(Coordinator):
         )
         self._place = place
         super().__init__(daemon, store, elector, cluster)
-        self.own_alerts = frozenset((CALLS, STATE, STUCK, CONFIG_REFUSED))
+        self.own_alerts = frozenset((CALLS, STATE, STUCK, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
+        self.successors = self._successors = LeaseSuccessors(place, client, elector, daemon.probe)
+        self._serving = trio.CancelScope()
 
     def _lease(self) -> Lease | None:
         return self._elector.lease
@@ -87,6 +94,16 @@ class KubernetesCoordinator(Coordinator):
         """Loads how the API server is reached; asks it nothing yet. Raises `ConfigError`."""
         await self._client.load()
         self.reload(self._config)
+
+    async def serve(
+        self, handlers: Handlers, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        task_status.started()
+        with self._serving:
+            await self._successors.serve()
+
+    def shut(self) -> None:
+        self._serving.cancel()
 
     def reload(self, config: Config) -> None:
         """Says whether this replica decides by its own checks alone."""

@@ -66,6 +66,7 @@ class RaftCoordinator(Coordinator):
             prove=self._listener.prove,
         )
         super().__init__(daemon, member.store, member.elector, member)
+        self.successors, self.member_alerts = member.successors, member.own_alerts
         self._voting = VotingAgents(config.instance_id, member.voters)
         self.voters, self.sources = self._voting.agents, (member.source,)
         self.own_alerts = frozenset((LEADERLESS, REMOVED, ADDRESS, CONFIG_REFUSED))

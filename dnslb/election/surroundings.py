@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Protocol
 
+from dnslb.model.handover import ProbeReply, ProbeRequest
 from dnslb.model.lease import FencingToken
 from dnslb.model.operator import Command, CommandReply
 from dnslb.ports import Alerts
@@ -16,11 +17,31 @@ from dnslb.ports import Alerts
 Perform = Callable[[Command, float], Awaitable[CommandReply]]
 Read = Callable[[str, Mapping[str, str]], Awaitable[bytes]]
 NewestEpoch = Callable[[], Awaitable[int]]
+Probe = Callable[[ProbeRequest], Awaitable[ProbeReply]]
 
 
 async def _no_marker() -> int:
     """Where no zone is published."""
     return 0
+
+
+async def _no_provider(request: ProbeRequest) -> ProbeReply:
+    return ProbeReply({})
+
+
+class Successors(Protocol):
+    """The members that could take over from a leader that cannot reach a DNS provider."""
+
+    @property
+    def others(self) -> int:
+        """How many other members could lead, reachable or not."""
+
+    async def ask(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
+        """Ask them to probe the providers. Return the replies of one round, by member."""
+
+    async def hand_over(self, member: str) -> str:
+        """Stop writing, pass the lease to ``member``, and return the successor's instance id.
+        Raises `CommandRefused`."""
 
 
 class Workers(Protocol):
@@ -55,3 +76,5 @@ class Surroundings:
     voters: Callable[[tuple[str, ...]], None]
     agreed: Callable[[str], None]
     newest_epoch: NewestEpoch = _no_marker
+    probe: Probe = _no_provider
+    """Probes the DNS providers for the leader."""

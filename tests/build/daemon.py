@@ -8,6 +8,8 @@ from dnslb.daemon.coordinator import Coordinator
 from dnslb.daemon.delivery import Delivery, Refused, WebReceiver, signature, to_content
 from dnslb.daemon.discovery import Discovery, TargetFile
 from dnslb.daemon.event_loop import FOLLOWER_REST_S, CommitQueue, Mailbox, MailboxFull, Reconciler
+from dnslb.daemon.handover.context import HandoverContext
+from dnslb.daemon.handover.leader import Handover
 from dnslb.daemon.heartbeat import EVERY_S, LOOK_S, Call, Heartbeat
 from dnslb.daemon.incidents import (
     BURST_S_MAX,

@@ -2,6 +2,7 @@
 
 from dnslb.election import local, state_codec
 from dnslb.election.giving_up import PAUSE_S_MAX, PAUSE_S_MIN, Resignations, was_clock_set
+from dnslb.election.handover import HandoverPolicy
 from dnslb.election.local import (
     RUNS_MAX,
     STATE_NAME,

@@ -1,4 +1,5 @@
-"""A TCP proxy before a DNS server that can hold one update back, as a slow network would.
+"""A TCP proxy before a DNS server that can hold one update back, as a slow network would, or
+all messages, as a firewall would.
 
 Not a double of the server: every byte goes through to the real one, and comes back, sooner or
 later. Runs in threads, since the daemon before it and the server behind it are processes.
@@ -21,6 +22,7 @@ class HoldingProxy:
         self._listener = socket.create_server((HOST, 0))
         self.port: int = self._listener.getsockname()[1]
         self._armed = threading.Event()
+        self._is_cut = False
         self.held = threading.Event()
         self._released = threading.Event()
         self._released.set()
@@ -31,6 +33,10 @@ class HoldingProxy:
         self.held.clear()
         self._released.clear()
         self._armed.set()
+
+    def cut(self) -> None:
+        """Drop every message from now on."""
+        self._is_cut = True
 
     def release(self) -> None:
         self._armed.clear()
@@ -67,7 +73,8 @@ class HoldingProxy:
                         self._armed.clear()
                         self.held.set()
                         self._released.wait()
-                    server.sendall(size + message)
+                    if not self._is_cut:
+                        server.sendall(size + message)
             except OSError:
                 return
 

@@ -28,6 +28,7 @@ from dnslb.election.kubernetes.lease import (
 )
 from dnslb.election.surroundings import Note, Workers
 from dnslb.errors import (
+    CommandRefused,
     InvalidValue,
     KubernetesConflict,
     KubernetesError,
@@ -40,6 +41,7 @@ from dnslb.errors import (
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.net.clock import Clock
+from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts, PublishLease
 
 
@@ -123,6 +125,8 @@ class KubernetesElector:
         self._call: trio.CancelScope | None = None
         self._last: Now | None = None
         self._resignations = Resignations()
+        self.seen: Watchable[KubernetesObject | None] = Watchable(None)
+        """The Lease as the watch last showed it."""
 
     @property
     def lease(self) -> Lease | None:
@@ -329,6 +333,7 @@ class KubernetesElector:
         except InvalidValue:
             # The next look says so.
             return
+        self.seen.set(found)
         if self._contest.holder != before:
             self._note_holder()
         self._wake()
@@ -375,6 +380,25 @@ class KubernetesElector:
             await self._context.workers.rest(token)
         self._contest.allow_release()
         self._wake()
+
+    async def hand_over(self, successor: str) -> None:
+        """Release the Lease to the replica with this ``holderIdentity``, once no write is under
+        way. Raises `CommandRefused`."""
+        lease, contest = self._published, self._contest
+        if lease is not None:
+            await self._context.workers.rest(lease.token)
+        if lease is None or self._published is None or self._published.token != lease.token:
+            raise CommandRefused("the Lease was lost in the meantime")
+        contest.give_up(self._clock.now().boot + contest.timing.duration_s, successor)
+        self._publish_lease()
+        contest.allow_release()
+        self._wake()
+        with trio.move_on_after(contest.timing.deadline_s):
+            while not contest.has_left:
+                await self._turned.wait()
+            if contest.holder == successor:
+                return
+        raise CommandRefused("the API server did not confirm the release of the Lease")
 
     async def leave(self) -> None:
         """Before a stop: releases the Lease, so that another instance need not wait for its end;

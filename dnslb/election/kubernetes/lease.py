@@ -8,7 +8,8 @@ deadline (`safety.md` 1.7). An instance takes the Lease only by replacing exactl
 it has known for as long as the holder could rely on it: the recorded duration, and at least our
 own, which is longer than the deadline even for a clock that runs a tenth slower. So nobody writes
 sooner when a person deletes, empties or shortens the Lease. Only a release by its holder ends it
-at once.
+at once. A release can name a successor: that instance may take the Lease at once, and to all others
+it looks like a Lease that the successor holds.
 
 Instants are of this instance's boot clock, and are not compared with another machine's.
 """
@@ -215,6 +216,7 @@ class LeaseContest:
         self._counts_from = -math.inf
         self._candidate_from: float | None = None
         self._may_release = False
+        self._successor = ""
 
     # ------------------------------------------------------------------------ what it comes to
 
@@ -284,18 +286,35 @@ class LeaseContest:
     def _take(self, found: KubernetesObject | None, record: LeaseRecord | None, at: float) -> None:
         # By version, not by what it says: a holder whose wall clock stands still renews, too.
         if version_of(found) != version_of(self._object):
-            self.changed_at, self._free_at = at, self._wait_until(record, at)
+            self.changed_at, self._free_at = at, self._wait_until(found, record, at)
         self._object, self.record = found, record
 
-    def _wait_until(self, record: LeaseRecord | None, at: float) -> float:
+    def _wait_until(
+        self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
+    ) -> float:
         """Until when a holder may rely on what was first seen at that instant."""
         spread_s = self._jitter() * SPREAD_S
         own_s = self.timing.duration_s
-        if record is None:
+        if found is None or record is None:
             return self._free_at
         if record.is_released and own_s > RELEASED_S:
             return at + spread_s
+        if self._is_handed_to_us(found, record):
+            return at
         return max(self._free_at, at + max(record.duration_s, own_s) + spread_s)
+
+    def _is_handed_to_us(self, found: KubernetesObject, record: LeaseRecord) -> bool:
+        """Return whether the holder that we last saw has released the Lease to this process. An
+        edited ``holderIdentity`` keeps the old times, and a restored copy has an older term."""
+        before = self.record
+        return (
+            before is not None
+            and self._object is not None
+            and self._object.uid == found.uid
+            and record.holder == self.identity != before.holder
+            and record.transitions == before.transitions
+            and record.acquired == record.renewed != before.acquired
+        )
 
     # ---------------------------------------------------------------------------- what is asked
 
@@ -339,6 +358,9 @@ class LeaseContest:
         match step:
             case "renew":
                 record = replace(record, renewed=time, duration_s=self.timing.duration_s)
+            case "release" if self._successor:
+                duration_s = self.timing.duration_s
+                record = LeaseRecord(self._successor, duration_s, time, time, record.transitions)
             case "release":
                 record = LeaseRecord("", RELEASED_S, time, time, record.transitions)
             case "acquire":
@@ -427,10 +449,11 @@ class LeaseContest:
             self._holding = replace(self._holding, good_until=-math.inf)
         self._renew_at = self._again_at = -math.inf
 
-    def give_up(self, candidate_from: float) -> None:
+    def give_up(self, candidate_from: float, successor: str = "") -> None:
         """The right is gone at once, and no Lease is taken before that instant of the boot clock
-        (infinite: for good). The Lease itself stays as it is until `allow_release`."""
-        self._holding = None
+        (infinite: for good). The Lease itself stays as it is until `allow_release`.
+        ``successor``: the identity to release it to; empty for whoever comes first."""
+        self._holding, self._successor = None, successor
         self._candidate_from = max(candidate_from, self._candidate_from or -math.inf)
 
     def allow_release(self) -> None:

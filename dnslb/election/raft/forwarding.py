@@ -129,10 +129,10 @@ class LeaderForwarding:
         answer = await self._ask(leader, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX)
         return _fitting(leader, answer.read)
 
-    async def ask_member(self, peer: str, path: str) -> bytes:
+    async def ask_member(self, peer: str, path: str, parameters: Mapping[str, str] = {}) -> bytes:
         """What a connected member answers to one of `inquiries.QUESTIONS`. Raises
         `CommandRefused`."""
-        answer = await self._ask(peer, lambda ticket: ReadRequest(ticket, path, {}), READ_S_MAX)
+        answer = await self._ask(peer, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX)
         return answer.read or b""
 
     async def ask_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:

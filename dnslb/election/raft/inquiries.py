@@ -23,7 +23,9 @@ from dnslb.ports import Alerts
 ALERTS, CONFIGURATION = "own-alerts", "own-configuration"
 """Paths of a `peers.ReadRequest`. Releases without them know no load balancer of that name, and
 refuse."""
-QUESTIONS = frozenset((ALERTS, CONFIGURATION))
+PROBE = "own-probe"
+"""Likewise; `successors.py` asks and answers it."""
+QUESTIONS = frozenset((ALERTS, CONFIGURATION, PROBE))
 ASK_EVERY_S = 5.0
 SHOWN_MAX = 3
 

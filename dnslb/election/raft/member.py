@@ -27,7 +27,7 @@ from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.first_start import FirstStart
 from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.handshake import ConnectionFailure
-from dnslb.election.raft.inquiries import QUESTIONS, OwnAlerts, Parts
+from dnslb.election.raft.inquiries import PROBE, QUESTIONS, OwnAlerts, Parts
 from dnslb.election.raft.lease import PROFILES
 from dnslb.election.raft.log import UNDATED, Configuration, Journal
 from dnslb.election.raft.neighbours import left_behind
@@ -55,6 +55,7 @@ from dnslb.election.raft.state import (
 )
 from dnslb.election.raft.status import Beside, ClusterStatus, MemberInfo
 from dnslb.election.raft.store import SqliteStore
+from dnslb.election.raft.successors import RaftSuccessors
 from dnslb.election.raft.transport import Dial, VerifyPeer
 from dnslb.election.state_codec import Saved
 from dnslb.election.state_directory import StateDirectory
@@ -180,6 +181,7 @@ class RaftElection:
         self._membership = MembershipChanges(self.node, clock)
         self._operations = AsyncOperations()
         self._forwarding = LeaderForwarding(self.node, self, around.note)
+        self.successors = RaftSuccessors(self.node, self._forwarding, self.elector, around.probe)
         send = self._forwarding.send
         self._first_start = FirstStart(
             self.node, self._membership, clock, options.first_members, may_found=not self._beside
@@ -376,6 +378,8 @@ class RaftElection:
 
     async def read_here(self, path: str, parameters: Mapping[str, str]) -> bytes:
         """As the leader, for another member, or about this one alone."""
+        if path == PROBE:
+            return await self.successors.answer(parameters)
         if path in QUESTIONS:
             return await self.status.inquiries.answer(path, self.own_alerts)
         return await self._around.read(path, parameters)

@@ -1,0 +1,35 @@
+"""What both roles of a hand-over need of their instance."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+
+from dnslb.daemon.publication import Publication
+from dnslb.election.surroundings import Note
+from dnslb.model.settings import Settings
+from dnslb.model.status import ChangeView
+from dnslb.ports import Alerts
+
+
+@dataclass(frozen=True, slots=True)
+class HandoverContext:
+    instance_id: str
+    publications: Mapping[str, Publication]
+    """The open providers by name; a reload changes this mapping."""
+    settings: Callable[[], Settings]
+    changes: Callable[[], Iterable[ChangeView]]
+    """The DNS changes of the current status."""
+    leads: Callable[[], bool]
+    is_ready: Callable[[], bool]
+    """Whether this instance has started, is not stopping, and has a valid configuration."""
+    alerts: Alerts
+    note: Note
+
+
+def unreachable(errors: Mapping[str, str]) -> str:
+    """Return a clause that names each provider and its error. An only provider has no name."""
+    return "; ".join(
+        f"it cannot reach {f'provider {name}' if name else 'the DNS provider'}: {error}"
+        for name, error in errors.items()
+    )

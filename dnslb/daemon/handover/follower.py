@@ -1,0 +1,114 @@
+"""A follower's part in a hand-over: it probes providers for the leader. If it has handed over
+itself, it keeps an alert until it reaches the provider again."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+import trio
+
+from dnslb.daemon.handover.context import HandoverContext, unreachable
+from dnslb.daemon.handover.probe import ProviderProbes
+from dnslb.model.handover import (
+    PROVIDER_UNREACHABLE,
+    REPLY_S_MAX,
+    ProbeReply,
+    ProbeRequest,
+    ProbeTarget,
+)
+from dnslb.net.clock import mono_s
+
+TICK_S = 1.0
+RECHECK_S = 15.0
+"""Between the probes of a former leader, until it reaches the provider again."""
+INHERIT_S = 30.0
+"""A member that gets the lease this soon after a probe request is taken for the successor."""
+
+
+class Follower:
+    def __init__(self, probes: ProviderProbes, context: HandoverContext) -> None:
+        self._probes = probes
+        self._context = context
+        self._asked_mono = -math.inf
+        self._handovers = 0
+        """The leader's count of recent hand-overs, from its last request."""
+        self._unreachable: dict[str, tuple[ProbeTarget, str]] = {}
+        """The providers for which this member gave up the leadership, with their errors."""
+        self._handed_over_mono = -math.inf
+
+    async def run(self) -> int | None:
+        """Return when this member leads. If it may have been handed the leadership, return the
+        number of recent hand-overs before that one."""
+        recheck_mono = mono_s() + RECHECK_S
+        while not self._context.leads():
+            await trio.sleep(TICK_S)
+            if is_due := mono_s() >= recheck_mono:
+                recheck_mono = mono_s() + RECHECK_S
+            for provider, (target, _) in list(self._unreachable.items()):
+                probe = self._probes.get(provider)
+                if probe is None or probe.reached_mono > self._handed_over_mono:
+                    del self._unreachable[provider]
+                    self._update_alert()
+                elif is_due:
+                    probe.start(target)
+        # A leader has other alerts for a provider that it cannot reach.
+        self._unreachable = {}
+        self._update_alert()
+        asked_mono, self._asked_mono = self._asked_mono, -math.inf
+        return self._handovers if mono_s() - asked_mono < INHERIT_S else None
+
+    async def answer(self, request: ProbeRequest) -> ProbeReply:
+        """Probe the providers that the leader cannot reach, and the others if that succeeds."""
+        settings, targets, began_mono = self._context.settings(), request.targets, mono_s()
+        if request.digest != settings.digest or not self._context.is_ready():
+            return ProbeReply({})
+        self._asked_mono, self._handovers = began_mono, request.handovers
+        probes = self._probes.of(
+            provider
+            for provider, target in targets.items()
+            if target.name in settings.by_name
+            and settings.provider_of(target.name).name == provider
+        )
+        working = [provider for provider in probes if targets[provider].failing_s is None]
+
+        def successes(provider: str) -> int:
+            failing_s = targets[provider].failing_s
+            since_mono = -math.inf if failing_s is None else began_mono - failing_s
+            return probes[provider].successes(since_mono)
+
+        async def probe_failing(provider: str) -> None:
+            probes[provider].start(targets[provider])
+            await probes[provider].wait()
+            if successes(provider):
+                for other in working:
+                    probes[other].start(targets[other])
+                for other in working:
+                    await probes[other].wait()
+
+        with trio.move_on_after(REPLY_S_MAX):
+            async with trio.open_nursery() as nursery:
+                for provider in sorted(probes.keys() - working):
+                    nursery.start_soon(probe_failing, provider)
+        return ProbeReply({provider: successes(provider) for provider in probes})
+
+    def raise_alert(self, targets: Mapping[str, ProbeTarget], errors: Mapping[str, str]) -> None:
+        """Report that this member has handed over because of the providers in ``errors``."""
+        self._unreachable = {provider: (targets[provider], errors[provider]) for provider in errors}
+        self._handed_over_mono = mono_s()
+        self._update_alert()
+
+    def _update_alert(self) -> None:
+        alerts, instance = self._context.alerts, self._context.instance_id
+        if not self._unreachable:
+            alerts.clear(PROVIDER_UNREACHABLE, instance)
+            return
+        why = unreachable({provider: error for provider, (_, error) in self._unreachable.items()})
+        alerts.put(
+            "warning",
+            PROVIDER_UNREACHABLE,
+            instance,
+            f"this member has handed over the leadership because {why}",
+            f"check the route, firewall and credentials on {instance}; this alert clears when a "
+            "probe from there succeeds",
+        )

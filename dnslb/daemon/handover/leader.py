@@ -1,0 +1,222 @@
+"""Hands the leadership over when the leader cannot reach a DNS provider that another member can.
+
+A failed call or a write that hangs makes the leader probe that provider; BIND and zone files are
+cheap enough to be probed all the time. While a probe fails, the leader probes in rounds, and asks
+the other members to do the same. `HandoverPolicy` decides from the results.
+
+Leader and members use the same probe, a read. So a provider that refuses only writes never moves
+the leadership (`safety.md` 1.9).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from random import Random
+
+import trio
+
+from dnslb.daemon.handover.context import HandoverContext, unreachable
+from dnslb.daemon.handover.follower import TICK_S, Follower
+from dnslb.daemon.handover.probe import ProviderProbe, ProviderProbes
+from dnslb.decide.events import Event, FenceTaken, MarkerRead, WriteEnded, ZoneFound, ZoneRead
+from dnslb.election.handover import HandoverPolicy
+from dnslb.election.surroundings import Successors
+from dnslb.errors import CommandRefused
+from dnslb.model.handover import ROUND_S, ProbeReply, ProbeRequest, ProbeTarget
+from dnslb.model.records import Failure, Receipt, ZoneReading
+from dnslb.net.clock import mono_s
+
+POLL_S = 2.0
+"""The shortest time between a response of a provider and the next probe."""
+HANGS_S = 2.0
+"""A write hangs if it takes longer than this, and twice as long as the last one."""
+FAST_ROUNDS, PAUSE_S = 6, 5.0
+"""After so many rounds of an outage, there is a pause between rounds."""
+
+
+class Handover:
+    """Runs the leader's part while this member has the lease, and ``follower`` otherwise."""
+
+    def __init__(self, successors: Successors, context: HandoverContext) -> None:
+        self._successors = successors
+        self._context = context
+        self._policy = HandoverPolicy()
+        self._probes = ProviderProbes(context.publications, lambda: successors.others + 1)
+        self.follower = Follower(self._probes, context)
+        self._targets: dict[str, ProbeTarget] = {}
+        """By provider, a load balancer whose zone was read successfully."""
+        self._suspects: set[str] = set()
+        """Providers with a failed call that no response has followed."""
+        self._write_s: dict[str, float] = {}
+        """By provider, how long the last successful write took."""
+        self._applying: dict[str | None, float] = {}
+        """When each plan that is being written was first seen."""
+        self._replies: Mapping[str, ProbeReply] = {}
+        """Of the last round, by member."""
+
+    async def run(self) -> None:
+        """Run until cancelled."""
+        async with trio.open_nursery() as self._probes.nursery:
+            while True:
+                earlier = await self.follower.run()
+                if earlier is not None:
+                    self._policy.record_handover(earlier, mono_s())
+                await self._lead()
+
+    def observe(self, event: Event) -> None:
+        """Learn from the result of a call that the controller asked for."""
+        match event:
+            case ZoneRead(outcome):
+                self._record_result(outcome.zone, outcome.result)
+            case WriteEnded(outcome):
+                provider = self._record_result(outcome.plan.zone, outcome.result)
+                if isinstance(outcome.result, Receipt):
+                    self._write_s[provider] = outcome.took_s
+            case ZoneFound(name, Failure() as failure):
+                self._record_result(name, failure)
+            case FenceTaken(zone, _, Failure() as failure) | MarkerRead(
+                zone, _, Failure() as failure
+            ):
+                self._record_result(zone, failure)
+
+    def _record_result(self, name: str, result: ZoneReading | Receipt | Failure) -> str:
+        provider = self._context.settings().provider_of(name).name
+        if isinstance(result, Failure) and result.kind == "gated":
+            return provider
+        probe = self._probes.get(provider)
+        if isinstance(result, ZoneReading) and result.names:
+            target = ProbeTarget(next(iter(result.names)), calls=result.calls)
+            self._targets[provider] = target
+        retry_after_s = result.retry_after_s if isinstance(result, Failure) else 0.0
+        if retry_after_s is None:
+            self._suspects.add(provider)
+        elif probe is not None:
+            probe.record_reached(retry_after_s)
+            self._suspects.discard(provider)
+        return provider
+
+    async def _lead(self) -> None:
+        self._replies = {}
+        self._policy.outages.clear()
+        while self._context.leads():
+            if self._successors.others and (providers := self._due_providers()):
+                await self._round(providers)
+            await trio.sleep(self._pause_s())
+
+    def _pause_s(self) -> float:
+        outages = self._policy.outages
+        if not outages:
+            return TICK_S
+        needed = self._policy.successes_needed(mono_s())
+        is_closing_in = any(
+            0 < reply.successes.get(provider, 0) < needed
+            for reply in self._replies.values()
+            for provider in outages
+        )
+        is_new = any(outage.rounds < FAST_ROUNDS for outage in outages.values())
+        return 0.0 if is_new or is_closing_in else PAUSE_S
+
+    def _due_providers(self) -> set[str]:
+        """Return the providers to probe in this round."""
+        now, settings = mono_s(), self._context.settings()
+        writing = {c.plan_id: c.zone for c in self._context.changes() if c.state == "applying"}
+        self._applying = {plan: self._applying.get(plan, now) for plan in writing}
+        hanging = {
+            provider
+            for plan, zone in writing.items()
+            for provider in (settings.provider_of(zone).name,)
+            if now - self._applying[plan] >= max(HANGS_S, 2 * self._write_s.get(provider, 0.0))
+        }
+        due = set(self._policy.outages)
+        for provider, publication in self._context.publications.items():
+            probe = self._probes.get(provider)
+            is_quiet = probe is not None and now - probe.reached_mono >= POLL_S
+            if is_quiet and (publication.is_watched or provider in self._suspects | hanging):
+                due.add(provider)
+        return due
+
+    async def _round(self, providers: set[str]) -> None:
+        """Probe ``providers``; during an outage, also ask the other members, and decide."""
+        policy, began_mono = self._policy, mono_s()
+        targets = {
+            provider: target
+            for provider in self._context.publications
+            if (target := self._target(provider)) is not None
+        }
+        for provider in policy.outages.keys() - targets.keys():
+            del policy.outages[provider]
+        probes = self._probes.of(sorted(providers & targets.keys()))
+        for provider, probe in probes.items():
+            # The provider may have recovered for everyone while our last probe hung.
+            is_reached = any(reply.successes.get(provider) for reply in self._replies.values())
+            probe.start(targets[provider], overlap=is_reached)
+        self._replies = {}
+        async with trio.open_nursery() as nursery:
+            if policy.outages and not policy.is_backing_off(began_mono):
+                nursery.start_soon(self._ask, targets)
+            with trio.move_on_at(began_mono + ROUND_S):
+                for probe in probes.values():
+                    await probe.wait()
+                if policy.outages or any(probe.error for probe in probes.values()):
+                    await trio.sleep_forever()
+        for provider, probe in probes.items():
+            self._record_round(provider, probe, targets[provider], began_mono)
+        is_limited = {name: probe.is_limited for name, probe in self._probes.of(targets).items()}
+        successor = policy.successor(is_limited, self._replies, mono_s())
+        if successor is not None and self._context.leads():
+            await self._hand_over(successor, targets)
+
+    def _record_round(
+        self, provider: str, probe: ProviderProbe, target: ProbeTarget, began_mono: float
+    ) -> None:
+        policy = self._policy
+        outage = policy.outages.get(provider)
+        if probe.reached_mono >= (began_mono if outage is None else outage.since_mono):
+            policy.record_success(provider, mono_s())
+            self._suspects.discard(provider)
+            if probe.successes(began_mono):
+                self._targets[provider] = target
+        elif provider in self._context.publications and (probe.is_running or probe.error):
+            if not policy.outages:
+                # One fault often cuts off several providers, and idle ones would not show it.
+                self._suspects.update(self._context.publications)
+            policy.record_failure(provider, began_mono)
+
+    async def _ask(self, targets: Mapping[str, ProbeTarget]) -> None:
+        now, outages = mono_s(), self._policy.outages
+        failing = {
+            provider: replace(targets[provider], failing_s=now - outage.since_mono)
+            for provider, outage in outages.items()
+        }
+        digest, handovers = self._context.settings().digest, self._policy.handovers(now)
+        request = ProbeRequest(digest, {**targets, **failing}, handovers)
+        self._replies = await self._successors.ask(request)
+
+    async def _hand_over(self, member: str, targets: Mapping[str, ProbeTarget]) -> None:
+        lost = self._probes.of(sorted(self._policy.lost(mono_s())))
+        errors = {provider: probe.error or "no response" for provider, probe in lost.items()}
+        instance, why = self._context.instance_id, unreachable(errors)
+        self._policy.record_handover(0, mono_s())
+        try:
+            successor = await self._successors.hand_over(member)
+        except CommandRefused as refused:
+            text = f"{instance} failed to hand over the leadership ({refused}), and {why}"
+            self._context.note("transfer", text)
+            return
+        text = f"{instance} handed the leadership over to {successor} because {why}"
+        self._context.note("transfer", text)
+        self.follower.raise_alert(targets, errors)
+
+    def _target(self, provider: str) -> ProbeTarget | None:
+        """Return what to probe; None if no load balancer uses the provider. In a long outage the
+        name changes now and then, because its own zone may be what is broken."""
+        settings, outage = self._context.settings(), self._policy.outages.get(provider)
+        known, turn = self._targets.get(provider), 0 if outage is None else outage.rounds
+        if known is not None and turn < FAST_ROUNDS and known.name in settings.by_name:
+            return known
+        names = [name for name in settings.by_name if settings.provider_of(name).name == provider]
+        if not names:
+            return None
+        name = Random(turn // FAST_ROUNDS).choice(names)
+        return ProbeTarget(name, calls=1 if known is None else known.calls)

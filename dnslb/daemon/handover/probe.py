@@ -1,0 +1,144 @@
+"""Finds out whether this member reaches a DNS provider, by reading from it. Nothing is written."""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+
+import trio
+
+from dnslb.daemon.publication import Publication
+from dnslb.daemon.zone_worker import READ_S_MAX
+from dnslb.election.handover import SUCCESSES_MAX
+from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.model.handover import ProbeTarget
+from dnslb.model.rate_limit import Cost, RoutineBudget
+from dnslb.net.clock import mono_s
+from dnslb.net.watchable import Watchable
+
+RECENT_S = 10.0
+"""How long a successful probe qualifies a member as the successor."""
+REFUSED_S = 30.0
+"""The pause after a refusal by a hosted service, which may lock an account that keeps trying."""
+_AT_ONCE_MAX = 4
+
+
+class ProviderProbe:
+    """The probes of one provider. ``members``: how many share the probes' part of its rate limit.
+
+    Probes run in ``nursery`` and are not cancelled when a caller stops waiting: a read through
+    octoDNS can take longer than several rounds.
+    """
+
+    def __init__(self, publication: Publication, members: int, nursery: trio.Nursery) -> None:
+        self.publication = publication
+        self._nursery = nursery
+        limits = publication.provider.capabilities.call_limits
+        self._budget = RoutineBudget.for_probes(limits, members)
+        self.is_limited = limits is not None
+        self._running = Watchable(0)
+        self._not_before_mono = -math.inf
+        self._successes: deque[float] = deque(maxlen=SUCCESSES_MAX)
+        """When each of the latest consecutive successful probes began."""
+        self._succeeded_mono = -math.inf
+        self.reached_mono = -math.inf
+        """When the provider last responded, be it only to say when to try again."""
+        self.error: str | None = None
+        """Why the last probe failed; None if the provider has responded since."""
+
+    @property
+    def is_running(self) -> bool:
+        return self._running.value > 0
+
+    def start(self, target: ProbeTarget, *, overlap: bool = False) -> None:
+        """Start a probe unless one is running, or the provider must not be called yet.
+        ``overlap``: start one beside those that hang."""
+        now, cost = mono_s(), Cost(max(target.calls, 1))
+        if self._running.value >= (_AT_ONCE_MAX if overlap else 1):
+            return
+        if now < max(self._not_before_mono, self._budget.ready_mono(cost)):
+            return
+        self._budget.spend(cost, now)
+        self._running.set(self._running.value + 1)
+        self._nursery.start_soon(self._run, target.name, now)
+
+    async def wait(self) -> None:
+        """Return when no probe is running any more, or one has reached the provider."""
+        reached_mono = self.reached_mono
+        await self._running.wait_value(lambda count: not count or self.reached_mono > reached_mono)
+
+    def successes(self, since_mono: float) -> int:
+        """Return the consecutive successes that began since then; 0 unless the last is recent."""
+        if mono_s() - self._succeeded_mono > RECENT_S:
+            return 0
+        return sum(began >= since_mono for began in self._successes)
+
+    def record_reached(self, retry_after_s: float = 0.0) -> None:
+        """Record a response of the provider, to a probe or to any other call."""
+        self.reached_mono, self.error = mono_s(), None
+        self._not_before_mono = max(self._not_before_mono, self.reached_mono + retry_after_s)
+
+    async def _run(self, name: str, began_mono: float) -> None:
+        try:
+            await self._read(name)
+        except ProviderError as error:
+            self._record_failure(error)
+        else:
+            self._successes.append(began_mono)
+            self._succeeded_mono = mono_s()
+            self.record_reached()
+        finally:
+            self._running.set(self._running.value - 1)
+
+    def _record_failure(self, error: ProviderError) -> None:
+        self._successes.clear()
+        if isinstance(error, ProviderTemporary) and error.retry_after_s is not None:
+            # A new leader would be throttled too, and must not be used to evade the limit.
+            self.record_reached(error.retry_after_s)
+            return
+        self.error = str(error)
+        if isinstance(error, ProviderRefusal) and not self.publication.is_watched:
+            self._not_before_mono = mono_s() + REFUSED_S
+
+    async def _read(self, name: str) -> None:
+        publication = self.publication
+        with trio.move_on_after(READ_S_MAX):
+            zone = await publication.provider.find_zone(name)
+            if zone is None:
+                raise ProviderRefusal(f"the provider has no zone for {name}")
+            # BIND and zone files look the zone up each time. Services answer from a cached listing.
+            if publication.is_watched:
+                return
+            if publication.fence is not None:
+                await publication.fence.read(zone)
+            else:
+                await publication.provider.read(zone, frozenset())
+            return
+        raise ProviderTemporary(f"no response within {READ_S_MAX:g} s")
+
+
+class ProviderProbes:
+    """The probes of all providers of an instance. ``members``: the size of the cluster."""
+
+    def __init__(self, publications: Mapping[str, Publication], members: Callable[[], int]) -> None:
+        self._publications = publications
+        self._members = members
+        self._probes: dict[str, ProviderProbe] = {}
+        self.nursery: trio.Nursery | None = None
+
+    def get(self, provider: str) -> ProviderProbe | None:
+        """Return None while there is no ``nursery``, and for a provider that was removed."""
+        publication = self._publications.get(provider)
+        if publication is None or self.nursery is None:
+            return None
+        probe = self._probes.get(provider)
+        if probe is None or probe.publication is not publication:
+            # The first member of a cluster probes before the others are added.
+            members = max(self._members(), 3)
+            probe = self._probes[provider] = ProviderProbe(publication, members, self.nursery)
+        return probe
+
+    def of(self, providers: Iterable[str]) -> dict[str, ProviderProbe]:
+        """Return the probes of those ``providers`` that are open."""
+        return {name: probe for name in providers if (probe := self.get(name)) is not None}

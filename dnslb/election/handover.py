@@ -1,0 +1,96 @@
+"""Decides when a leader that cannot reach a DNS provider hands over, and to whom. No I/O.
+
+The leader probes in rounds. A provider is *lost* once it has failed in every round of an outage
+that is long enough. A member qualifies if it reaches a lost provider repeatedly during that outage,
+and also reaches every provider that is not lost. Three rules keep the leadership from bouncing:
+
+- The successor reaches strictly more than the leader, so a lasting fault allows no way back.
+- The more often a provider has recovered lately, the longer an outage must last.
+- Each hand-over doubles the wait before the next one, and the successor inherits that wait.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from dnslb.model.handover import ProbeReply
+from dnslb.net.clock import Backoff
+
+SUCCESSES_MIN, SUCCESSES_MAX = 2, 10
+"""Consecutive successful probes that a successor needs. The leader needs one failure more. A
+provider with a rate limit needs one success less, because its probes are many seconds apart."""
+RECOVERIES_KEPT_S = 600.0
+BACKOFF_S_MAX = 600.0
+_BACKOFF = Backoff(first_s=30.0, max_s=BACKOFF_S_MAX, jitter=0.0)
+_CALM_S = 3 * BACKOFF_S_MAX
+"""After so long without a hand-over, the back-off starts again from its first step."""
+
+
+@dataclass(slots=True)
+class Outage:
+    """An unbroken series of rounds in which the leader did not reach one provider."""
+
+    since_mono: float
+    rounds: int = 0
+
+
+class HandoverPolicy:
+    """The evidence that one member has gathered as the leader, and its back-off."""
+
+    def __init__(self) -> None:
+        self.outages: dict[str, Outage] = {}
+        self._recoveries: deque[float] = deque(maxlen=2 * (SUCCESSES_MAX - SUCCESSES_MIN))
+        self._handovers = 0
+        self._last_handover_mono = -math.inf
+
+    def record_failure(self, provider: str, round_began_mono: float) -> None:
+        """Record a round in which no call to the provider succeeded."""
+        self.outages.setdefault(provider, Outage(round_began_mono)).rounds += 1
+
+    def record_success(self, provider: str, mono: float) -> None:
+        """Record a call that reached the provider, which ends its outage."""
+        if self.outages.pop(provider, None) is not None:
+            self._recoveries.append(mono)
+
+    def record_handover(self, earlier: int, mono: float) -> None:
+        """Start the back-off after a hand-over from or to this member that followed ``earlier``
+        recent ones. A failed attempt counts, too."""
+        self._handovers = max(earlier, self.handovers(mono)) + 1
+        self._last_handover_mono = mono
+
+    def handovers(self, mono: float) -> int:
+        """Return the number of hand-overs since the last long calm."""
+        return self._handovers if mono - self._last_handover_mono < _CALM_S else 0
+
+    def is_backing_off(self, mono: float) -> bool:
+        count = self.handovers(mono)
+        return count > 0 and mono < self._last_handover_mono + _BACKOFF.delay_s(count, 0.0)
+
+    def successes_needed(self, mono: float) -> int:
+        """Return how often in a row a successor must reach a provider that the leader has lost."""
+        recoveries = sum(mono - at < RECOVERIES_KEPT_S for at in self._recoveries)
+        return SUCCESSES_MIN + recoveries // 2
+
+    def lost(self, mono: float) -> set[str]:
+        """Return the providers whose outage is long enough for a hand-over."""
+        needed = self.successes_needed(mono)
+        return {provider for provider, outage in self.outages.items() if outage.rounds > needed}
+
+    def successor(
+        self, is_limited: Mapping[str, bool], replies: Mapping[str, ProbeReply], mono: float
+    ) -> str | None:
+        """Return the member to hand over to, or None. Of several that qualify, the one that
+        reaches the most providers wins. ``is_limited``: whether each provider has a rate limit."""
+        if self.is_backing_off(mono):
+            return None
+        lost, needed = self.lost(mono), self.successes_needed(mono)
+        gains = {
+            member: sum(reply.successes.get(one, 0) >= needed - is_limited[one] for one in lost)
+            for member, reply in sorted(replies.items())
+            if all(one in lost or reply.successes.get(one) for one in is_limited)
+        }
+        best = max(gains, key=gains.__getitem__, default=None)
+        return best if best is not None and gains[best] else None

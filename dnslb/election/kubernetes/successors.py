@@ -1,0 +1,182 @@
+"""Asks the other replicas which DNS providers they reach, and hands the Lease to one.
+
+Replicas cannot connect to each other, and their Role covers one Lease and one ConfigMap. So the
+holder puts its request into an annotation of the Lease, and each replica that reaches something
+adds an annotation with its reply. The holder removes them all when it has read the replies.
+
+Every write restarts the time that replicas wait for an abandoned Lease. A replica therefore replies
+to each request once, and only to a request of the current holder.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from itertools import count
+from typing import TypeVar
+
+import msgspec
+import trio
+
+from dnslb.election.kubernetes.cluster import name_of
+from dnslb.election.kubernetes.codec import JsonValue, Kind, KubernetesObject, KubernetesObjects
+from dnslb.election.kubernetes.elector import KubernetesElector, LeaseIdentity
+from dnslb.election.surroundings import Probe
+from dnslb.errors import KubernetesConflict, KubernetesError
+from dnslb.model.handover import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
+
+log = logging.getLogger(__name__)
+
+REQUEST = "dnslb-probe"
+"""The annotation with the request. That of a reply has a dash and the replica's nonce appended."""
+_WAIT_S = (REPLY_S_MAX + ROUND_S) / 2
+_EDIT_S_MAX = 2.0
+_OTHERS_ASSUMED = 2
+
+Annotations = Mapping[str, JsonValue]
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class _Request:
+    holder: str
+    number: int
+    request: ProbeRequest
+
+
+@dataclass(frozen=True, slots=True)
+class _Reply:
+    identity: str
+    reply: ProbeReply
+
+
+class LeaseSuccessors:
+    """Implements `dnslb.election.surroundings.Successors`. Run `serve` on every replica."""
+
+    others = _OTHERS_ASSUMED
+    """Replicas are unknown until they reply; the manifests have three."""
+
+    def __init__(
+        self,
+        identity: LeaseIdentity,
+        objects: KubernetesObjects,
+        elector: KubernetesElector,
+        probe: Probe,
+    ) -> None:
+        self._identity = identity
+        self._objects = objects
+        self._elector = elector
+        self._probe = probe
+        self._numbers = count(1)
+
+    async def ask(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
+        asked = _Request(self._identity.identity, next(self._numbers), request)
+        found: list[_Reply | None] = []
+
+        def post(lease: KubernetesObject) -> Annotations | None:
+            is_ours = _holder(lease) == asked.holder
+            return {**_foreign(lease), REQUEST: _encode(asked)} if is_ours else None
+
+        def collect(lease: KubernetesObject) -> Annotations | None:
+            if _request_in(lease) != asked:
+                return None
+            keys = (key for key in _annotations(lease) if key.startswith(f"{REQUEST}-"))
+            found[:] = [_decode(lease, key, _Reply) for key in keys]
+            return _foreign(lease)
+
+        await self._edit(post)
+        await trio.sleep(_WAIT_S)
+        await self._edit(collect)
+        return {one.identity: one.reply for one in found if one is not None}
+
+    async def hand_over(self, member: str) -> str:
+        await self._elector.hand_over(member)
+        return name_of(member)
+
+    async def serve(self) -> None:
+        """Reply to the requests of other holders until cancelled."""
+        seen, answered = self._elector.seen, None
+        while True:
+            revision = seen.revision
+            asked = None if seen.value is None else _request_in(seen.value)
+            if asked is not None and asked != answered and asked.holder != self._identity.identity:
+                answered = asked
+                await self._reply(asked)
+            await seen.wait_changed(revision)
+
+    async def _reply(self, asked: _Request) -> None:
+        reply = await self._probe(asked.request)
+        key, text = (
+            f"{REQUEST}-{self._identity.nonce}",
+            _encode(_Reply(self._identity.identity, reply)),
+        )
+
+        def add(lease: KubernetesObject) -> Annotations | None:
+            return {**_annotations(lease), key: text} if _request_in(lease) == asked else None
+
+        if any(reply.successes.values()):
+            await self._edit(add)
+
+    async def _edit(self, edit: Callable[[KubernetesObject], Annotations | None]) -> None:
+        """Replace the annotations with what ``edit`` returns, unless that is None. A failure only
+        costs this round its replies; the elector alerts if the API server keeps failing."""
+        with trio.move_on_after(_EDIT_S_MAX):
+            while True:
+                try:
+                    lease = await self._objects.read(Kind.LEASE, self._identity.name)
+                    if lease is not None and (annotations := edit(lease)) is not None:
+                        await self._objects.replace(_annotated(lease, annotations), lease.payload)
+                    return
+                except KubernetesConflict:
+                    await trio.sleep(0.05)
+                except KubernetesError as error:
+                    log.warning("cannot exchange provider probes through the Lease: %s", error)
+                    return
+        log.warning("cannot exchange provider probes through the Lease: timed out")
+
+
+def _holder(lease: KubernetesObject) -> JsonValue:
+    return lease.payload.get("holderIdentity")
+
+
+def _metadata(lease: KubernetesObject) -> Annotations:
+    metadata = lease.document.get("metadata")
+    return metadata if isinstance(metadata, dict) else {}
+
+
+def _annotations(lease: KubernetesObject) -> Annotations:
+    annotations = _metadata(lease).get("annotations")
+    return annotations if isinstance(annotations, dict) else {}
+
+
+def _foreign(lease: KubernetesObject) -> Annotations:
+    """Return the annotations that are neither a request nor a reply."""
+    return {key: text for key, text in _annotations(lease).items() if not key.startswith(REQUEST)}
+
+
+def _annotated(lease: KubernetesObject, annotations: Annotations) -> KubernetesObject:
+    metadata: JsonValue = {**_metadata(lease), "annotations": dict(annotations)}
+    return replace(lease, document={**lease.document, "metadata": metadata})
+
+
+def _request_in(lease: KubernetesObject) -> _Request | None:
+    """Return the current holder's request, if there is one."""
+    asked = _decode(lease, REQUEST, _Request)
+    return asked if asked is not None and asked.holder == _holder(lease) else None
+
+
+def _encode(message: _Request | _Reply) -> str:
+    return msgspec.json.encode(message).decode()
+
+
+def _decode(lease: KubernetesObject, key: str, kind: type[T]) -> T | None:
+    """Return None for an annotation that is missing or malformed."""
+    text = _annotations(lease).get(key)
+    if not isinstance(text, str):
+        return None
+    try:
+        return msgspec.json.decode(text, type=kind)
+    except msgspec.MsgspecError as error:
+        log.debug("ignoring the annotation %s of the Lease: %s", key, error)
+        return None

@@ -1,0 +1,67 @@
+"""Asks the other voters of a Raft cluster which DNS providers they reach, and hands over to one."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping
+
+import msgspec
+import trio
+
+from dnslb.election.raft.elector import RaftElector
+from dnslb.election.raft.forwarding import LeaderForwarding
+from dnslb.election.raft.inquiries import PROBE
+from dnslb.election.raft.node import RaftNode
+from dnslb.election.surroundings import Probe
+from dnslb.errors import CommandRefused
+from dnslb.model.handover import ROUND_S, ProbeReply, ProbeRequest
+
+log = logging.getLogger(__name__)
+_REQUEST = "request"
+
+
+class RaftSuccessors:
+    """Implements `dnslb.election.surroundings.Successors`."""
+
+    def __init__(
+        self, node: RaftNode, forwarding: LeaderForwarding, elector: RaftElector, probe: Probe
+    ) -> None:
+        self._node = node
+        self._forwarding = forwarding
+        self._elector = elector
+        self._probe = probe
+
+    @property
+    def others(self) -> int:
+        member = self._node.member
+        return len(member.configuration.voters - {member.id})
+
+    async def ask(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
+        parameters = {_REQUEST: msgspec.json.encode(request).decode()}
+        replies: dict[str, ProbeReply] = {}
+
+        async def ask_one(peer: str) -> None:
+            try:
+                reply = await self._forwarding.ask_member(peer, PROBE, parameters)
+                replies[peer] = msgspec.json.decode(reply, type=ProbeReply)
+            except (CommandRefused, msgspec.MsgspecError) as error:
+                # Releases before 0.4.0 refuse the request, so they never qualify.
+                log.debug("%s did not probe the providers: %s", peer, error)
+
+        with trio.move_on_after(ROUND_S):
+            async with trio.open_nursery() as nursery:
+                for peer in self._node.member.configuration.voters & self._node.transport.peers:
+                    nursery.start_soon(ask_one, peer)
+        return replies
+
+    async def hand_over(self, member: str) -> str:
+        successor, _ = await self._elector.hand_over(member)
+        return successor
+
+    async def answer(self, parameters: Mapping[str, str]) -> bytes:
+        """Reply to the leader's `ask`. Raises `CommandRefused` for a malformed request."""
+        try:
+            request = msgspec.json.decode(parameters.get(_REQUEST, ""), type=ProbeRequest)
+        except msgspec.MsgspecError as error:
+            raise CommandRefused(f"invalid probe request: {error}") from error
+        return msgspec.json.encode(await self._probe(request))

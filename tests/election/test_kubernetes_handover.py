@@ -1,0 +1,54 @@
+"""A Lease that is released to a successor can be taken at once, but only by that successor."""
+
+import pytest
+
+from tests.build.kubernetes import LeaseContest, Wait, micro_time
+from tests.election.kubernetes_steps import (
+    TIMING,
+    WALL,
+    answered,
+    at,
+    contest,
+    foreign,
+    has_right,
+    held,
+    write,
+)
+
+
+def test_only_the_successor_takes_a_lease_that_was_handed_over():
+    holder = held()
+    successor, other = (LeaseContest(name, TIMING, lambda: 0.0) for name in ("b_2", "c_3"))
+    renewal = write(holder, 2, "renew")
+    holder.begin(renewal, at(2))
+    before = answered(holder, renewal, 3)
+    holder.written(before, at(2))
+    holder.give_up(1020.0, "b_2")
+    assert not has_right(holder, 3)
+    assert holder.next_call(at(3)) == Wait(1020.0), "writes may still be under way"
+    holder.allow_release()
+    release = write(holder, 3, "release")
+    for one in (successor, other):
+        one.found(before, at(2))
+        one.see(answered(holder, release, 4), at(3))
+    assert not has_right(successor, 3), "it must acquire the Lease first"
+    assert write(successor, 3, "acquire").payload["leaseTransitions"] == 8
+    assert other.next_call(at(3)) == Wait(1018.0)
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        pytest.param({}, id="edited"),
+        pytest.param({"renewTime": micro_time(WALL)}, id="edited right after acquiring"),
+        pytest.param(
+            {"acquireTime": micro_time(5), "renewTime": micro_time(5), "leaseTransitions": 4},
+            id="restored from a backup",
+        ),
+    ],
+)
+def test_lease_that_merely_names_us_is_waited_for(spec):
+    one = contest()
+    one.found(foreign(), at(0))
+    one.see(foreign(2, holderIdentity="a_1", **spec), at(1))
+    assert one.next_call(at(1)) == Wait(1016.0)

@@ -1,0 +1,192 @@
+"""A cluster whose members run the real hand-over code in simulated time.
+
+The election is reduced to a variable: `test_cluster` covers Raft, and `tests/election` the Lease.
+A test decides what each member's call to each provider does at any time.
+"""
+
+from collections import Counter, deque
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+
+import trio
+
+from dnslb.errors import CommandRefused, ProviderError, ProviderRefusal, ProviderTemporary
+from tests.build.daemon import ActiveAlerts, Handover, HandoverContext, Publication
+from tests.build.decide import WriteEnded, ZoneRead
+from tests.build.model import (
+    Capabilities,
+    Endpoint,
+    Failure,
+    LoadBalancer,
+    Monitor,
+    ProviderSettings,
+    ReadOutcome,
+    Receipt,
+    Settings,
+    WriteOutcome,
+    ZoneReading,
+)
+
+OK, DOWN, HANGS, DENIED, THROTTLED = "ok", "down", "hangs", "denied", "throttled"
+ENDPOINTS = (Endpoint(Monitor("tcp", "192.0.2.1", 80), "192.0.2.1"),)
+TIMEOUT_S = 20.0
+TRANSFER_S = 3.2
+"""The longest that a leader waits for a hanging write before it passes the lease on."""
+
+
+def zone_of(provider):
+    return f"{provider or 'example'}.org"
+
+
+class SimulatedProvider:
+    """One member's access to one provider, which is also its fence."""
+
+    def __init__(self, world, member, name):
+        self._world, self._member, self._name = world, member, name
+        self.capabilities = Capabilities(call_limits=world.limits)
+
+    async def call(self, kind):
+        world = self._world
+        outcome = world.behaviour(self._member, self._name, kind)
+        await trio.sleep(TIMEOUT_S if outcome == HANGS else world.call_s)
+        if outcome == DENIED:
+            raise ProviderRefusal("access denied")
+        if outcome == THROTTLED:
+            raise ProviderTemporary("too many requests", 60.0)
+        if outcome != OK:
+            raise ProviderTemporary("no route to host")
+
+    async def find_zone(self, name):
+        if self._world.is_watched:
+            await self.read(name)
+        return zone_of(self._name)
+
+    async def read(self, zone):
+        self._world.probes[self._member, self._name] += 1
+        await self.call("read")
+
+
+class Member:
+    """Implements `Successors` for its own `Handover`, and stands in for the controller."""
+
+    def __init__(self, world, name):
+        self.world, self.name, self.changes = world, name, {}
+        self.alerts = ActiveAlerts(trio.current_time, lambda: None)
+        self.providers = {one: SimulatedProvider(world, name, one) for one in world.providers}
+        self.settings = Settings(
+            tuple(LoadBalancer(f"www.{zone_of(one)}", ENDPOINTS) for one in world.providers),
+            providers=tuple(
+                ProviderSettings(name=one, kind="test", zones=(zone_of(one),) if one else ())
+                for one in world.providers
+            ),
+            digest="other" if name in world.misconfigured else "same",
+        )
+        context = HandoverContext(
+            name,
+            {n: Publication(p, p, is_watched=world.is_watched) for n, p in self.providers.items()},
+            lambda: self.settings,
+            self.changes.values,
+            leads=lambda: world.leader == name,
+            is_ready=lambda: True,
+            alerts=self.alerts,
+            note=lambda kind, message: world.notes.append(message),
+        )
+        self.handover = Handover(self, context)
+
+    @property
+    def others(self):
+        return len(self.world.members) - 1
+
+    async def ask(self, request):
+        replies = {}
+
+        async def ask_one(member):
+            replies[member.name] = await member.handover.follower.answer(request)
+
+        async with trio.open_nursery() as nursery:
+            for member in self.world.members.values():
+                if member is not self and member.name not in self.world.old:
+                    nursery.start_soon(ask_one, member)
+        return replies
+
+    async def hand_over(self, member):
+        await trio.sleep(TRANSFER_S if self.changes else 0.01)
+        self.world.attempts += 1
+        if self.world.transfers_fail:
+            raise CommandRefused("it did not catch up")
+        self.world.leader = member
+        self.world.handovers.append((trio.current_time(), member))
+        return member
+
+    async def keep_writing(self, provider):
+        """Write whatever is pending; after a failure, back off and read first."""
+        world, failures = self.world, 0
+        while True:
+            await trio.sleep(min(0.5 * 2 ** min(failures, 7), 45.0) if failures else 0.5)
+            if world.leader != self.name or not world.pending[provider]:
+                failures = 0
+            elif (not failures or await self._read(provider)) and await self._write(provider):
+                failures = 0
+                if world.pending[provider]:
+                    world.failovers.append(trio.current_time() - world.pending[provider].popleft())
+            else:
+                failures += 1
+
+    async def _call(self, provider, kind):
+        try:
+            await self.providers[provider].call(kind)
+        except ProviderError as error:
+            kind = "refused" if isinstance(error, ProviderRefusal) else "temporary"
+            return Failure(kind, str(error), getattr(error, "retry_after_s", None))
+        return None
+
+    async def _read(self, provider):
+        zone, failure = zone_of(provider), await self._call(provider, "read")
+        reading = ZoneReading(zone, frozenset({f"www.{zone}"}), {}, {})
+        self.handover.observe(ZoneRead(ReadOutcome(zone, failure or reading)))
+        return failure is None
+
+    async def _write(self, provider):
+        began = trio.current_time()
+        plan = SimpleNamespace(zone=zone_of(provider), state="applying", plan_id=(provider, began))
+        self.changes[provider] = plan
+        failure = await self._call(provider, "write")
+        del self.changes[provider]
+        outcome = WriteOutcome(plan, failure or Receipt(), trio.current_time() - began)
+        self.handover.observe(WriteEnded(outcome))
+        return failure is None
+
+
+@dataclass
+class World:
+    """``behaviour``: (member, provider, "read" or "write") to the outcome of a call made now.
+    ``old``: members of a release without hand-over. ``is_watched``: like BIND, not a service."""
+
+    behaviour: object = lambda member, provider, kind: OK
+    providers: tuple = ("",)
+    is_watched: bool = True
+    limits: object = None
+    call_s: float = 0.01
+    old: tuple = ()
+    misconfigured: tuple = ()
+    transfers_fail: bool = False
+    leader: str = "m1"
+    attempts: int = 0
+    handovers: list = field(default_factory=list)
+    """When, and to whom."""
+    failovers: list = field(default_factory=list)
+    """Seconds from the failure of an endpoint to its write."""
+    notes: list = field(default_factory=list)
+    probes: Counter = field(default_factory=Counter)
+
+    def start(self, nursery):
+        self.pending = {provider: deque() for provider in self.providers}
+        self.members = {name: Member(self, name) for name in ("m1", "m2", "m3")}
+        for member in self.members.values():
+            nursery.start_soon(member.handover.run)
+            for provider in self.providers:
+                nursery.start_soon(member.keep_writing, provider)
+
+    def fail_endpoint(self):
+        for pending in self.pending.values():
+            pending.append(trio.current_time())

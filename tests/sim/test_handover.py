@@ -1,0 +1,210 @@
+"""A leader that cannot reach a provider hands over, and the leadership does not bounce
+(`safety.md` 1.9)."""
+
+import itertools
+import random
+
+import pytest
+import trio
+import trio.testing
+
+from tests.build.election import HandoverPolicy
+from tests.build.model import CallLimits, RateLimit
+from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, World
+
+FAULT_AT = 20.0
+AUTODNS = CallLimits((RateLimit(3, 1.0),))
+
+
+def simulate(world, seconds, *, failures_every_s=None, fault_at=FAULT_AT):
+    """Run ``world``. An endpoint fails at ``fault_at``, and then at the given interval."""
+
+    async def main():
+        async with trio.open_nursery() as nursery:
+            world.start(nursery)
+            nursery.cancel_scope.deadline = fault_at + seconds
+            await trio.sleep(fault_at)
+            while True:
+                world.fail_endpoint()
+                await trio.sleep(failures_every_s or seconds + 1)
+
+    trio.run(main, clock=trio.testing.MockClock(autojump_threshold=0))
+    return world
+
+
+def cut(outcome, *pairs, since=FAULT_AT, until=float("inf")):
+    """Return a behaviour in which the named members, or (member, provider) pairs, fail."""
+
+    def behaviour(member, provider, kind):
+        is_cut = member in pairs or (member, provider) in pairs
+        return outcome if is_cut and since <= trio.current_time() < until else OK
+
+    return behaviour
+
+
+def successors(world):
+    return [member for _, member in world.handovers]
+
+
+@pytest.mark.parametrize("outcome", [DOWN, HANGS, DENIED])
+@pytest.mark.parametrize(
+    "kind",
+    [{}, {"is_watched": False}, {"is_watched": False, "limits": AUTODNS, "call_s": 0.4}],
+    ids=["bind", "service", "rate-limited"],
+)
+def test_leader_that_is_cut_off_hands_over_within_15_s(outcome, kind):
+    for at in (20.0, 20.3, 21.1, 21.9, 22.6):
+        world = simulate(World(cut(outcome, "m1", since=at), **kind), 120, fault_at=at)
+        [(when, successor)] = world.handovers
+        assert successor == "m2"
+        assert when - at <= 15
+        assert world.failovers[0] <= 16
+
+
+def test_idle_leader_notices_that_bind_is_unreachable():
+    world = simulate(World(cut(HANGS, "m1", since=5.0)), 0.1)
+    assert successors(world) == ["m2"]
+
+
+def test_slow_service_is_no_reason_to_hand_over():
+    world = simulate(World(is_watched=False, call_s=12.0), 600, failures_every_s=60)
+    assert not world.handovers
+    assert sum(world.probes.values()) <= 3, "only the first slow write is suspected"
+
+
+def test_successor_may_be_slower_than_a_round():
+    world = simulate(World(cut(DOWN, "m1"), is_watched=False, call_s=7.0), 120)
+    assert successors(world) == ["m2"]
+
+
+def test_only_a_member_that_reaches_the_provider_takes_over():
+    assert successors(simulate(World(cut(DOWN, "m1", "m2")), 300)) == ["m3"]
+
+
+@pytest.mark.parametrize("outcome", [DOWN, HANGS, DENIED])
+@pytest.mark.parametrize("is_watched", [True, False])
+def test_leadership_stays_through_an_outage_of_the_provider(outcome, is_watched):
+    for until in (23.0, 26.5, 31.0, 44.0, 57.0, 100.0):
+        behaviour = cut(outcome, "m1", "m2", "m3", until=until)
+        world = simulate(World(behaviour, is_watched=is_watched), 150)
+        assert not world.handovers, until
+        assert world.failovers
+
+
+def test_member_that_regains_the_provider_first_takes_over_within_15_s():
+    for back_at in (200.0, 202.0, 204.0, 206.0):
+
+        def behaviour(member, provider, kind, back_at=back_at):
+            until = back_at if member == "m3" else 1000
+            return HANGS if FAULT_AT <= trio.current_time() < until else OK
+
+        [(when, successor)] = simulate(World(behaviour), 300).handovers
+        assert successor == "m3"
+        assert when - back_at <= 15
+
+
+@pytest.mark.parametrize("others", [{"old": ("m2", "m3")}, {"misconfigured": ("m2", "m3")}])
+def test_older_release_or_other_configuration_does_not_qualify(others):
+    world = simulate(World(cut(DOWN, "m1"), **others), 300)
+    assert not world.handovers
+    assert world.probes["m2", ""] == 0
+
+
+@pytest.mark.parametrize(
+    ("unreachable", "expected"),
+    [
+        ([("m1", "a")], ["m2"]),
+        ([("m1", "a"), ("m2", "b")], ["m3"]),
+        ([("m1", "a"), ("m2", "b"), ("m3", "c")], []),
+        ([("m1", "a"), ("m1", "b"), ("m2", "b")], ["m3"]),
+        ([("m1", "a"), ("m1", "b"), ("m2", "b"), ("m3", "a"), ("m3", "b")], ["m2"]),
+    ],
+)
+def test_successor_reaches_all_that_the_leader_reaches_and_more(unreachable, expected):
+    world = World(cut(DOWN, *unreachable), providers=("a", "b", "c"), is_watched=False)
+    assert successors(simulate(world, 200, failures_every_s=50)) == expected
+
+
+@pytest.mark.parametrize("counts", [(3,), pytest.param((1, 2, 4, 5, 6), marks=pytest.mark.long)])
+def test_each_handover_gains_a_provider_for_every_lasting_fault(counts):
+    pairs = list(itertools.product(("m1", "m2", "m3"), "ab"))
+    for count in counts:
+        for unreachable in itertools.combinations(pairs, count):
+            world = simulate(World(cut(DOWN, *unreachable), providers=("a", "b")), 90)
+            reach = {m: {p for p in "ab" if (m, p) not in unreachable} for m in world.members}
+            leaders = ["m1", *successors(world)]
+            assert all(reach[a] < reach[b] for a, b in itertools.pairwise(leaders)), unreachable
+            assert not any(reach[world.leader] < other for other in reach.values()), unreachable
+
+
+@pytest.mark.parametrize("outcome", [DENIED, DOWN])
+@pytest.mark.parametrize("is_watched", [True, False])
+def test_provider_that_refuses_only_writes_never_moves_the_leadership(outcome, is_watched):
+    world = World(lambda m, p, kind: outcome if kind == "write" else OK, is_watched=is_watched)
+    simulate(world, 600, failures_every_s=30)
+    assert not world.handovers
+    assert world.probes["m2", ""] == 0
+
+
+def test_throttled_leader_does_not_hand_over_or_probe():
+    world = simulate(World(cut(THROTTLED, "m1"), is_watched=False), 600)
+    assert not world.handovers
+    assert not world.probes
+
+
+def random_failures(seed, share, outcome=DOWN):
+    rng = random.Random(seed)
+    return lambda member, provider, kind: outcome if rng.random() < share else OK
+
+
+@pytest.mark.parametrize("share", [0.3, 0.5, 0.7, 0.9])
+@pytest.mark.parametrize("seeds", [1, pytest.param(40, marks=pytest.mark.long)])
+def test_provider_that_fails_at_random_does_not_bounce_the_leadership(share, seeds):
+    for seed in range(seeds):
+        world = simulate(World(random_failures(seed, share)), 900, failures_every_s=30)
+        assert len(world.handovers) <= 3, seed
+
+
+def test_random_failures_bounce_the_leadership_without_the_rules(monkeypatch):
+    monkeypatch.setattr(HandoverPolicy, "is_backing_off", lambda self, mono: False)
+    monkeypatch.setattr(HandoverPolicy, "successes_needed", lambda self, mono: 2)
+    world = simulate(World(random_failures(0, 0.5)), 900, failures_every_s=30)
+    assert len(world.handovers) > 3
+
+
+@pytest.mark.parametrize("outcome", [DOWN, HANGS])
+@pytest.mark.parametrize(("up_s", "down_s"), [(5, 20), (20, 9), (3, 40), (60, 60)])
+def test_provider_that_flaps_for_everyone_never_moves_the_leadership(outcome, up_s, down_s):
+    world = World(lambda *_: OK if trio.current_time() % (up_s + down_s) < up_s else outcome)
+    assert not simulate(world, 600, failures_every_s=30).handovers
+
+
+def test_fault_that_follows_the_leader_backs_off_across_members():
+    world = World(lambda member, provider, kind: DOWN if member == world.leader else OK)
+    times = [when for when, _ in simulate(world, 1700).handovers]
+    waits = [later - earlier for earlier, later in itertools.pairwise(times)]
+    assert len(waits) == 6
+    for wait, least in zip(waits, (30, 60, 120, 240, 480, 600), strict=True):
+        assert least <= wait <= least + 15
+
+
+def test_failed_handover_is_logged_and_backs_off():
+    world = simulate(World(cut(DOWN, "m1"), transfers_fail=True), 200)
+    assert world.attempts == 3
+    assert world.notes[0] == (
+        "m1 failed to hand over the leadership (it did not catch up), and it cannot reach the DNS "
+        "provider: no route to host"
+    )
+
+
+def test_probes_of_all_members_stay_within_a_tenth_of_the_rate_limit():
+    limits = CallLimits((RateLimit(300, 300.0),))
+    world = World(cut(DOWN, "m1", "m2", "m3"), is_watched=False, limits=limits)
+    assert 10 < sum(simulate(world, 300).probes.values()) <= 30
+
+
+@pytest.mark.parametrize(("seconds", "kinds"), [(60, ["provider-unreachable"]), (100, [])])
+def test_former_leader_alerts_until_it_reaches_the_provider(seconds, kinds):
+    world = simulate(World(cut(DOWN, "m1", until=100)), seconds)
+    assert [kind for kind, _ in world.members["m1"].alerts._rows] == kinds
+    assert successors(world) == ["m2"]
