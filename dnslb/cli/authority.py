@@ -160,6 +160,15 @@ class Authority:
 # ------------------------------------------------------------------------- what certificates say
 
 
+def have_same_subject(one: bytes, other: bytes) -> bool:
+    """Return whether both are PEM certificates, and have the same subject."""
+    try:
+        subjects = {x509.load_pem_x509_certificate(pem).subject for pem in (one, other)}
+    except ValueError:
+        return False
+    return len(subjects) == 1
+
+
 def _builder(
     subject: x509.Name, issuer: x509.Name, serial: int, wall_s: float, ends: datetime
 ) -> x509.CertificateBuilder:

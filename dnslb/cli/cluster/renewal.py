@@ -14,8 +14,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from cryptography import x509
-
+from dnslb.cli.authority import have_same_subject
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
 from dnslb.cli.cluster.placing import read_installed
 from dnslb.cli.cluster.settings import Settings, compose
@@ -62,14 +61,8 @@ def is_agent_set_up(file: HostFile, etc: Path) -> bool:
     """Return whether the host has a certificate of this agent, and trusts this cluster."""
     if not trusts(etc / CA_FILES["agent"], file):
         return False
-    try:
-        installed = x509.load_pem_x509_certificate(read_installed(etc / AGENT / "agent.crt") or b"")
-    except ValueError:
-        return False
-    return (
-        installed.subject
-        == x509.load_pem_x509_certificate(file.files[f"{AGENT}/agent.crt"]).subject
-    )
+    installed = read_installed(etc / AGENT / "agent.crt") or b""
+    return have_same_subject(installed, file.files[f"{AGENT}/agent.crt"])
 
 
 def agent_update(file: HostFile, etc: Path) -> Update:
