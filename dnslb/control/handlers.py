@@ -102,8 +102,7 @@ class Handlers:
         self._names: dict[int, str] = {}
         self.reload_configuration: Reload | None = None
         self.past: PastAnswers | None = None
-        self.take_snapshot: Callable[[], bytes] | None = None
-        self.take_backup: Callable[[], Awaitable[Backup]] | None = None
+        self.take_snapshot: Callable[[], Awaitable[Backup]] | None = None
         self._routes = Routes(
             {
                 ("GET", f"{PREFIX}/status"): self.status,
@@ -227,12 +226,10 @@ class Handlers:
     async def snapshot(self, request: Request) -> Response:
         """A state file, as text, since it has a digest of its bytes."""
         try:
-            if self.take_backup is not None:
-                backup = await self.take_backup()
-                return self._json({"snapshot": backup.data.decode(), "stale": backup.stale})
             if self.take_snapshot is None:
                 raise CommandRefused("this instance has no state that could be saved")
-            return self._json({"snapshot": self.take_snapshot().decode()})
+            backup = await self.take_snapshot()
+            return self._json({"snapshot": backup.data.decode(), "stale": backup.stale})
         except DnslbError as error:
             return self._error(409, str(error))
 

@@ -14,7 +14,7 @@ from dnslb.config.config import Config
 from dnslb.control.handlers import Handlers
 from dnslb.election.surroundings import Successors, Surroundings
 from dnslb.errors import CommandRefused
-from dnslb.model.cluster import MemberAnswers
+from dnslb.model.cluster import Backup, MemberAnswers
 from dnslb.model.health import Report
 from dnslb.model.operator import Command, CommandReply
 from dnslb.model.records import Plan
@@ -105,7 +105,7 @@ class Coordinator:
         """What the control API of each other member answers by itself."""
         return MemberAnswers({}, {})
 
-    def snapshot(self) -> bytes:
+    async def snapshot(self) -> Backup:
         """The stored state as a file, to be restored elsewhere. Raises `CommandRefused`."""
         raise CommandRefused(
             "only a raft cluster has snapshots; see docs/upgrading.md for backups of this instance"

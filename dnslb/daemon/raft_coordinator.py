@@ -20,9 +20,10 @@ from dnslb.daemon.markers import KnownMarkers
 from dnslb.election.raft.member import MemberOptions, RaftElection
 from dnslb.election.raft.status import ADDRESS, LEADERLESS, REMOVED, MemberInfo
 from dnslb.election.raft.transport import dial_tcp
+from dnslb.election.store_watch import STATE_DIRECTORY
 from dnslb.election.surroundings import Surroundings
 from dnslb.metrics.families import Counters
-from dnslb.model.cluster import MemberAnswers
+from dnslb.model.cluster import Backup, MemberAnswers
 from dnslb.model.health import Report
 from dnslb.model.operator import Command, CommandReply
 from dnslb.model.records import Plan
@@ -65,11 +66,11 @@ class RaftCoordinator(Coordinator):
             dial=self._listener.secured(dial_tcp),
             prove=self._listener.prove,
         )
-        super().__init__(daemon, member.store, member.elector, member)
+        super().__init__(daemon, member.store, member.watched_elector, member)
         self.successors, self.member_alerts = member.successors, member.own_alerts
         self._voting = VotingAgents(config.instance_id, member.voters)
         self.voters, self.sources = self._voting.agents, (member.source,)
-        self.own_alerts = frozenset((LEADERLESS, REMOVED, ADDRESS, CONFIG_REFUSED))
+        self.own_alerts = frozenset((LEADERLESS, REMOVED, ADDRESS, CONFIG_REFUSED, STATE_DIRECTORY))
         member.tell_digest(config.digest, partial(parts_of, config))
         # The others count on it as soon as it is in the log, committed or not.
         voters = member.node.member.configuration.voters
@@ -116,6 +117,7 @@ class RaftCoordinator(Coordinator):
     async def leave(self, *, clean: bool) -> None:
         """No mark of a clean stop is needed: leases end by themselves."""
         await self._member.elector.leave()
+        await self._member.watch.check()
 
     def shut(self) -> None:
         self._listener.shut()
@@ -148,8 +150,8 @@ class RaftCoordinator(Coordinator):
             return await super().read_members(path, parameters)
         return await self._member.read_members(path, parameters)
 
-    def snapshot(self) -> bytes:
-        return self._member.snapshot()
+    async def snapshot(self) -> Backup:
+        return await self._member.snapshot()
 
     def share_report(self, report: Report) -> None:
         self._member.report(report)

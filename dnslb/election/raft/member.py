@@ -14,7 +14,6 @@ from pathlib import Path
 
 import trio
 
-from dnslb.election import state_codec
 from dnslb.election.raft import peers
 from dnslb.election.raft.admin import (
     READ_ONLY,
@@ -22,7 +21,9 @@ from dnslb.election.raft.admin import (
     MembershipChanges,
     RaftCommands,
 )
+from dnslb.election.raft.backup import take_backup
 from dnslb.election.raft.core import RaftMember, Settings, bootstrap_cluster
+from dnslb.election.raft.directory import RESTART_ADVICE, MemberFiles, hand_over_while_taken
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.first_start import FirstStart
 from dnslb.election.raft.forwarding import LeaderForwarding
@@ -57,11 +58,11 @@ from dnslb.election.raft.status import Beside, ClusterStatus, MemberInfo
 from dnslb.election.raft.store import SqliteStore
 from dnslb.election.raft.successors import RaftSuccessors
 from dnslb.election.raft.transport import Dial, VerifyPeer
-from dnslb.election.state_codec import Saved
 from dnslb.election.state_directory import StateDirectory
+from dnslb.election.store_watch import StoreWatch, WatchedElector
 from dnslb.election.surroundings import Surroundings
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader, StoreError
-from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberAnswers
+from dnslb.model.cluster import Backup, ClusterCommand, ClusterReply, ClusterView, MemberAnswers
 from dnslb.model.health import Report
 from dnslb.model.lease import EPOCH_MAX, next_epoch
 from dnslb.model.operator import Command, CommandReply
@@ -109,7 +110,8 @@ class RaftElection:
         self._clock = clock
         self._directory = StateDirectory(options.directory)
         try:
-            self._journal = Journal(SqliteStore(options.directory))
+            database = SqliteStore(options.directory)
+            self._journal = Journal(database)
         except BaseException:
             self._directory.close()
             raise
@@ -119,6 +121,11 @@ class RaftElection:
         except BaseException:
             self.close()
             raise
+        files = MemberFiles(self._directory, database, self.node)
+        self.watch = StoreWatch(
+            self._directory, files, self.own_alerts, around.note, RESTART_ADVICE
+        )
+        self.watched_elector = WatchedElector(self.elector, self.watch)
 
     def _bootstrap(self, options: MemberOptions) -> None:
         """Founds a cluster if that is asked for, but not beside a member that may be this one under
@@ -242,6 +249,8 @@ class RaftElection:
             nursery.start_soon(self.status.ask_others)
             await nursery.start(self.node.run)
             nursery.start_soon(self._first_start.run)
+            nursery.start_soon(self.watch.run)
+            nursery.start_soon(hand_over_while_taken, self.watch, self.node, self.elector)
             self._after_event()
             task_status.started()
 
@@ -373,6 +382,7 @@ class RaftElection:
 
     async def perform_here(self, command: Command, timeout_s: float) -> CommandReply:
         """Carries out an operator's command as the leader; waits for the lease to begin."""
+        await self.watch.require_durable()
         await self.elector.wait_lease()
         return await self._around.perform(command, timeout_s)
 
@@ -395,11 +405,9 @@ class RaftElection:
             raise NoLeader(f"no leader is known to {member.id}")
         return await self._forwarding.ask_read(member.leader, path, parameters)
 
-    def snapshot(self) -> bytes:
-        """The replicated state, as far as this member knows it, as a state file."""
-        wall = self._clock.now().wall
-        saved = Saved(self.machine.state, saved_wall=wall, guard_wall=self.machine.composed_wall)
-        return state_codec.to_bytes(saved)
+    async def snapshot(self) -> Backup:
+        """Return the replicated state for a backup. Raises `CommandRefused` if it is empty."""
+        return await take_backup(self.node, self.machine, self.execute, self._clock)
 
     async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
         """What each other member answers by itself."""
