@@ -533,6 +533,11 @@ class StartupGate:
         """Whether a full round is awaited already. A further stall does not begin another one."""
         return self._stalled_mono is not None or not self._opened
 
+    @property
+    def waiting_since_mono(self) -> float | None:
+        """When the wait for a full round began; None if the gate is open."""
+        return self._stalled_mono if self._opened else self._started_mono
+
     def stalled(self, ended_mono: float) -> None:
         self._stalled_mono = ended_mono
 

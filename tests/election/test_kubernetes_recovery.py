@@ -37,6 +37,7 @@ class Replica:
         self.alerts, self.published = Alerts(), Published()
         self.lease: Lease | None = None
         self.notes: list[str] = []
+        self.marker_epoch = 0
         self.store = KubernetesStateStore(
             client,
             kube.name,
@@ -49,7 +50,7 @@ class Replica:
         )
 
     async def _newest_epoch(self) -> int:
-        return 0
+        return self.marker_epoch
 
     async def take(self, term: int) -> int:
         """Take the Lease and claim the state; return the epoch."""
@@ -159,6 +160,30 @@ async def test_successor_writes_back_what_a_restored_backup_lacks(kube: Namespac
         restore(kube, backup)
         await successor.take(2)
     assert await state_after_restart(kube) == applied(DRAIN)
+
+
+@pytest.mark.parametrize("saw_state", [False, True])
+async def test_takeover_without_the_deleted_state_warns_that_overrides_are_lost(
+    kube: Namespace, saw_state: bool
+) -> None:
+    async with replica(kube, "a") as holder:
+        epoch = await holder.take(1)
+        await holder.store.propose((DRAIN,))
+        assert holder.alerts.raised == []
+    if not saw_state:
+        kube.delete("ConfigMap", NAME)
+    async with replica(kube, "b") as successor:
+        if saw_state:
+            kube.delete("ConfigMap", NAME)
+        successor.marker_epoch = epoch
+        await successor.take(2)
+        await successor.store.propose((PAUSE,))
+        if saw_state:
+            assert successor.alerts.raised == []
+        else:
+            await until(lambda: successor.alerts.raised)
+            assert successor.alerts.raised == [("warning", "kubernetes-state-lost")]
+            assert "dnslbctl overrides" in successor.alerts.steps["kubernetes-state-lost"]
 
 
 async def test_backup_restored_while_no_instance_runs_is_used(kube: Namespace) -> None:

@@ -162,6 +162,19 @@ def of_agents(
     return rows
 
 
+def of_closed_gate(why: str, agents: Sequence[AgentView], settings: Settings) -> list[Attention]:
+    """Return the alert for a gate that stays closed although a quorum of agents reports."""
+    fresh = [agent for agent in agents if agent.fresh]
+    if len(fresh) < settings.quorum:
+        return []  # `of_agents` reports this.
+    late = [agent.name for agent in fresh if agent.report and not agent.report.complete]
+    step = (
+        f"check the log and the load of {messages.listed(late, 3) if late else 'the agents'}: a "
+        "round is complete when every endpoint has been checked once"
+    )
+    return [Attention.new("critical", "gate-closed", "agents", f"failover is blocked: {why}", step)]
+
+
 def _is_skewed(agent: AgentView) -> bool:
     return abs(agent.skew_s or 0.0) > SKEW_S_MAX
 

@@ -44,6 +44,8 @@ _FEW_CHANGES = 250
 a server refused."""
 _AGENTS_START_S = 15.0
 """How long agents may take to report for the first time before that is worth a row."""
+_GATE_ALERT_AFTER_S = 30.0
+"""How long the start-up gate may wait for a full round of checks before that is an alert."""
 _AGENTS_RESTART_S = 60.0
 """An agent that falls silent has so long to return before people are told: all may restart."""
 
@@ -68,6 +70,7 @@ class StatusBuilder:
         self._writer = writer
         self.newest: Status | None = None
         self._started_mono: float | None = None
+        self._gate_alert_mono: float | None = None
         self._restarting: Mapping[str, float] = {}
         """Agents that fell silent a moment ago, and until when people are not told."""
         self._balancers: Mapping[str, Balancer] = {}
@@ -117,6 +120,7 @@ class StatusBuilder:
         has_started = now.mono >= self._started_mono + _AGENTS_START_S
         self._restarting = _restarting(agents, settings, now)
         rows = attention.of_agents(agents, settings, has_started, self._restarting)
+        rows += self._gate_alerts(context, agents)
         rows += self._rows(context, sites, resigned)
         self._revision += 1
         self.newest = Status(
@@ -162,12 +166,23 @@ class StatusBuilder:
 
     def next_due(self, now: Now) -> float | None:
         """When the status changes without an event."""
-        due = [self._put_off_until_mono, *self._restarting.values()]
+        due = [self._put_off_until_mono, self._gate_alert_mono, *self._restarting.values()]
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENTS_START_S)
         if (wait_s := attention.orders_due(self._store.operator, now)) is not None:
             due.append(now.mono + wait_s)
         return min((at for at in due if at is not None and at > now.mono), default=None)
+
+    def _gate_alerts(self, context: StepContext, agents: tuple[AgentView, ...]) -> list[Attention]:
+        """Return an alert if the gate has been closed for too long, and note when one is due."""
+        why, since_mono = context.gate.told, context.gate.waiting_since_mono
+        self._gate_alert_mono = None
+        if why is None or since_mono is None or not context.settings.loadbalancers:
+            return []
+        self._gate_alert_mono = since_mono + _GATE_ALERT_AFTER_S
+        if context.now.mono < self._gate_alert_mono:
+            return []
+        return attention.of_closed_gate(why, agents, context.settings)
 
     def _rows(
         self, context: StepContext, sites: Iterable[SiteView], resigned: Resigned | None

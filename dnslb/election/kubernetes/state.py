@@ -75,7 +75,9 @@ CHECKS_APART_S = 0.5
 """Between two rewrites, in case another controller keeps reverting the ConfigMap."""
 HAND_OVER_AFTER_S = 10.0
 """How long the holder retries an intact ConfigMap before it lets another instance try."""
-NOTICE = "kubernetes-state"
+LOST_ALERT_S = 3600.0
+"""How long the alert about a takeover without state stays; nothing shows when it is dealt with."""
+NOTICE, LOST = "kubernetes-state", "kubernetes-state-lost"
 _STAYS = "DNS stays as it is"
 _AGAIN = Backoff(first_s=0.5, max_s=30.0)
 
@@ -143,6 +145,7 @@ class KubernetesStateStore:
         self._turn = trio.Lock()
         self._loaded = trio.Event()
         self._woken = trio.Event()
+        self._began_without_state = trio.Event()
         self._publish: PublishState | None = None
         self._published: StoredState | None = None
         self._claim: Claim | None = None
@@ -164,6 +167,7 @@ class KubernetesStateStore:
         self._loaded.set()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch)
+            nursery.start_soon(self._report_lost_state)
             await self._keep_checking()
 
     async def _load(self) -> None:
@@ -394,6 +398,8 @@ class KubernetesStateStore:
                         await self._write(seen, ClaimedState(saved, claim))
                     except KubernetesConflict:
                         continue
+                    if before is None and newest:
+                        self._began_without_state.set()
                     self._claim, self._failing_since = claim, None
                     self._postpone_probe()
                     self._woken.set()
@@ -507,6 +513,21 @@ class KubernetesStateStore:
             raise StoreError(f"{self._where} {outcome}: {error}") from error
 
     # ------------------------------------------------------------------------------------ alerts
+
+    async def _report_lost_state(self) -> None:
+        """Warn if this instance took over without state, although a marker shows earlier writes."""
+        await self._began_without_state.wait()
+        sentence = (
+            f"{self._where} was missing or empty at takeover, but this owner id has written DNS "
+            "before: any earlier drains, forces and pauses are lost"
+        )
+        step = (
+            "check dnslbctl overrides and dnslbctl changes, and repeat the overrides that are "
+            "missing; this alert clears after an hour"
+        )
+        self._alerts.put("warning", LOST, f"{self._namespace}/{self._name}", sentence, step)
+        await trio.sleep(LOST_ALERT_S)
+        self._alerts.clear(LOST)
 
     def _step(self, error: DnslbError, meanwhile: str) -> str:
         return f"{next_step(error, self._namespace)}; {meanwhile}"

@@ -155,7 +155,7 @@ def no_leader(
 def no_steady_lease(me: str, lease_s: float, *, is_wan: bool) -> Advice:
     """For a leader whose lease is renewed too late all the time."""
     return Advice(
-        "warning",
+        "critical",
         f"{me} leads, but may write DNS only now and then, or never: for that, a majority of the "
         f"voters has to answer within {lease_s:g} s all the time",
         f"the network between the members is too slow, or a machine: {_slower(is_wan)}",

@@ -122,6 +122,7 @@ async def test_a_leader_that_hears_the_others_too_late_cannot_write(
         await trio.sleep(20)
         row = "raft-slow", leader().name
         assert "may write DNS only now and then, or never" in leader().rows[row]
+        assert leader().severities[row] == "critical"
         assert 'set raft-profile = "wan" on all members' in leader().steps[row]
         for name, daemon in made.daemons.items():
             await made.shut(daemon)
