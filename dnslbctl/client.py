@@ -34,7 +34,7 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
     from collections.abc import Callable, Iterator, Mapping, Sequence
     from typing import Any, BinaryIO
 
-    from dnslbctl.secure import Credentials
+    from dnslbctl.tls import Credentials
 
 HEAD_LINES_MAX = 64
 LINE_BYTES_MAX = 1024 * 1024

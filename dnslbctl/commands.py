@@ -28,7 +28,7 @@ from dnslbctl.client import (
     query,
     split_address,
 )
-from dnslbctl.raftwords import MULTI
+from dnslbctl.raft_usage import MULTI
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing typing would cost as much as Python itself
@@ -37,7 +37,7 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
     from dnslb.api import messages
     from dnslbctl.client import Reply
     from dnslbctl.output import Terminal
-    from dnslbctl.secure import Credentials
+    from dnslbctl.tls import Credentials
 
 READ_TIMEOUT_S = 10.0
 COMMAND_TIMEOUT_S = 30.0
@@ -138,7 +138,7 @@ class Session:
             raise cli.Usage(f"{option}: {error}", self.call.verb) from error
         credentials = None
         if "--ca" in given:
-            from dnslbctl.secure import Credentials  # noqa: PLC0415 - ssl is slow to import
+            from dnslbctl.tls import Credentials  # noqa: PLC0415 - ssl is slow to import
 
             credentials = Credentials(given["--ca"], given["--crt"], key := given["--key"])
             if self._warns and os.stat(key).st_mode & stat.S_IROTH:
@@ -179,7 +179,7 @@ def console(session: Session) -> int:
     if dumb or not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise Failed(NO_TERMINAL)
     watched = session.watched()
-    from dnslbctl.opening import Opening  # noqa: PLC0415 - only for the console
+    from dnslbctl.splash import Opening  # noqa: PLC0415 - only for the console
 
     opening = Opening(watched[0], session.terminal)
     try:
@@ -212,9 +212,9 @@ def look(session: Session) -> int:
 
 
 def events(session: Session) -> int:
-    from dnslbctl import chronicle  # noqa: PLC0415 - only this verb needs it
+    from dnslbctl import event_stream  # noqa: PLC0415 - only this verb needs it
 
-    return chronicle.events(session)
+    return event_stream.events(session)
 
 
 def availability(session: Session) -> int:
@@ -311,7 +311,7 @@ def override(session: Session) -> int:
 
 def _refuse_name(text: str, kind: str, client: Client) -> None:
     """Raises `Refused` if it is a load balancer's, or a part of it."""
-    from dnslbctl.meaning import is_endpoint, name_meant  # noqa: PLC0415 - only after a mistake
+    from dnslbctl.name_matching import is_endpoint, name_meant  # noqa: PLC0415 - only after a mistake
 
     if is_endpoint(text):
         return
@@ -360,23 +360,23 @@ def release(session: Session) -> int:
 
 
 def raft(session: Session) -> int:
-    from dnslbctl import raftwords  # noqa: PLC0415 - rare
+    from dnslbctl import raft_usage  # noqa: PLC0415 - rare
 
     words, is_sure = session.call.arguments, session.call.has("--yes")
     if words[-1:] == ["--yes"] and words[0] != "apply_log":  # whose data it may be
         words, is_sure = words[:-1], True
     command = " ".join(words[:-1])
-    if words[-1:] in (["--help"], ["-h"]) and command in (*raftwords.COMMANDS, "snapshot save"):
-        streams.print_lines(raftwords.help_for(command))
+    if words[-1:] in (["--help"], ["-h"]) and command in (*raft_usage.COMMANDS, "snapshot save"):
+        streams.print_lines(raft_usage.help_for(command))
         return 0
     if words[:2] == ["snapshot", "save"]:
         return save_snapshot(session, words[2:])
     try:
-        command, arguments = raftwords.check_words(words, raftwords.DNSLBCTL)
-    except raftwords.RaftUsage as error:
+        command, arguments = raft_usage.check_words(words, raft_usage.DNSLBCTL)
+    except raft_usage.RaftUsage as error:
         sys.stderr.write(f"{error}\n")
         return 2
-    if command in raftwords.ASKED_ABOUT and not is_sure:
+    if command in raft_usage.ASKED_ABOUT and not is_sure:
         ask_about(session, command, arguments)
     request: dict[str, object] = {"command": command, "arguments": arguments}
     if session.call.has("--async"):
@@ -392,7 +392,7 @@ def ask_about(session: Session, command: str, arguments: list[str]) -> None:
     if not at_terminal():
         raise Refused(f"{command} wants --yes, since nobody can be asked here")
     if command in ("demote_voter", "remove_server"):
-        from dnslbctl.departure import consequences  # noqa: PLC0415 - rare
+        from dnslbctl.quorum_impact import consequences  # noqa: PLC0415 - rare
 
         streams.print_lines(map(output.plain, consequences(session.client(), command, *arguments)))
     ask(f"{' '.join(session.call.arguments)}: really?", "nothing was done")

@@ -214,7 +214,7 @@ def _arguments(typed: _Typed, word: str, get: Get) -> Mapping[str, str]:
 
 
 def _raft_words(arguments: Sequence[str], get: Get) -> dict[str, str]:
-    from dnslbctl.raftwords import COMMANDS, TEXTS  # noqa: PLC0415 - rare
+    from dnslbctl.raft_usage import COMMANDS, TEXTS  # noqa: PLC0415 - rare
 
     if not arguments:
         return TEXTS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import textwrap
 
-from dnslbctl import cli, raftwords
+from dnslbctl import cli, raft_usage
 from dnslbctl.cli import OPTIONS, PROGRAM
 
 TYPE_CHECKING = False
@@ -71,7 +71,7 @@ def help_for(verb: Verb) -> str:
     if examples := _EXAMPLES.get(verb.name):
         lines += ["", "examples:", *(f"  {PROGRAM} {example}" for example in examples)]
     if verb.name == "raft":
-        lines += ["", "commands:", *raftwords.help_lines()]
+        lines += ["", "commands:", *raft_usage.help_lines()]
     return "\n".join(lines)
 
 

@@ -17,7 +17,7 @@ Line = Sequence[Span]
 Cell = str | Span
 
 _CODES = {"ok": "32", "bad": "1;31", "warn": "33", "held": "33", "dim": "2", "bold": "1"}
-"""How a terminal shows a tone that it can show; the console has more of them (`console.ink`)."""
+"""How a terminal shows a tone that it can show; the console has more of them (`console.styles`)."""
 _MARKS = {
     "good": ("✓", "+"),
     "bad": ("✗", "x"),

@@ -26,7 +26,7 @@ from dnslbctl.client import (
     Refused,
     Unreached,
 )
-from dnslbctl.raftwords import COMMANDS, MULTI, RAFTADMIN, RaftUsage, check_words
+from dnslbctl.raft_usage import COMMANDS, MULTI, RAFTADMIN, RaftUsage, check_words
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing typing would cost as much as Python itself

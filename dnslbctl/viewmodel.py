@@ -202,7 +202,7 @@ class Picture:
         self.newest_changes: dict[str, messages.Change] = {}
         """By id; a change that was made again has the same one."""
         self.foretold: dict[bytes, messages.Preview] = {}
-        """What the daemon says that orders would do, see `console.foresight`."""
+        """What the daemon says that orders would do, see `console.forms.preview`."""
         self._open: dict[str, list[messages.Change]] = {}
         self._sorted: list[Balancer] = []
         self._counts: Counter[str] | None = None

@@ -132,7 +132,7 @@ def overrides(session: Session) -> View:
 
 
 def why(session: Session) -> View:
-    from dnslbctl.meaning import is_endpoint  # noqa: PLC0415 - only this verb needs it
+    from dnslbctl.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
 
     if is_endpoint(session.call.arguments[0]):
         return _why_endpoint(session)
@@ -152,7 +152,7 @@ def _why_page(session: Session, reply: Reply) -> View:
 
 def _why_endpoint(session: Session) -> View:
     """The name that an address serves; of several names how the address does in each."""
-    from dnslbctl.meaning import is_endpoint  # noqa: PLC0415 - only this verb needs it
+    from dnslbctl.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
     from dnslbctl.selection import ordered  # noqa: PLC0415 - few calls need it
 
     text, lb = session.call.arguments[0], session.call.given.get("--lb")
@@ -184,7 +184,7 @@ def _of_name(session: Session, ask: Callable[[str], Reply]) -> Reply:
     except (Denied, Elsewhere):
         raise
     except Refused as refused:
-        from dnslbctl.meaning import name_meant  # noqa: PLC0415 - only for what is no whole name
+        from dnslbctl.name_matching import name_meant  # noqa: PLC0415 - only for what is no whole name
 
         names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
         if (name := name_meant(text, names)) == text:

@@ -277,7 +277,7 @@ def test_over_the_network_ssl_is_loaded_for_certificates_only(tmp_path: Path) ->
     none = str(tmp_path / "none")
     files = ["--ca", none, "--crt", none, "--key", none]
     loaded = modules_loaded_by(*there, *files, "raft", "leader", exit_code=1)
-    assert {"dnslbctl.secure", "ssl"} <= loaded
+    assert {"dnslbctl.tls", "ssl"} <= loaded
     assert_none(needless_to_the_command_line(loaded))
 
 

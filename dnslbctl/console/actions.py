@@ -18,10 +18,10 @@ from textual.app import App, SystemCommand
 from textual.screen import Screen
 
 from dnslbctl.client import Failed, Unreached, quote
-from dnslbctl.console import deciding, membership, sending, standing, steering, together
-from dnslbctl.console.foresight import UNKNOWN, choices, key_of
-from dnslbctl.console.form import Form, Judgement
-from dnslbctl.console.marking import MARKED_MAX
+from dnslbctl.console.forms import active_overrides, approvals, bulk, membership, overrides, submit
+from dnslbctl.console.forms.base import Form, Judgement
+from dnslbctl.console.forms.preview import UNKNOWN, choices, key_of
+from dnslbctl.console.multiselect import MARKED_MAX
 from dnslbctl.console.remedy import Remedies
 from dnslbctl.console.rows import REPAIR
 from dnslbctl.console.screens.form import FormScreen, Propose
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
 
     from dnslb.api import messages
     from dnslbctl.console.connection import Connection
-    from dnslbctl.console.ink import Ink
-    from dnslbctl.console.marking import Marks
+    from dnslbctl.console.multiselect import Marks
     from dnslbctl.console.rows import Rows
+    from dnslbctl.console.styles import Ink
     from dnslbctl.output import Line
     from dnslbctl.viewmodel import Key, Picture, Row
 
@@ -207,9 +207,9 @@ class Actions(App[None]):
             return found
         return replace(found, forbids=f"{why}. What you typed stays, and can be sent afterwards")
 
-    async def send(self, judgement: Judgement) -> Sequence[sending.Outcome]:
+    async def send(self, judgement: Judgement) -> Sequence[submit.Outcome]:
         """Sends the order once; what became of it. What is done is not marked any more."""
-        outcomes = await sending.send(self.client, judgement)
+        outcomes = await submit.send(self.client, judgement)
         done = [one.about for one in outcomes if one.is_good]
         for marks in self.marks.values():
             marks.forget(done)
@@ -261,43 +261,43 @@ class Actions(App[None]):
     async def action_drain(self) -> None:
         def of_one(key: Key, row: Row) -> Form:
             if (order := row.override) is not None and order["kind"] == "drain":
-                return standing.drained(key, order, self.picture)
-            return steering.drain(key, row)
+                return active_overrides.drained(key, order, self.picture)
+            return overrides.drain(key, row)
 
         if (site := self._site()) and self._endpoint() is None:
             if self._may_order():
-                await self.open_form(steering.drain_site(site))
+                await self.open_form(overrides.drain_site(site))
             return
-        await self._open_for_endpoints(of_one, together.drain)
+        await self._open_for_endpoints(of_one, bulk.drain)
 
     async def action_force(self) -> None:
-        await self._open_for_endpoints(steering.force, together.force)
+        await self._open_for_endpoints(overrides.force, bulk.force)
 
     async def action_clear(self) -> None:
         def of_one(key: Key, row: Row) -> Form | str:
             if row.override is None:
                 return "nothing overrides this endpoint: the agents decide"
-            return standing.clear(key, row.override, self.picture.at)
+            return active_overrides.clear(key, row.override, self.picture.at)
 
-        await self._open_for_endpoints(of_one, together.clear)
+        await self._open_for_endpoints(of_one, bulk.clear)
 
     async def action_pause(self) -> None:
         if not self._may_order():
             return
         if self.picture.status["pauses"]:
-            await self.open_form(steering.resume(self.picture))
+            await self.open_form(overrides.resume(self.picture))
             return
         name = self._balancer_name()
         scopes = [("", "everything")]
         if name is not None and name in self.picture.lbs:
             zone = self.picture.lbs[name].head["zone"]
             scopes += [(scope, plain(scope)) for scope in dict.fromkeys((name, zone)) if scope]
-        await self.open_form(steering.pause(tuple(scopes)))
+        await self.open_form(overrides.pause(tuple(scopes)))
 
     async def action_resume(self) -> None:
         if self._may_order():
             if self.picture.status["pauses"]:
-                await self.open_form(steering.resume(self.picture))
+                await self.open_form(overrides.resume(self.picture))
             else:
                 self._say("nothing is paused")
 
@@ -318,27 +318,27 @@ class Actions(App[None]):
         if about is not None and (other := others.get(self.rows.step_of(about))) is not None:
             await other()
             return
-        if about is not None and about["kind"] == deciding.RETURN:
-            await self.open_form(deciding.come_back(about))
+        if about is not None and about["kind"] == approvals.RETURN:
+            await self.open_form(approvals.come_back(about))
             return
         if about is not None:
             asked = self.picture.held_in(about)
             if len(asked) > 1:
-                await self.open_form(deciding.decide_together(about["sentence"], asked))
+                await self.open_form(approvals.decide_together(about["sentence"], asked))
                 return
             wanted = asked[0] if asked else None
         else:
             marked = self.marks["changes"].keys if self.active == "changes" else {}
             asked = [change for id_ in marked if (change := self.picture.held_change(str(id_)))]
             if len(asked) > 1:
-                await self.open_form(deciding.decide_together("", asked))
+                await self.open_form(approvals.decide_together("", asked))
                 return
             wanted = asked[0] if asked else self.picture.held_change(str(self.cursor()))
         held = [c for c in self.picture.changes if c["state"] == "held"]
         if wanted is None and (self.active in ("now", "changes") or not held):
             self._say("nothing is to be decided here" if held else "no change is held")
         else:
-            await self.open_form(deciding.decide(wanted or held[0], self.picture))
+            await self.open_form(approvals.decide(wanted or held[0], self.picture))
 
     async def action_repair(self) -> None:
         """Commands for what the row is about, to be copied; without a connection those that bring
@@ -365,15 +365,15 @@ class Actions(App[None]):
         about = self._attention()
         released = self.picture.status["released"]
         if about is not None and about["subject"] in released:
-            await self.open_form(deciding.release(about["subject"]))
+            await self.open_form(approvals.release(about["subject"]))
         elif released:
-            await self.open_form(deciding.release(released[0]))
+            await self.open_form(approvals.release(released[0]))
         else:
             self._say("no name waits to be released")
 
     async def action_sync(self) -> None:
         if self._may_order():
-            await self.open_form(steering.sync(self.picture))
+            await self.open_form(overrides.sync(self.picture))
 
     # ---------------------------------------------------------------------------------- members
 

@@ -32,10 +32,10 @@ from dnslbctl.client import Broken, Failed, query
 from dnslbctl.console import background, details, lists, saving
 from dnslbctl.console.actions import READ_ONLY
 from dnslbctl.console.board import PAINT_S, Board
+from dnslbctl.console.diff_writer import ThriftyDriver
 from dnslbctl.console.help import help_text
 from dnslbctl.console.screens.page import Page
 from dnslbctl.console.screens.repair import Repair
-from dnslbctl.console.thrift import ThriftyDriver
 from dnslbctl.console.widgets.rowlist import Moved, Picked, RowList, Sorted
 from dnslbctl.output import plain
 from dnslbctl.viewmodel import Key

@@ -20,11 +20,11 @@ from dnslbctl.console.actions import Actions
 from dnslbctl.console.columns import columns
 from dnslbctl.console.connection import Connection
 from dnslbctl.console.frame import Frame
-from dnslbctl.console.ink import DARK, Ink
-from dnslbctl.console.marking import Marks
+from dnslbctl.console.multiselect import Marks
 from dnslbctl.console.rows import REPAIR, Rows
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.screens.form import FormScreen
+from dnslbctl.console.styles import DARK, Ink
 from dnslbctl.console.widgets.entry import Entry
 from dnslbctl.console.widgets.pane import Pane
 from dnslbctl.console.widgets.prose import Prose

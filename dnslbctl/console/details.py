@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from types import MappingProxyType
 
 from dnslb.api import messages
-from dnslbctl.console.form import verb_line
+from dnslbctl.console.forms.base import verb_line
 from dnslbctl.console.rows import CHANGES, REPAIR, Rows
 from dnslbctl.output import Line, count, plain
 from dnslbctl.pages.attention import OUTAGE, attention_lines

@@ -10,9 +10,9 @@ from rich.text import Text
 
 from dnslbctl.console import headline
 from dnslbctl.console.headline import Trouble
-from dnslbctl.console.ink import Ink
 from dnslbctl.console.lists import PANES
 from dnslbctl.console.rows import Rows
+from dnslbctl.console.styles import Ink
 from dnslbctl.console.widgets.prose import GO
 
 Hint = tuple[str, str, str]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from rich.text import Text
 
-from dnslbctl import strips
-from dnslbctl.console.ink import Ink
+from dnslbctl import sparkline
+from dnslbctl.console.styles import Ink
 
 _SEE = (
     ("1 2 3 4 5", "Now, Endpoints, Members, Changes, Events"),
@@ -54,7 +54,7 @@ def help_text(ink: Ink) -> Text:
         sign = _SIGNS[name][0 if ink.unicode else 1]
         text.append(f"  {sign}           ", ink.style(tone))
         text.append(f"{meaning}\n")
-    strip = strips.health((1, 0.5, 0, None), ink.unicode)
+    strip = sparkline.health((1, 0.5, 0, None), ink.unicode)
     text.append(f"  {strip:12}", ink.style("warn"))
     text.append("how many said down, minute by minute; the last one: nobody knew")
     return text

@@ -10,7 +10,7 @@ from typing import Any
 
 from dnslb.api import messages
 from dnslb.api.codec import from_time
-from dnslbctl import strips
+from dnslbctl import sparkline
 from dnslbctl.output import Span, Terminal, brief, plain
 from dnslbctl.pages import words
 from dnslbctl.pages.changes import difference
@@ -144,7 +144,7 @@ class Rows(Sight):
             (f"  {plain(row.named)}", ""),
             (f"{self.mark(mark)} {word}", tone),
             *self._votes(row),
-            *self._strip(strips.shares(levels)),
+            *self._strip(sparkline.shares(levels)),
             self.in_dns(lb, row),
             # The verdict may be much older than the order that stands in its place.
             (self.since(None if row.override else row.since), "dim"),

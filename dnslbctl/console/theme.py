@@ -1,10 +1,10 @@
-"""The console's colours as themes of Textual. Colours of text are `ink`'s."""
+"""The console's colours as themes of Textual. Colours of text are in `styles`."""
 
 from __future__ import annotations
 
 from textual.theme import Theme
 
-from dnslbctl.console.ink import DARK, LIGHT, Palette
+from dnslbctl.console.styles import DARK, LIGHT, Palette
 
 PALETTES = {"dnslb-dark": DARK, "dnslb-light": LIGHT}
 

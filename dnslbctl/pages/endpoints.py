@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslb.api.codec import from_time
-from dnslbctl import strips
+from dnslbctl import sparkline
 from dnslbctl.output import duration, milliseconds, plain, since, table
 from dnslbctl.pages.words import FORCED, STATES, said_of
 
@@ -74,7 +74,7 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
         "".join(trips),  # one agent's at most
         # The verdict may be much older than the order that stands in its place.
         "-" if endpoint["override"] else since(endpoint["since"], at),
-        *((strip(strips.shares(endpoint["history"][-minutes:]), terminal),) if minutes else ()),
+        *((strip(sparkline.shares(endpoint["history"][-minutes:]), terminal),) if minutes else ()),
         "" if ordinary else endpoint["reason"],
     )
 
@@ -85,7 +85,9 @@ def is_odd(counts_as: str, *, published: bool) -> bool:
 
 
 def strip(health: Sequence[float | None], terminal: Terminal) -> Span:
-    return strips.health(health, terminal.unicode), "dim" if strips.is_quiet(health) else "warn"
+    return sparkline.health(health, terminal.unicode), "dim" if sparkline.is_quiet(
+        health
+    ) else "warn"
 
 
 def trip_of(vote: messages.AgentVote) -> str:
@@ -162,7 +164,7 @@ def _heard(agent: messages.Agent, said: messages.AgentVote | None, trip: str, si
     age_s = said["age_seconds"] if said else seen and max(sight.now_s - from_time(seen), 0.0)
     heard = "never heard" if not isinstance(age_s, float | int) else f"{duration(age_s)} ago"
     levels = said.get("history", "")[-sight.minutes :] if said else ""
-    history = strips.health(strips.shares(levels), sight.terminal.unicode)
+    history = sparkline.health(sparkline.shares(levels), sight.terminal.unicode)
     return [
         (f"{heard:>12}  ", "dim"),
         (trip, "dim"),

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
-from dnslbctl import strips
+from dnslbctl import sparkline
 from dnslbctl.output import addresses, brief, count, plain
 from dnslbctl.pages.changes import follows, last_write
 from dnslbctl.pages.failovers import still_cached
@@ -136,7 +136,7 @@ def _agents(agents: Sequence[messages.Agent]) -> Line:
 def _follows(picture: Picture, sight: Sight) -> Line:
     if not (times_s := picture.delays_s()):
         return []
-    return [(strips.times(times_s, sight.terminal.unicode), "ok"), (f"  {follows(times_s)}", "")]
+    return [(sparkline.times(times_s, sight.terminal.unicode), "ok"), (f"  {follows(times_s)}", "")]
 
 
 def _compared(status: messages.Status, sight: Sight) -> Line:

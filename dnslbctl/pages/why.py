@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslbctl import strips
+from dnslbctl import sparkline
 from dnslbctl.output import (
     addresses,
     clock,
@@ -235,7 +235,7 @@ def balancer_lines(balancer: Balancer, delays_s: Sequence[float], sight: Sight) 
     if sources := head.get("sources"):
         lines.append([("found at  ", "dim"), (addresses(sources, SHOWN_MAX), "")])
     if delays_s:
-        strip = strips.times(delays_s, sight.terminal.unicode)
+        strip = sparkline.times(delays_s, sight.terminal.unicode)
         last = f"  the last death left DNS after {duration(delays_s[-1])}"
         lines.append([("to DNS  ", "dim"), (strip, ""), (last, "dim")])
     return lines

@@ -1,6 +1,6 @@
 """What tests use of `dnslbctl`."""
 
-from dnslbctl import cli, commands, instance, manual, snapshot_file, streams, strips, watching
+from dnslbctl import cli, commands, instance, manual, snapshot_file, sparkline, streams, watching
 from dnslbctl.__main__ import main, raftadmin
 from dnslbctl.cli import VERBS, Call, Usage, duration_s, parse
 from dnslbctl.commands import READ_TIMEOUT_S, Session, split_members
@@ -13,8 +13,7 @@ from dnslbctl.instance import (
     find_sockets,
     search_directories,
 )
-from dnslbctl.meaning import is_endpoint, name_meant
-from dnslbctl.opening import Opening
+from dnslbctl.name_matching import is_endpoint, name_meant
 from dnslbctl.output import (
     Terminal,
     addresses,
@@ -36,9 +35,10 @@ from dnslbctl.pages.members import members_page
 from dnslbctl.pages.orders import orders_page
 from dnslbctl.pages.status import check_page, published, status_page, summary_word
 from dnslbctl.pages.why import why_page
+from dnslbctl.raft_usage import COMMANDS, DNSLBCTL, RAFTADMIN, RaftUsage, check_words
 from dnslbctl.raftadmin import quoted, to_snake
-from dnslbctl.raftwords import COMMANDS, DNSLBCTL, RAFTADMIN, RaftUsage, check_words
-from dnslbctl.secure import Credentials
 from dnslbctl.selection import chosen, ordered
+from dnslbctl.splash import Opening
+from dnslbctl.tls import Credentials
 from dnslbctl.viewmodel import Picture, Row
 from dnslbctl.views import endpoints

@@ -18,10 +18,10 @@ from textual.widgets import Button, Input, Label
 
 from dnslbctl.client import Failed, Unreached
 from dnslbctl.console import background
-from dnslbctl.console.form import CONFIRM, Field, Form, Judgement
-from dnslbctl.console.ink import Ink
+from dnslbctl.console.forms.base import CONFIRM, Field, Form, Judgement
+from dnslbctl.console.forms.submit import Outcome
 from dnslbctl.console.screens.base import OverScreen
-from dnslbctl.console.sending import Outcome
+from dnslbctl.console.styles import Ink
 from dnslbctl.console.widgets.choice import Choice
 from dnslbctl.console.widgets.entry import Entry
 from dnslbctl.console.widgets.prose import Prose

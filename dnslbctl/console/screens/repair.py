@@ -11,8 +11,8 @@ from textual.containers import VerticalScroll
 from textual.content import Content
 from textual.screen import ModalScreen
 
-from dnslbctl.console.ink import Ink
 from dnslbctl.console.remedy import Step
+from dnslbctl.console.styles import Ink
 from dnslbctl.console.widgets.prose import Prose
 from dnslbctl.output import Line
 

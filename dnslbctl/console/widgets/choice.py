@@ -12,7 +12,7 @@ from textual.message import Message
 from textual.reactive import reactive
 from textual.widget import Widget
 
-from dnslbctl.console.ink import Ink
+from dnslbctl.console.styles import Ink
 
 LINES_MAX = 5
 """More options than these are shown in part: those around the chosen one."""

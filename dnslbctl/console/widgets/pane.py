@@ -10,7 +10,7 @@ from textual.containers import Vertical
 from textual.content import Content
 from textual.geometry import Region
 
-from dnslbctl.console.ink import Ink
+from dnslbctl.console.styles import Ink
 from dnslbctl.console.widgets.prose import Prose
 from dnslbctl.console.widgets.rowlist import RowList
 

@@ -8,7 +8,7 @@ from rich.text import Text
 from textual.events import Click
 from textual.widgets import Static
 
-from dnslbctl.console.ink import Ink
+from dnslbctl.console.styles import Ink
 from dnslbctl.output import Line
 
 GO = "go"

@@ -30,7 +30,7 @@ from textual.strip import Strip
 from textual.widget import Widget
 
 from dnslbctl.console.columns import Column
-from dnslbctl.console.ink import Ink
+from dnslbctl.console.styles import Ink
 from dnslbctl.output import Span
 
 if TYPE_CHECKING:

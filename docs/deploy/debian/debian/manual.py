@@ -14,7 +14,7 @@ from dnslb import __version__
 from dnslb.cli.main import VERBS, WRITING
 from dnslb.config.keys import LB_KEYS
 from dnslb.config.reference import default_text, option_default, sections
-from dnslbctl import cli, manual, raftwords
+from dnslbctl import cli, manual, raft_usage
 
 _MARKDOWN = ((r"\[(.+?)\]\(.+?\)", r"\1"), (r"`(.+?)`", r"\1"))
 
@@ -67,8 +67,8 @@ def dnslbctl() -> Iterator[str]:
         for option in verb.options:
             yield from (".RS", *item(f"{option.name} {option.value}".strip(), option.text), ".RE")
         if verb.name == "raft":
-            for command, meaning in raftwords.TEXTS.items():
-                yield from (".RS", *item(raftwords.usage_of(command), meaning), ".RE")
+            for command, meaning in raft_usage.TEXTS.items():
+                yield from (".RS", *item(raft_usage.usage_of(command), meaning), ".RE")
     yield ".SH OPTIONS"
     for option in cli.OPTIONS:
         yield from item(f"{option.name} {option.value}".strip(), option.text)

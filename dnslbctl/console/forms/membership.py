@@ -13,8 +13,8 @@ from operator import itemgetter
 
 from dnslb.api import messages
 from dnslbctl.client import split_address
-from dnslbctl.console.foresight import say, warn
-from dnslbctl.console.form import Field, Form, Judgement, Request, verb_line
+from dnslbctl.console.forms.base import Field, Form, Judgement, Request, verb_line
+from dnslbctl.console.forms.preview import say, warn
 from dnslbctl.console.rows import BEHIND_ENTRIES
 from dnslbctl.output import Line, plain
 from dnslbctl.pages.members import is_lost, is_unseen, quorum

@@ -14,7 +14,7 @@ from itertools import product
 
 from dnslb.api import messages
 from dnslb.api.codec import encode, to_time
-from dnslbctl.console.form import (
+from dnslbctl.console.forms.base import (
     Form,
     Judgement,
     Length,

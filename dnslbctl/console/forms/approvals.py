@@ -10,8 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from dnslb.api import messages
-from dnslbctl.console.foresight import Foretold
-from dnslbctl.console.form import Field, Judgement, Order, command, verb_line
+from dnslbctl.console.forms.base import Field, Judgement, Order, command, verb_line
+from dnslbctl.console.forms.preview import Foretold
 from dnslbctl.output import Line, count, plain
 from dnslbctl.pages.changes import difference_lines, record
 from dnslbctl.viewmodel import Picture

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslbctl.console.membership import PREVIOUS, leave
+from dnslbctl.console.forms.membership import PREVIOUS, leave
 from dnslbctl.errors import Refused
 from dnslbctl.viewmodel import Picture
 

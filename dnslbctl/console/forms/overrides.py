@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
-from dnslbctl.console.foresight import WHY, Foretold, ends, say, warn
-from dnslbctl.console.form import Field, Form, Judgement, Order, command, length_of, verb_line
+from dnslbctl.console.forms.base import Field, Form, Judgement, Order, command, length_of, verb_line
+from dnslbctl.console.forms.preview import WHY, Foretold, ends, say, warn
 from dnslbctl.output import Line, count, plain, until
 from dnslbctl.pages.changes import difference
 from dnslbctl.pages.words import said_of

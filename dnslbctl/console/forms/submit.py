@@ -7,11 +7,11 @@ from collections.abc import Hashable, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from dnslbctl.client import Failed, Refused, Unreached
-from dnslbctl.console import membership
+from dnslbctl.console.forms import membership
 
 if TYPE_CHECKING:
     from dnslbctl.console.connection import Connection
-    from dnslbctl.console.form import Judgement, Part, Request
+    from dnslbctl.console.forms.base import Judgement, Part, Request
 
 AT_ONCE_MAX = 8
 """The daemon answers each order when its effect shows, so one after the other takes long."""

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from dnslbctl.console.foresight import Foretold, to_part
-from dnslbctl.console.form import Field, Judgement, Order
-from dnslbctl.console.steering import KINDS, LENGTH, REASON
+from dnslbctl.console.forms.base import Field, Judgement, Order
+from dnslbctl.console.forms.overrides import KINDS, LENGTH, REASON
+from dnslbctl.console.forms.preview import Foretold, to_part
 from dnslbctl.output import Line, count
 from dnslbctl.viewmodel import Key, Picture
 

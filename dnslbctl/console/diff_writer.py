@@ -16,7 +16,7 @@ from textual.drivers.linux_driver import LinuxDriver
 from textual.events import Resize
 from textual.message import Message
 
-from dnslbctl.console.pieces import Pieces
+from dnslbctl.console.escape_sequences import Pieces
 
 _TOKEN = re.compile(
     r"\x1b\[(?P<style>[\d;]*)m|\x1b\[(?P<row>\d+);(?P<column>\d+)H|(?P<line>\r?\n)"

@@ -11,8 +11,7 @@ from dataclasses import dataclass, replace
 
 from dnslb.api import messages
 from dnslb.api.codec import from_time
-from dnslbctl.console.foresight import WHY, Foretold, ends, say, warn
-from dnslbctl.console.form import (
+from dnslbctl.console.forms.base import (
     Field,
     Form,
     Judgement,
@@ -21,6 +20,7 @@ from dnslbctl.console.form import (
     length_of,
     verb_line,
 )
+from dnslbctl.console.forms.preview import WHY, Foretold, ends, say, warn
 from dnslbctl.output import Line, clock, plain
 from dnslbctl.pages.words import said_of
 from dnslbctl.viewmodel import Key, Picture

@@ -8,7 +8,7 @@ import pytest
 
 from tests.build.console import Rows, columns
 from tests.build.control import snapshot_pieces
-from tests.build.ctl import Picture, Terminal, strips
+from tests.build.ctl import Picture, Terminal, sparkline
 from tests.build.model import DOWN, MINUTES, UP, RecentVotes, Status
 from tests.console.test_viewmodel import parsed
 from tests.control.test_watch import sight
@@ -24,18 +24,18 @@ MINUTE = int(WALL // 60)
         ([], "", ""),
         ([None, 1, 1, 0, 0, 1], "·▁▁██▁", "?__DD_"),
         ([0.01, 0.25, 0.5, 0.75, 0.99], "▇▆▄▃▂", "ddddd"),
-        (strips.shares("?901458"), "·▁█▇▅▄▂", "?_Ddddd"),
+        (sparkline.shares("?901458"), "·▁█▇▅▄▂", "?_Ddddd"),
     ],
 )
 def test_health_shows_who_is_down(values: list[float | None], fancy: str, plain: str) -> None:
-    assert strips.health(values, unicode=True) == fancy
-    assert strips.health(values, unicode=False) == plain
+    assert sparkline.health(values, unicode=True) == fancy
+    assert sparkline.health(values, unicode=False) == plain
 
 
 def test_times_have_one_scale() -> None:
     seconds = [0, 0.4, 0.5, 1.2, 3, 7, 12, 45, 60, 4000]
-    assert strips.times(seconds, unicode=True) == "▁▁▂▃▄▅▆▇██"
-    assert strips.times(seconds, unicode=False) == "1123456788"
+    assert sparkline.times(seconds, unicode=True) == "▁▁▂▃▄▅▆▇██"
+    assert sparkline.times(seconds, unicode=False) == "1123456788"
 
 
 def seen(status: Status) -> Picture:
