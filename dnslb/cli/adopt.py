@@ -74,8 +74,9 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
     survey = survey_markers(config)
     foreign = survey.with_owner(lambda owner: owner != config.owner_id)
     if not foreign:
+        survey.require_complete()
         print(f"None of {counted(survey.held)} belongs to another owner id.")
-        return int(bool(survey.troubles))
+        return 0
     owners = sorted({held.owner_id for held in foreign.values()})
     for owner in owners:
         zones = survey.with_owner(owner.__eq__)

@@ -70,8 +70,9 @@ def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
         print(f"{counted(foreign)} of another owner id stay as they are: {listed(foreign)}.")
     ours = survey.with_owner(lambda owner: owner == config.owner_id)
     if not ours:
+        survey.require_complete()
         print(f"None of {counted(survey.held)} has a marker of ours: there is nothing to reset.")
-        return int(bool(survey.troubles))
+        return 0
     print(f"{counted(ours)} with a marker of ours: {listed(ours)}.")
     print(AFTER_RESET.format("a zone is"))
     if not wanted[YES]:

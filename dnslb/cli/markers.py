@@ -83,6 +83,11 @@ class Survey:
         held = sorted(self.held.items())
         return {zone: one for zone, one in held if one is not None and is_wanted(one.owner_id)}
 
+    def require_complete(self) -> None:
+        """Raise `DnslbError` if a marker could not be read: an error is not an empty result."""
+        if self.troubles:
+            raise DnslbError("not all markers could be read; nothing was changed")
+
 
 def survey_markers(config: Config) -> Survey:
     """The markers in the zones of the configured names. Shows what cannot be read."""

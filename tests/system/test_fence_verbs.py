@@ -233,6 +233,16 @@ def test_a_zone_that_cannot_be_told_keeps_no_other_from_its_turn(many: Verbs) ->
     assert marked(many) == {"org": "hands off", "net": None, "com": None}
 
 
+@pytest.mark.parametrize("command", [("adopt",), ("fence", "reset")])
+def test_unread_zones_are_not_reported_as_needing_no_change(
+    many: Verbs, command: tuple[str, ...]
+) -> None:
+    many.cfg.write_text(f'{many.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n')
+    assert many.run(*command, "--all") == 1
+    assert "None of" not in many.out
+    assert "not all markers could be read; nothing was changed" in many.err
+
+
 def test_help(capsys: Captured) -> None:
     for argv in (["adopt", "-h"], ["fence", "--help"], ["fence", "reset", "-help"]):
         assert run(argv) == 0
