@@ -74,10 +74,11 @@ def _carry_out(call: Call) -> int:
         return 0
     from dnslbctl import commands, output  # noqa: PLC0415 - help and usage need neither
     from dnslbctl.client import Failed  # noqa: PLC0415
+    from dnslbctl.session import Session  # noqa: PLC0415
 
     try:
         carry_out = commands.VERBS[call.verb] if call.verb else commands.console
-        return carry_out(commands.Session(call))
+        return carry_out(Session(call))
     except Failed as error:
         lines = str(error).split("\n")
         lines[0] = f"dnslbctl: {lines[0]}"

@@ -11,7 +11,7 @@ import os
 from dnslbctl import cli
 from dnslbctl.output import plain
 from dnslbctl.pages.changes import difference
-from dnslbctl.pages.words import FORCED
+from dnslbctl.words import FORCED
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing typing would cost as much as Python itself

@@ -17,7 +17,7 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
     from collections.abc import Iterable
     from typing import Any
 
-    from dnslbctl.commands import Session
+    from dnslbctl.session import Session
 
 PAUSE_S = 1.0
 STOPPED = "the daemon ended the stream: it is stopping"

@@ -15,7 +15,7 @@ import socket
 import sys
 import time
 
-from dnslbctl import cli, commands, output, streams
+from dnslbctl import cli, output, streams
 from dnslbctl.client import (
     BY_OTHER_WAYS,
     Deadline,
@@ -27,6 +27,7 @@ from dnslbctl.client import (
     Unreached,
 )
 from dnslbctl.raft_usage import COMMANDS, MULTI, RAFTADMIN, RaftUsage, check_words
+from dnslbctl.session import COMMAND_TIMEOUT_S, Session
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing typing would cost as much as Python itself
@@ -156,7 +157,7 @@ def _carry_out(command: str, call: cli.Call) -> None:
     request: dict[str, object] = {"command": command, "arguments": arguments}
     if call.has("--async"):
         request["async"] = True
-    wait_s = call.seconds("--timeout", commands.COMMAND_TIMEOUT_S)
+    wait_s = call.seconds("--timeout", COMMAND_TIMEOUT_S)
     if session.json:
         # The Go program has no such option, so nobody looks for its log.
         session.show(client.post("/raft", request, wait_s=wait_s).value["values"], list)
@@ -184,13 +185,13 @@ def _carry_out(command: str, call: cli.Call) -> None:
         streams.print_lines(map(output.plain, reply["lines"]))
 
 
-def _connect(call: cli.Call) -> tuple[commands.Session, Client]:
+def _connect(call: cli.Call) -> tuple[Session, Client]:
     """Waits until the member listens, or one of several leads; without end, unless ``-timeout``
     is given."""
     deadline = Deadline(call.seconds("--timeout", math.inf))
     is_said = False
     while True:
-        session = commands.Session(call, warns=False)
+        session = Session(call, warns=False)
         try:
             client = session.client()
             client.probe()

@@ -15,7 +15,7 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
 
     from dnslb.api import messages
     from dnslbctl.client import Reply
-    from dnslbctl.commands import Session
+    from dnslbctl.session import Session
 
 
 ASIDE_S = 1.0
@@ -184,7 +184,7 @@ def _of_name(session: Session, ask: Callable[[str], Reply]) -> Reply:
     except (Denied, Elsewhere):
         raise
     except Refused as refused:
-        from dnslbctl.name_matching import name_meant  # noqa: PLC0415 - only for what is no whole name
+        from dnslbctl.name_matching import name_meant  # noqa: PLC0415 - only for a partial name
 
         names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
         if (name := name_meant(text, names)) == text:

@@ -24,8 +24,8 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
     from types import FrameType
     from typing import Any, NoReturn, Self
 
-    from dnslbctl.commands import Session
     from dnslbctl.output import Terminal
+    from dnslbctl.session import Session
     from dnslbctl.views import View
 
     Take = Callable[[Session], View]

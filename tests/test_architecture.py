@@ -78,7 +78,7 @@ def house(directory: Path, files: dict[str, str]) -> Path:
     (directory / "pyproject.toml").write_text((ROOT / "pyproject.toml").read_text())
     rooms = [
         *re.findall(r"\w+", " ".join(CONTRACTS["layers"]["layers"])),
-        *("election/raft", "election/kubernetes", "providers/octodns"),
+        *("decide/zones", "election/raft", "election/kubernetes", "providers/octodns"),
         *("../dnslbctl", "../dnslbctl/console"),
     ]
     for room in rooms:
@@ -113,6 +113,8 @@ BREACHES = [
     ("ctl-without-trio", "dnslbctl/console/bad.py", "import trio"),
     ("daemon-without-ctl", "dnslb/daemon/bad.py", "import dnslbctl.console"),
     ("no-circles", "dnslb/config/bad.py", "import dnslb.config.other"),
+    ("no-circles", "dnslb/decide/zones/bad.py", "import dnslb.decide.zones.other"),
+    ("no-circles", "dnslbctl/bad.py", "def late():\n    import dnslbctl.other"),
 ]
 LIBERTIES = {
     "dnslb/cli/good.py": "import dnslb.agent, dnslb.daemon, dnslb.config",
@@ -141,7 +143,9 @@ def test_a_breach_breaks_its_contract_and_a_liberty_none(tmp_path: Path) -> None
         files.setdefault(name, {})[path.replace("bad", f"bad_{count.total()}")] = text
         expected.setdefault(name, set()).add(contract)
         if contract == "no-circles":
-            files[name]["dnslb/config/other.py"] = f"import dnslb.config.bad_{count.total()}"
+            package = path.rpartition("/")[0]
+            module = f"{package.replace('/', '.')}.bad_{count.total()}"
+            files[name][f"{package}/other.py"] = f"import {module}"
     houses = [house(tmp_path / name, breaches) for name, breaches in files.items()]
     assert broken_contracts(houses) == expected
 
@@ -338,6 +342,7 @@ CLOCKS = {
     "dnslbctl/commands.py": frozenset({"time.monotonic"}),
     "dnslbctl/console/board.py": frozenset({"time.monotonic"}),
     "dnslbctl/raftadmin.py": frozenset({"time.strftime"}),
+    "dnslbctl/session.py": frozenset({"time.monotonic"}),
 }
 
 

@@ -13,9 +13,9 @@ from dnslb.api.codec import from_time, to_time
 from dnslbctl.console.rows import Rows
 from dnslbctl.output import Span, brief, cells_wide, plain, until
 from dnslbctl.pages.attention import incidents
-from dnslbctl.pages.members import is_lost, is_unseen
 from dnslbctl.pages.overview import hurt
 from dnslbctl.pages.status import summary_word
+from dnslbctl.quorum import is_lost, is_unseen
 
 _MEANWHILE = "Trying again; x shows what helps."
 

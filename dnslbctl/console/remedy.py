@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslbctl.output import plain
-from dnslbctl.pages.members import is_lost, is_unseen
+from dnslbctl.quorum import is_lost, is_unseen
 from dnslbctl.viewmodel import Picture, Row
 
 _AGENTS_MAX = 5

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dnslbctl.output import paragraph, plain, since
-from dnslbctl.pages.words import SEVERITIES
+from dnslbctl.words import SEVERITIES
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing typing would cost as much as Python itself
@@ -11,7 +11,7 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
 
     from dnslb.api import messages
     from dnslbctl.output import Line, Terminal
-    from dnslbctl.pages.words import Sight
+    from dnslbctl.words import Sight
 
 OUTAGE = "outage"
 """The kind of a row whose subject is only one of many that died."""

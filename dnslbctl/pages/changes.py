@@ -14,7 +14,7 @@ from dnslbctl.output import (
     since,
     table,
 )
-from dnslbctl.pages.words import CHANGES
+from dnslbctl.words import CHANGES
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing typing would cost as much as Python itself
@@ -22,7 +22,7 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
 
     from dnslb.api import messages
     from dnslbctl.output import Line, Terminal
-    from dnslbctl.pages.words import Sight
+    from dnslbctl.words import Sight
 
 SHOWN_MAX = 6
 

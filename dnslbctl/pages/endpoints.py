@@ -5,7 +5,7 @@ from __future__ import annotations
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
 from dnslbctl.output import duration, milliseconds, plain, since, table
-from dnslbctl.pages.words import FORCED, STATES, said_of
+from dnslbctl.words import FORCED, STATES, said_of
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing typing would cost as much as Python itself
@@ -13,8 +13,8 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
 
     from dnslb.api import messages
     from dnslbctl.output import Cell, Line, Span, Terminal
-    from dnslbctl.pages.words import Sight
     from dnslbctl.viewmodel import Row
+    from dnslbctl.words import Sight
 
     Votes = Mapping[str, messages.AgentVote]
 

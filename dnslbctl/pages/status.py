@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dnslb.api.about import not_serving
 from dnslb.api.codec import from_time
+from dnslbctl.failovers import failover_times_s, still_cached
 from dnslbctl.output import (
     clock,
     count,
@@ -17,9 +18,8 @@ from dnslbctl.output import (
 )
 from dnslbctl.pages.attention import OUTAGE, attention_page, incidents
 from dnslbctl.pages.changes import follows, last_write
-from dnslbctl.pages.failovers import failover_times_s, still_cached
 from dnslbctl.pages.members import borne
-from dnslbctl.pages.words import FORCED, STATES, at_provider
+from dnslbctl.words import FORCED, STATES, at_provider
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing typing would cost as much as Python itself

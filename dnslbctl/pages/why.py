@@ -15,8 +15,8 @@ from dnslbctl.output import (
 )
 from dnslbctl.pages.changes import SHOWN_MAX, changes_page
 from dnslbctl.pages.endpoints import named, trip_of, votes_of
-from dnslbctl.pages.words import FORCED, STATES, at_provider
 from dnslbctl.selection import WELL, ordered, urgency
+from dnslbctl.words import FORCED, STATES, at_provider
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:  # importing typing would cost as much as Python itself
@@ -24,8 +24,8 @@ if TYPE_CHECKING:  # importing typing would cost as much as Python itself
 
     from dnslb.api import messages
     from dnslbctl.output import Cell, Line, Terminal
-    from dnslbctl.pages.words import Sight
     from dnslbctl.viewmodel import Balancer
+    from dnslbctl.words import Sight
 
 _COUNTS = {
     "living": "counts as living",

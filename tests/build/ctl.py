@@ -3,7 +3,6 @@
 from dnslbctl import cli, commands, instance, manual, snapshot_file, sparkline, streams, watching
 from dnslbctl.__main__ import main, raftadmin
 from dnslbctl.cli import VERBS, Call, Usage, duration_s, parse
-from dnslbctl.commands import READ_TIMEOUT_S, Session, split_members
 from dnslbctl.completion import SHELLS, fitting, known, script, split_line
 from dnslbctl.errors import Refused
 from dnslbctl.instance import (
@@ -38,6 +37,7 @@ from dnslbctl.pages.why import why_page
 from dnslbctl.raft_usage import COMMANDS, DNSLBCTL, RAFTADMIN, RaftUsage, check_words
 from dnslbctl.raftadmin import quoted, to_snake
 from dnslbctl.selection import chosen, ordered
+from dnslbctl.session import READ_TIMEOUT_S, Session, split_members
 from dnslbctl.splash import Opening
 from dnslbctl.tls import Credentials
 from dnslbctl.viewmodel import Picture, Row

@@ -22,8 +22,8 @@ from dnslbctl.console.forms.base import (
 )
 from dnslbctl.console.forms.preview import WHY, Foretold, ends, say, warn
 from dnslbctl.output import Line, clock, plain
-from dnslbctl.pages.words import said_of
 from dnslbctl.viewmodel import Key, Picture
+from dnslbctl.words import said_of
 
 PROLONGED = frozenset({"for", "reason"})
 """Fields that only a drain that goes on needs."""

@@ -17,7 +17,7 @@ from dnslbctl.console.forms.base import Field, Form, Judgement, Request, verb_li
 from dnslbctl.console.forms.preview import say, warn
 from dnslbctl.console.rows import BEHIND_ENTRIES
 from dnslbctl.output import Line, plain
-from dnslbctl.pages.members import is_lost, is_unseen, quorum
+from dnslbctl.quorum import is_lost, is_unseen, quorum
 from dnslbctl.viewmodel import Picture
 
 TARGET = "/raft"

@@ -9,8 +9,8 @@ from dnslbctl.console.forms.base import Field, Form, Judgement, Order, command, 
 from dnslbctl.console.forms.preview import WHY, Foretold, ends, say, warn
 from dnslbctl.output import Line, count, plain, until
 from dnslbctl.pages.changes import difference
-from dnslbctl.pages.words import said_of
 from dnslbctl.viewmodel import Key, Picture, Row
+from dnslbctl.words import said_of
 
 REASON = Field("reason", "why", hint="INC-1234 disk swap")
 LENGTH = Field("for", "for", "2h", "30m, 2h, 1d, forever")

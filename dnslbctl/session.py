@@ -1,0 +1,152 @@
+"""One invocation of ``dnslbctl``: its arguments, its connection to the daemon, and its output."""
+
+from __future__ import annotations
+
+import os
+import stat
+import sys
+import time
+
+from dnslb.api.codec import encode
+from dnslbctl import cli, output, streams
+from dnslbctl.client import (
+    MEMBERS_MAX,
+    Client,
+    RemoteClient,
+    find_leader,
+    find_members,
+    split_address,
+)
+from dnslbctl.raft_usage import MULTI
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:  # importing typing would cost as much as Python itself
+    from collections.abc import Callable, Iterable, Sequence
+
+    from dnslbctl.client import Reply
+    from dnslbctl.output import Terminal
+    from dnslbctl.tls import Credentials
+
+READ_TIMEOUT_S = 10.0
+COMMAND_TIMEOUT_S = 30.0
+
+
+class Session:
+    """One call of the program, with what it may ask and where it prints. ``warns``: of a key that
+    others can read."""
+
+    def __init__(self, call: cli.Call, *, warns: bool = True) -> None:
+        self.call = call
+        self._warns = warns
+        self.json = call.has("--json")
+        self.stale = ""
+        """Why the last answer may be out of date."""
+        self.missing = ""
+        """What may be missing from it, and why."""
+        self._client: Client | None = None
+        self.began_at = time.monotonic()
+        """When a person last had a say."""
+
+    def renewed(self) -> Session:
+        """The same call, which looks for its daemon anew."""
+        return Session(self.call, warns=False)
+
+    @property
+    def terminal(self) -> Terminal:
+        """As it is now: people change the size of their windows."""
+        try:
+            columns = os.get_terminal_size(sys.stdout.fileno()).columns or 80
+        except (OSError, ValueError):
+            columns = None  # a pipe or a file
+        return output.Terminal.of(os.environ, columns=columns, encoding=sys.stdout.encoding)
+
+    def client(self) -> Client:
+        """The daemon that is meant; raises `Failed` or `Usage`."""
+        if self._client is None:
+            self._client = self._find()
+        return self._client
+
+    def commander(self) -> Client:
+        """The same for commands. --timeout is how long the daemon may take for them, and not once
+        more how long its answer may be on its way."""
+        client = self.client()
+        client.timeout_s = min(client.timeout_s, READ_TIMEOUT_S)
+        return client
+
+    def watched(self) -> Sequence[Client]:
+        """Whom the console watches: one that is there, then those to turn to when it goes away.
+
+        Of several members any one will do, leader or not: each shows the same. One that was named
+        alone is never replaced: which one is watched is the operator's choice.
+        """
+        if self._is_remote():
+            return find_members(*self._members())
+        client = self.client()
+        client.probe()
+        return [client]
+
+    def _is_remote(self) -> bool:
+        return any(option in self.call.given for option in cli.REMOTE_OPTIONS)
+
+    def _find(self) -> Client:
+        if self._is_remote():
+            members, timeout_s, credentials = self._members()
+            if "--address" in self.call.given:
+                return RemoteClient(members[0], timeout_s, credentials)
+            return find_leader(members, timeout_s, credentials)
+        if path := self.call.given.get("--socket") or os.environ.get("DNSLB_SOCKET"):
+            return Client(path, self._timeout_s)
+        from dnslbctl.instance import find_instance, find_process  # noqa: PLC0415 - as it says
+
+        find = find_process if self.call.verb == "reload" else find_instance
+        return find(os.environ, self._timeout_s)
+
+    @property
+    def _timeout_s(self) -> float:
+        return self.call.seconds("--timeout", READ_TIMEOUT_S)
+
+    def _members(self) -> tuple[list[str], float, Credentials | None]:
+        """The addresses in ``--address`` or ``--leader``, the time-out and our certificate; raises
+        `Failed` or `Usage`."""
+        given = self.call.given
+        option = "--address" if "--address" in given else "--leader"
+        try:
+            members = [given[option]] if option == "--address" else split_members(given[option])
+            split_address(members[0])
+        except ValueError as error:
+            raise cli.Usage(f"{option}: {error}", self.call.verb) from error
+        credentials = None
+        if "--ca" in given:
+            from dnslbctl.tls import Credentials  # noqa: PLC0415 - ssl is slow to import
+
+            credentials = Credentials(given["--ca"], given["--crt"], key := given["--key"])
+            if self._warns and os.stat(key).st_mode & stat.S_IROTH:
+                warning = f"every user of this machine can read {key}: chmod o-r takes that away"
+                sys.stderr.write(f"dnslbctl: --key: {output.plain(warning)}\n")
+        return members, self._timeout_s, credentials
+
+    def get(self, target: str) -> Reply:
+        reply = self.client().get(target)
+        self.stale = reply.stale and f"the last known answer, perhaps out of date: {reply.stale}"
+        self.missing = reply.missing
+        for sentence in (self.stale, self.missing):
+            if sentence and not self.call.has("--watch"):
+                sys.stderr.write(f"{output.plain(sentence)}\n")
+        return reply
+
+    def show(self, value: object, lines: Callable[[], Iterable[str]]) -> None:
+        """``value`` as JSON where that is asked for, else the lines."""
+        if self.json:
+            streams.write_bytes(encode(value) + b"\n")
+        else:
+            streams.print_lines(lines())
+
+
+def split_members(text: str) -> list[str]:
+    """The addresses in ``multi:///A,B,C``; raises ValueError."""
+    members = [part.strip() for part in text.removeprefix(MULTI).split(",")]
+    if not text.startswith(MULTI) or not all(members) or len(members) > MEMBERS_MAX:
+        raise ValueError(f"{text[:80]!r} is not {MULTI}A,B,C with an address for each member")
+    for member in members:
+        split_address(member)
+    return list(dict.fromkeys(members))
