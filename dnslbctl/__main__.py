@@ -8,13 +8,12 @@ standard output took no more of the answer.
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from dnslbctl import streams
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Callable, Sequence
-
+if TYPE_CHECKING:
     from dnslbctl.cli import Call
 
 OUTPUT_LOST = 5

@@ -8,10 +8,7 @@ does not know; no word may be abbreviated.
 from __future__ import annotations
 
 import re
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Sequence
+from collections.abc import Sequence
 
 PROGRAM = "dnslbctl"
 FOREVER = "forever"

@@ -9,6 +9,8 @@ from __future__ import annotations
 import io
 import socket
 import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, BinaryIO
 
 from dnslb.api.codec import BODY_BYTES_MAX, Malformed, decode, encode
 from dnslb.api.version import (
@@ -29,11 +31,7 @@ from dnslbctl.errors import (
     Unreached as Unreached,
 )
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Callable, Iterator, Mapping, Sequence
-    from typing import Any, BinaryIO
-
+if TYPE_CHECKING:
     from dnslbctl.tls import Credentials
 
 HEAD_LINES_MAX = 64

@@ -9,6 +9,8 @@ import contextlib
 import os
 import sys
 import time
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING
 
 from dnslbctl import cli, output, streams, views
 from dnslbctl.client import (
@@ -18,17 +20,14 @@ from dnslbctl.client import (
     Failed,
     NoLeader,
     Refused,
+    Reply,
     Unreached,
     query,
 )
 from dnslbctl.session import COMMAND_TIMEOUT_S, Session
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Callable, Mapping
-
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.client import Reply
 
 WAIT_TIMEOUT_S = 600.0
 AGAIN_S = 0.5

@@ -7,19 +7,15 @@ It knows the command line from the table in `cli`, and the rest from the daemon 
 from __future__ import annotations
 
 import os
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from dnslbctl import cli
+from dnslbctl.client import Reply
 from dnslbctl.output import plain
 from dnslbctl.pages.changes import difference
 from dnslbctl.words import FORCED
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Callable, Iterable, Mapping, Sequence
-
-    from dnslbctl.client import Reply
-
-    Get = Callable[[str], Reply]
+Get = Callable[[str], Reply]
 
 SHELLS = ("bash", "zsh", "fish")
 LINE, WORDS = "line", "words"

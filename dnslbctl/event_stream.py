@@ -5,19 +5,15 @@ from __future__ import annotations
 import sys
 import time
 from collections import deque
+from collections.abc import Iterable
+from typing import Any
 
 from dnslb.api.codec import from_time, to_time
 from dnslbctl import cli, streams
 from dnslbctl.client import Failed, Refused, query
 from dnslbctl.output import plain
 from dnslbctl.pages.events import event_line
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Iterable
-    from typing import Any
-
-    from dnslbctl.session import Session
+from dnslbctl.session import Session
 
 PAUSE_S = 1.0
 STOPPED = "the daemon ended the stream: it is stopping"

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
 from dnslb.api.codec import from_time
 from dnslbctl.output import brief, plain
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Iterable
-
+if TYPE_CHECKING:
     from dnslb.api import messages
 
 FAILOVERS_MAX = 15

@@ -10,13 +10,10 @@ import os
 import socket
 import stat
 import struct
+from collections.abc import Mapping
+from typing import Any
 
 from dnslbctl.client import Ambiguous, Broken, Client, Unreached
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Mapping
-    from typing import Any
 
 PROBE_S = 2.0
 _SILENT = {"instance_id": "?", "election": "does not answer", "role": ""}

@@ -3,15 +3,10 @@
 from __future__ import annotations
 
 import textwrap
+from collections.abc import Sequence
 
 from dnslbctl import cli, raft_usage
-from dnslbctl.cli import OPTIONS, PROGRAM
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Sequence
-
-    from dnslbctl.cli import Option, Verb
+from dnslbctl.cli import OPTIONS, PROGRAM, Option, Verb
 
 GROUPS = (
     (

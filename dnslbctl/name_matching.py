@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from dnslbctl.errors import Refused
+from collections.abc import Iterable
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Iterable
+from dnslbctl.errors import Refused
 
 LISTED_MAX = 20
 

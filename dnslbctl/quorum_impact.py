@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
+from dnslbctl.client import Client
 from dnslbctl.console.forms.membership import PREVIOUS, leave
 from dnslbctl.errors import Refused
 from dnslbctl.viewmodel import Picture
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:
-    from dnslbctl.client import Client
 
 
 def consequences(client: Client, command: str, id_: str, previous: str) -> list[str]:

@@ -14,10 +14,13 @@ import os
 import socket
 import sys
 import time
+from collections.abc import Mapping, Sequence
+from typing import Any
 
 from dnslbctl import cli, output, streams
 from dnslbctl.client import (
     BY_OTHER_WAYS,
+    Client,
     Deadline,
     Denied,
     Elsewhere,
@@ -28,13 +31,6 @@ from dnslbctl.client import (
 )
 from dnslbctl.raft_usage import COMMANDS, MULTI, RAFTADMIN, RaftUsage, check_words
 from dnslbctl.session import COMMAND_TIMEOUT_S, Session
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Mapping, Sequence
-    from typing import Any
-
-    from dnslbctl.client import Client
 
 PAUSE_S = 0.5
 _VALUES = ("ca", "crt", "health_check_service", "key", "timeout")

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
 from dnslb.api.codec import from_time
 from dnslbctl.errors import Refused
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Callable, Sequence
-
+if TYPE_CHECKING:
     from dnslb.api import messages
 
     Endpoints = Sequence[messages.Endpoint]

@@ -6,6 +6,8 @@ import os
 import stat
 import sys
 import time
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from dnslb.api.codec import encode
 from dnslbctl import cli, output, streams
@@ -13,18 +15,15 @@ from dnslbctl.client import (
     MEMBERS_MAX,
     Client,
     RemoteClient,
+    Reply,
     find_leader,
     find_members,
     split_address,
 )
+from dnslbctl.output import Terminal
 from dnslbctl.raft_usage import MULTI
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Callable, Iterable, Sequence
-
-    from dnslbctl.client import Reply
-    from dnslbctl.output import Terminal
+if TYPE_CHECKING:
     from dnslbctl.tls import Credentials
 
 READ_TIMEOUT_S = 10.0

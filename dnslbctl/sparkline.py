@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Iterable
+from collections.abc import Iterable
 
 _BARS = "▁▂▃▄▅▆▇█"
 _SHARES = {

@@ -9,13 +9,9 @@ import signal
 import sys
 import threading
 
-from dnslbctl.client import Failed
+from dnslbctl.client import Client, Failed
 from dnslbctl.output import Terminal
 from dnslbctl.pages.status import status_page
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from dnslbctl.client import Client
 
 _ENTER, _LEAVE = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x1b[?1049l"
 """The terminal's second screen, empty and without a cursor; and back."""

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Iterable
+from collections.abc import Iterable
 
 
 def print_lines(lines: Iterable[str]) -> None:

@@ -5,13 +5,10 @@ Loaded only when certificates are given: importing ssl takes a fifth of a whole 
 
 from __future__ import annotations
 
+import socket
 import ssl
 
 from dnslbctl.errors import Failed
-
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    import socket
 
 # By X509_V_ERR_* (x509_vfy.h): why we refuse the member's certificate.
 _OUR_REASONS = {

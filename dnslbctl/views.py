@@ -5,17 +5,15 @@ A view is taken once, or again and again with --watch, so it prints nothing itse
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
 from dnslbctl import cli
-from dnslbctl.client import Denied, Elsewhere, Failed, Refused, query, quote
+from dnslbctl.client import Denied, Elsewhere, Failed, Refused, Reply, query, quote
+from dnslbctl.session import Session
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Callable, Iterable
-    from typing import Any
-
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.client import Reply
-    from dnslbctl.session import Session
 
 
 ASIDE_S = 1.0

@@ -12,23 +12,18 @@ import signal
 import sys
 import termios
 import time
+from collections.abc import Callable, Iterator
+from types import FrameType
+from typing import Any, NoReturn, Self
 
 from dnslb.api.codec import encode
 from dnslbctl import streams
 from dnslbctl.client import Deadline, Failed
-from dnslbctl.output import clock, paragraph, plain
+from dnslbctl.output import Terminal, clock, paragraph, plain
+from dnslbctl.session import Session
+from dnslbctl.views import View
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Callable, Iterator
-    from types import FrameType
-    from typing import Any, NoReturn, Self
-
-    from dnslbctl.output import Terminal
-    from dnslbctl.session import Session
-    from dnslbctl.views import View
-
-    Take = Callable[[Session], View]
+Take = Callable[[Session], View]
 
 PAUSE_S, PAUSE_S_MAX = 1.0, 10.0
 PAUSE_RATIO = 10

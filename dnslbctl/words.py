@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from dnslb.api.codec import from_time
-from dnslbctl.output import brief, until
+from typing import TYPE_CHECKING
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
+from dnslb.api.codec import from_time
+from dnslbctl.output import Terminal, brief, until
+
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.output import Terminal
 
 SEVERITIES = {
     "critical": ("bad", "CRITICAL", "bad"),

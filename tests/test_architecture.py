@@ -263,6 +263,14 @@ def test_the_verbs_load_the_standard_library_and_the_api_only() -> None:
     assert_none(needless_to_the_command_line(loaded))
 
 
+def test_commands_do_not_load_modules_that_they_need_only_for_annotations() -> None:
+    pages = [f"pages.{page}" for page in ("status", "endpoints", "why", "availability", "orders")]
+    modules = [f"dnslbctl.{name}" for name in ("commands", "raftadmin", "watching", *pages)]
+    loaded = modules_loaded_by("-c", f"import {', '.join(modules)}")
+    assert {*modules} <= loaded
+    assert_none(loaded & {"dnslb.api.messages", "dnslbctl.viewmodel", "dnslbctl.tls"})
+
+
 def test_raft_leader_loads_the_standard_library_and_the_api_only(tmp_path: Path) -> None:
     no_daemon = str(tmp_path / "no.sock")
     loaded = modules_loaded_by(

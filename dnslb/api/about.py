@@ -7,11 +7,10 @@ The daemon says it in its JSON, so that its sentences may change. For a daemon t
 from __future__ import annotations
 
 import re
+from collections.abc import Container, Iterable
+from typing import TYPE_CHECKING
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Container, Iterable
-
+if TYPE_CHECKING:
     from dnslb.api import messages
 
 JOINING = frozenset({"raft-waiting", "raft-removed", "raft-address"})

@@ -1,7 +1,7 @@
 """The shapes that travel over the control socket, as types without behaviour.
 
-Not loaded by `dnslbctl` when it runs (importing typing costs as much as Python itself): there
-these names serve the type checker alone.
+The commands of `dnslbctl` import this module under ``TYPE_CHECKING`` only, because creating its
+classes would slow down every start.
 
 Keys that stand here never go and never change their meaning; times are RFC 3339 UTC,
 durations are seconds. Instants end in ``_at``, or are ``since`` and ``at``.

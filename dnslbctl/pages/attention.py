@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from dnslbctl.output import paragraph, plain, since
-from dnslbctl.words import SEVERITIES
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Sequence
+from dnslbctl.output import Line, Terminal, paragraph, plain, since
+from dnslbctl.words import SEVERITIES, Sight
 
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.output import Line, Terminal
-    from dnslbctl.words import Sight
 
 OUTAGE = "outage"
 """The kind of a row whose subject is only one of many that died."""

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from dnslbctl.output import duration, plain, table
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Sequence
+from dnslbctl.output import Cell, Terminal, duration, plain, table
 
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.output import Cell, Terminal
 
 _HEADER = ("NAME, ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST", "DOWN", "UNKNOWN", "TO DNS")
 

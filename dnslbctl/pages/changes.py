@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING
+
 from dnslb.api.codec import from_time
 from dnslbctl.output import (
+    Line,
+    Terminal,
     addresses,
     brief,
     clock,
@@ -14,15 +19,10 @@ from dnslbctl.output import (
     since,
     table,
 )
-from dnslbctl.words import CHANGES
+from dnslbctl.words import CHANGES, Sight
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Callable, Iterable, Sequence
-
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.output import Line, Terminal
-    from dnslbctl.words import Sight
 
 SHOWN_MAX = 6
 

@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
-from dnslbctl.output import duration, milliseconds, plain, since, table
-from dnslbctl.words import FORCED, STATES, said_of
+from dnslbctl.output import Cell, Line, Span, Terminal, duration, milliseconds, plain, since, table
+from dnslbctl.words import FORCED, STATES, Sight, said_of
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Mapping, Sequence
-
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.output import Cell, Line, Span, Terminal
     from dnslbctl.viewmodel import Row
-    from dnslbctl.words import Sight
 
     Votes = Mapping[str, messages.AgentVote]
 

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from dnslbctl.output import clock, plain
+from collections.abc import Mapping
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Mapping
-
-    from dnslbctl.output import Line, Terminal
+from dnslbctl.output import Line, Terminal, clock, plain
 
 _SHOWN = ("seq", "at", "kind", "message")
 

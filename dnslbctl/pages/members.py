@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from dnslbctl.output import count, duration, plain, table
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from dnslbctl.output import Cell, Line, Terminal, count, duration, plain, table
 from dnslbctl.quorum import is_lost, is_unseen, quorum, spare_of, voters_of
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Sequence
-
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.output import Cell, Line, Terminal
 
 
 def borne(members: Sequence[messages.Member], status: messages.Status) -> Line:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from dnslbctl.output import table, until
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Sequence
+from dnslbctl.output import Terminal, table, until
 
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.output import Terminal
 
 
 def orders_page(orders: Sequence[messages.StandingOrder], at: str, terminal: Terminal) -> list[str]:

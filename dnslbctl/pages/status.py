@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
 from dnslb.api.about import not_serving
 from dnslb.api.codec import from_time
 from dnslbctl.failovers import failover_times_s, still_cached
 from dnslbctl.output import (
+    Cell,
+    Terminal,
     clock,
     count,
     duration,
@@ -21,12 +26,8 @@ from dnslbctl.pages.changes import follows, last_write
 from dnslbctl.pages.members import borne
 from dnslbctl.words import FORCED, STATES, at_provider
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Sequence
-
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.output import Cell, Terminal
 
 _WITH_STEP = frozenset({OUTAGE, "not-published"})
 """Information that is shown with its next step."""

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
+
 from dnslbctl import sparkline
 from dnslbctl.output import (
+    Cell,
+    Line,
+    Terminal,
     addresses,
     clock,
     duration,
@@ -16,16 +22,11 @@ from dnslbctl.output import (
 from dnslbctl.pages.changes import SHOWN_MAX, changes_page
 from dnslbctl.pages.endpoints import named, trip_of, votes_of
 from dnslbctl.selection import WELL, ordered, urgency
-from dnslbctl.words import FORCED, STATES, at_provider
+from dnslbctl.words import FORCED, STATES, Sight, at_provider
 
-TYPE_CHECKING = False
-if TYPE_CHECKING:  # importing typing would cost as much as Python itself
-    from collections.abc import Iterator, Sequence
-
+if TYPE_CHECKING:
     from dnslb.api import messages
-    from dnslbctl.output import Cell, Line, Terminal
     from dnslbctl.viewmodel import Balancer
-    from dnslbctl.words import Sight
 
 _COUNTS = {
     "living": "counts as living",
