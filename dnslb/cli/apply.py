@@ -7,7 +7,6 @@ else goes out, whatever has happened meanwhile (`safety.md` 4.6).
 
 from __future__ import annotations
 
-import hashlib
 import os
 import re
 from collections.abc import Iterable, Iterator, Sequence
@@ -24,6 +23,7 @@ from dnslb.config.config import Config
 from dnslb.config.load import socket_directories
 from dnslb.decide.people.messages import listed, plural
 from dnslb.errors import CommandRefused, LocalError
+from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator import scopes_over
 
@@ -85,7 +85,7 @@ def _by_type(change: Change) -> Iterator[tuple[str, tuple[str, ...], tuple[str, 
 
 
 def plan_id(changes: Sequence[NetChange]) -> str:
-    return hashlib.blake2b(repr(tuple(map(tuple, changes))).encode(), digest_size=6).hexdigest()
+    return digest_of(tuple(map(tuple, changes)), 6).hex()
 
 
 async def advise(config: Config, changes: Sequence[NetChange]) -> str | None:

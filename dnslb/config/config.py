@@ -7,7 +7,6 @@ had a mistake.
 
 from __future__ import annotations
 
-import hashlib
 import os
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -51,6 +50,7 @@ from dnslb.config.kinds import (
 from dnslb.config.notify import NotifyConfig
 from dnslb.config.tables import OctodnsTable
 from dnslb.config.values import Secret
+from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import LoadBalancer, Monitor
 from dnslb.model.names import of_closest_zone, plain_name, provider_in
 from dnslb.model.records import Capabilities
@@ -376,8 +376,7 @@ class Config:
             where = (self.powerdns.url,)
         else:
             return ""
-        text = repr((self.provider, self.owner_id or "", *where))
-        return hashlib.blake2b(text.encode(), digest_size=8).hexdigest()
+        return digest_of((self.provider, self.owner_id or "", *where), 8).hex()
 
     def place_after(self, reloaded: Config) -> str:
         """The place after a reload. Of the place, it can change BIND's server and key."""
@@ -392,8 +391,8 @@ class Config:
         sources = [(lb.name, lb.sources) for lb in self.loadbalancers if lb.sources]
         visited = [(lb.name, lb.visits.servers) for lb in self.loadbalancers if lb.visits.servers]
         anchors = [self.anchors] if self.anchors else []
-        text = repr((self.loadbalancers, self.agents, self.guard, *sources, *visited, *anchors))
-        return hashlib.blake2b(text.encode(), digest_size=8).hexdigest()
+        shared = (self.loadbalancers, self.agents, self.guard, *sources, *visited, *anchors)
+        return digest_of(shared, 8).hex()
 
     @property
     def guesses_servers(self) -> bool:

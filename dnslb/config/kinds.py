@@ -28,6 +28,7 @@ from dnslb.config.values import (
     read_secret,
 )
 from dnslb.errors import InvalidValue
+from dnslb.model.fingerprint import record
 from dnslb.model.loadbalancer import Monitor
 from dnslb.model.names import to_name
 from dnslb.model.spelling import read_address, read_url
@@ -55,6 +56,10 @@ class Address(NamedTuple):
 
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    def fingerprint(self) -> str:
+        """Return the text that `Config.place` hashes; see `dnslb.model.fingerprint`."""
+        return record("Address", {"host": self.host, "port": self.port})
 
 
 @dataclass(frozen=True, slots=True)

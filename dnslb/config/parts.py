@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import hashlib
-
 from dnslb.config.config import Config
+from dnslb.model.fingerprint import digest_of
 
 
 def parts_of(config: Config) -> dict[str, dict[str, str]]:
@@ -14,11 +13,11 @@ def parts_of(config: Config) -> dict[str, dict[str, str]]:
     for lb in config.loadbalancers:
         checks: dict[str, list[str]] = {}
         for endpoint in lb.endpoints:
-            checks.setdefault(endpoint.address, []).append(repr(endpoint))
+            checks.setdefault(endpoint.address, []).append(endpoint.fingerprint())
         for server in lb.visits.servers:
-            checks[server.address].append(repr(server))
+            checks[server.address].append(server.fingerprint())
         for source in lb.sources:
-            checks.setdefault(source.place, []).append(repr(source))
+            checks.setdefault(source.place, []).append(source.fingerprint())
         parts[lb.name] = {address: _digest(found) for address, found in checks.items()}
         parts[lb.name]["options"] = _digest(lb.policy)
     parts["agents"] = dict.fromkeys(config.agents, "")
@@ -28,4 +27,4 @@ def parts_of(config: Config) -> dict[str, dict[str, str]]:
 
 
 def _digest(value: object) -> str:
-    return hashlib.blake2b(repr(value).encode(), digest_size=6).hexdigest()
+    return digest_of(value, 6).hex()

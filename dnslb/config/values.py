@@ -87,6 +87,10 @@ class Secret:
         before, self.__text = self.__text, self.read_again().reveal()
         return self.__text != before
 
+    def fingerprint(self) -> str:
+        """Return the same text for every secret, so that rotating one changes no digest."""
+        return "Secret(***)"
+
     def __repr__(self) -> str:
         return f"Secret({HIDDEN})"
 

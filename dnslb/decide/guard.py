@@ -7,7 +7,6 @@ Additions, and withdrawals by operators, are never limited (`safety.md` 4.4 to 4
 
 from __future__ import annotations
 
-import hashlib
 import math
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -16,6 +15,7 @@ from typing import NamedTuple
 
 from dnslb.decide.votes import Agents
 from dnslb.model.checkpoint import Flaps, GuardMemory, Held, Member, Window
+from dnslb.model.fingerprint import digest_of
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import rtype_of, share_of
 from dnslb.model.names import plain_name
@@ -491,8 +491,7 @@ class Guard:
 
 def held_id(kind: str, zone: str, key: RRsetKey, addresses: Iterable[str], episode: int) -> str:
     """Eight hexadecimal digits: one address more or another episode makes another id."""
-    text = repr((kind, zone, key.name, key.rtype, sorted(addresses), episode))
-    return hashlib.blake2b(text.encode(), digest_size=4).hexdigest()
+    return digest_of((kind, zone, key.name, key.rtype, sorted(addresses), episode), 4).hex()
 
 
 def return_id(lb: str, address: str) -> str:

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from dnslb.errors import InvalidValue
+from dnslb.model.fingerprint import record
 
 Method = Literal["GET", "HEAD", "OPTIONS", "POST"]
 METHODS: tuple[Method, ...] = ("GET", "HEAD", "OPTIONS", "POST")
@@ -32,6 +33,10 @@ class Sourced:
 
     source: str
     value: str = field(repr=False)
+
+    def fingerprint(self) -> str:
+        """Return the text that digests hash, without the value, which may be a secret."""
+        return record("Sourced", {"source": self.source})
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +77,17 @@ class HttpOptions:
                 re.compile(expression)
             except (re.error, OverflowError, RecursionError) as error:
                 raise InvalidValue(f"this is no regular expression: {error}") from error
+
+    def fingerprint(self) -> str:
+        """Return the text that digests hash; see `dnslb.model.fingerprint`."""
+        fields = {
+            "method": self.method,
+            "headers": self.headers,
+            "body": self.body,
+            "ca": self.ca,
+            "server_name": self.server_name,
+        }
+        return record("HttpOptions", fields)
 
     @property
     def text(self) -> str:

@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Literal, NamedTuple
 
 from dnslb.errors import InvalidValue, PlanRefused
+from dnslb.model.fingerprint import fingerprint, record
 from dnslb.model.lease import FencingToken
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.names import is_within
@@ -26,6 +27,10 @@ class RRsetKey(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.name} {self.rtype}"
+
+    def fingerprint(self) -> str:
+        """Return the text that the ids of plans and changes hash."""
+        return record("RRsetKey", {"name": self.name, "rtype": self.rtype})
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +149,7 @@ class Plan:
         for change in self.changes:
             before, after = change.before, change.after
             shown = (change.key, before and before.values, after and (after.ttl, after.values))
-            digest.update(repr(shown).encode())
+            digest.update(fingerprint(shown).encode())
         return digest.hexdigest()
 
     def check(self, owned: Collection[str]) -> None:

@@ -12,6 +12,7 @@ from typing import Literal
 from dnslb.errors import InvalidValue
 from dnslb.model.checkpoint import Member
 from dnslb.model.discovery import Found, with_found
+from dnslb.model.fingerprint import record
 from dnslb.model.loadbalancer import LoadBalancer, Monitor, MonitorList
 from dnslb.model.names import at_provider, of_closest_zone, plain_name, provider_in
 from dnslb.model.naming import Naming, naming_for
@@ -37,6 +38,15 @@ class GuardSettings:
             raise InvalidValue("max-withdraw-total is not between 0% and 100%")
         if not 1 <= self.window_s <= 86400:
             raise InvalidValue("window is not between 1 and 86400 seconds")
+
+    def fingerprint(self) -> str:
+        """Return the text that cluster digests hash; see `dnslb.model.fingerprint`."""
+        fields = {
+            "max_withdraw_total": self.max_withdraw_total,
+            "window_s": self.window_s,
+            "total_from": self.total_from,
+        }
+        return record("GuardSettings", fields)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,6 +23,7 @@ from dnslb.config.given import Values
 from dnslb.config.go_program import Conversion, convert
 from dnslb.config.http_options import HEADERS
 from dnslb.config.keys import (
+    ENDPOINT_KEYS,
     GUARD_KEYS,
     KEYS,
     LB_KEYS,

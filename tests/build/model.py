@@ -29,6 +29,7 @@ from dnslb.model.cluster import (
 )
 from dnslb.model.discovery import Found, Target, with_found
 from dnslb.model.draining import rest_of
+from dnslb.model.fingerprint import fingerprint
 from dnslb.model.health import (
     DOWN,
     LONG_STALL_S,

@@ -138,5 +138,6 @@ def test_nothing_that_is_shown_or_compared_holds_a_secret() -> None:
     )
     assert here != there  # so that a new secret is used
     assert here.id == there.id
+    assert here.fingerprint() == there.fingerprint()
     assert repr(here) == repr(there)
     assert "env:T" in repr(here)

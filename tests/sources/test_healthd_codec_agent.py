@@ -54,7 +54,7 @@ def test_whether_a_connection_is_held_comes_across_and_parts_no_releases() -> No
     plain = wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
     assert b"hold" not in plain.rich_body
     assert [one.id for one in plain.monitors.monitors] == ["cab12274a25b", "0dc9dd364767"]
-    assert "hold" not in repr(plain.monitors)
+    assert not any("hold" in one.fingerprint() for one in plain.monitors.monitors)
     chosen = wire(
         Monitor("http", "192.0.2.1", 80, hold=False), Monitor("tcp", "192.0.2.1", 80, hold=True)
     )

@@ -6,13 +6,13 @@ Finished ones are kept in a bounded list.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
 from dnslb.decide.people.questions import Question
 from dnslb.decide.plan import ZonePlan
 from dnslb.decide.zones.zone import Unanswered
+from dnslb.model.fingerprint import digest_of
 from dnslb.model.instant import Now
 from dnslb.model.records import Change, Expected, Failure, Plan
 from dnslb.model.status import ChangeState, ChangeView
@@ -27,8 +27,8 @@ def change_id(zone: str, change: Change) -> str:
     """Eight hexadecimal digits over zone, RRset, before and after."""
     before = change.before.values if change.before else ()
     after = change.after.values if change.after else ()
-    text = repr((zone, change.key, before, after, change.after.ttl if change.after else 0))
-    return hashlib.blake2b(text.encode(), digest_size=4).hexdigest()
+    ttl = change.after.ttl if change.after else 0
+    return digest_of((zone, change.key, before, after, ttl), 4).hex()
 
 
 def to_view(

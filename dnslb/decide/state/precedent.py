@@ -8,12 +8,12 @@ configuration, and waits.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Iterable, Mapping
 from operator import is_
 
 from dnslb.decide.compare import Difference
 from dnslb.model.checkpoint import Precedent
+from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.settings import Settings
 
@@ -22,7 +22,7 @@ _FALLBACK = -1
 
 
 def _print(*facts: object) -> bytes:
-    return hashlib.blake2b(repr(facts).encode(), digest_size=_PRINT_BYTES).digest()
+    return digest_of(facts, _PRINT_BYTES)
 
 
 def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
@@ -48,7 +48,7 @@ def prints_of(lb: LoadBalancer) -> bytes:
     parts = {_print(address, sorted(ids)) for address, ids in checks.items()}
     parts |= {_print(address, priority) for address, priority in priorities.items()}
     sources = (_print(lb.sources),) if lb.sources else ()
-    whole = _print(lb.policy, sorted(repr(endpoint) for endpoint in listed), *sources)
+    whole = _print(lb.policy, sorted(endpoint.fingerprint() for endpoint in listed), *sources)
     return whole + b"".join(sorted(parts.union(sources)))
 
 

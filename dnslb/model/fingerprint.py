@@ -1,0 +1,56 @@
+"""The text that digests and ids are computed from.
+
+Members of different releases compare these digests, and stored state contains them, so the text is
+a data format: it must not change for a configuration that a release accepts. It looks like
+``repr()`` because releases up to 0.3.0 hashed that, but the names in it are literals, which stay as
+they are when a class or field is renamed.
+
+A class takes part by defining ``fingerprint()`` with `record`. A new field goes last, and only if
+it differs from its default, so that configurations without it keep their digests.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+
+_SCALARS = frozenset({str, bytes, int, float, bool, type(None)})
+
+
+def fingerprint(value: object) -> str:
+    """Return the stable text of a value.
+
+    Accepts scalars, plain tuples, lists and dicts, and objects with a ``fingerprint()`` method.
+    Raises `TypeError` for anything else, including subclasses such as enums and named tuples, whose
+    ``repr()`` contains Python names.
+    """
+    if type(value) in _SCALARS:
+        return repr(value)
+    if type(value) is tuple or type(value) is list:
+        if _SCALARS.issuperset(map(type, value)):
+            return repr(value)  # the same text as below, several times faster
+        items = ", ".join(map(fingerprint, value))
+        if type(value) is list:
+            return f"[{items}]"
+        return f"({items},)" if len(value) == 1 else f"({items})"
+    if type(value) is dict:
+        items = ", ".join(f"{fingerprint(key)}: {fingerprint(item)}" for key, item in value.items())
+        return f"{{{items}}}"
+    if (method := getattr(value, "fingerprint", None)) is None:
+        raise TypeError(f"{type(value).__name__} has no fingerprint() method")
+    text: str = method()
+    return text
+
+
+def record(name: str, fields: Mapping[str, object]) -> str:
+    """Return the stable text of an object. ``name``, the keys and their order are all format."""
+    items = [
+        f"{key}={value!r}" if type(value) in _SCALARS else f"{key}={fingerprint(value)}"
+        for key, value in fields.items()
+    ]
+    return f"{name}({', '.join(items)})"
+
+
+def digest_of(value: object, size: int) -> bytes:
+    """Return a BLAKE2b digest of ``size`` bytes over the fingerprint of a value."""
+    return hashlib.blake2b(fingerprint(value).encode(), digest_size=size).digest()

@@ -1,0 +1,107 @@
+"""Print every digest that the installed dnslb computes for the configurations in this directory.
+
+    VENV/bin/python -I tests/model/release_digests/compute.py 0.2.0 > .../0.2.0.json
+
+The JSON files are the output of the released wheels. Never regenerate them from the source tree.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import importlib
+import json
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+HERE = Path(__file__).resolve().parent
+RAFT = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
+PROVIDERS = {
+    "file": 'file-dir = "/"',
+    "bind": 'bind-server = "[2001:db8::53]:5353"\nbind-key-file = "tsig.key"',
+    "autodns": 'autodns-username = "u"\nautodns-password = "env:SECRET"\nautodns-context = 7',
+    "octodns": (
+        'octodns-class = "octodns.provider.yaml.YamlProvider"\n[octodns]\ntoken = "env:SECRET"\n'
+        'more = { list = [1, 2.5, true, "env:SECRET", ["a"], []], empty = {} }'
+    ),
+    "powerdns": 'powerdns-key = "env:SECRET"',
+}
+
+
+def find(name: str, *modules: str) -> Any:
+    """Return a function or class from the first module that has it; releases moved them."""
+    for module in modules:
+        with contextlib.suppress(ModuleNotFoundError, AttributeError):
+            return getattr(importlib.import_module(f"dnslb.{module}"), name)
+    raise LookupError(name)
+
+
+def load(path: Path, *flags: str) -> Any:
+    load_config = find("load_config", "config.load", "daemon.load")
+    return load_config(["-cfg", str(path), "-instance-id", "m1", *flags], {"SECRET": "s3cret"})
+
+
+def cluster_digests(path: Path, release: str) -> dict[str, object]:
+    config = load(path, *RAFT)
+    prints_of = find("prints_of", "decide.state.precedent", "decide.precedent", "decide.diff")
+    lbs = config.loadbalancers
+    digests = {
+        "digest": config.digest,
+        "stored": {lb.name: prints_of(lb).hex() for lb in lbs},
+        "monitor ids": {lb.name: [one.monitor.id for one in lb.endpoints] for lb in lbs},
+    }
+    if release >= "0.3.0":
+        digests["parts"] = find("parts_of", "config.parts")(config)
+    return digests
+
+
+def provider_digests(release: str) -> dict[str, str]:
+    digests = {}
+    for provider, settings in PROVIDERS.items():
+        if release >= ("0.3.0" if provider == "powerdns" else "0.2.0"):
+            path = Path("provider.toml")
+            path.write_text(f'provider = "{provider}"\nowner-id = "o"\n{settings}\n')
+            digests[provider] = load(path, "-election", "singleton").place
+    return digests
+
+
+def change_ids(release: str) -> dict[str, str]:
+    rrset, rrset_key, change, plan = (
+        find(name, "model.records", "model.rrset", "model.plan")
+        for name in ("RRset", "RRsetKey", "Change", "Plan")
+    )
+    zone, key = "example.org", rrset_key("www.example.org", "A")
+    one, two = ("192.0.2.1",), ("192.0.2.1", "192.0.2.2")
+    changes = (
+        change(key, rrset(key, 60, two), rrset(key, 30, one), "", "health"),
+        change(key, None, rrset(key, 30, two), "", "health"),
+    )
+    change_id = find("change_id", "decide.people.history", "decide.history", "decide.ledger")
+    ids = {
+        "plan": plan(zone, changes, 1).id,
+        "change": change_id(zone, changes[0]),
+        "held change": find("held_id", "decide.guard")("guard", zone, key, two, 3),
+    }
+    if release >= "0.2.0":
+        net_change = find("NetChange", "cli.apply")(zone, *key, two, one, 30)
+        ids["apply"] = find("plan_id", "cli.apply")([net_change])
+    return ids
+
+
+def compute(release: str) -> dict[str, object]:
+    """Return the digests of everything that this release supports."""
+    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+        Path("ca.pem").write_text((HERE / "ca.pem").read_text())
+        Path("tsig.key").touch(0o600)
+        Path("tsig.key").write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
+        paths = [path for path in sorted(HERE.glob("*.toml")) if path.stem <= release]
+        return {
+            **{path.name: cluster_digests(path, release) for path in paths},
+            "providers": provider_digests(release),
+            "ids": change_ids(release),
+        }
+
+
+if __name__ == "__main__":
+    sys.stdout.write(json.dumps(compute(sys.argv[1]), indent=1) + "\n")

@@ -1,0 +1,68 @@
+"""Digests are those of the released versions, whatever the classes and fields are called."""
+
+from __future__ import annotations
+
+import enum
+import json
+import subprocess
+import sys
+from collections import OrderedDict
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from tests.build.config import ENDPOINT_KEYS, GUARD_KEYS, KEYS
+from tests.build.model import fingerprint
+from tests.model.release_digests.compute import HERE, compute
+from tests.tidy import ROOT
+
+
+def golden(release: str) -> object:
+    return json.loads((HERE / f"{release}.json").read_text())
+
+
+@pytest.mark.parametrize("release", ["0.1.0", "0.2.0", "0.3.0"])
+def test_digests_equal_those_of_the_release(release: str) -> None:
+    assert compute(release) == golden(release)
+
+
+def test_renaming_classes_and_fields_changes_no_digest() -> None:
+    command = [sys.executable, "-m", "tests.model.release_digests.renamed", "0.3.0"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    assert json.loads(done.stdout) == golden("0.3.0")
+
+
+def test_golden_configurations_use_every_released_setting() -> None:
+    unreleased: set[str] = set()  # a new key goes here until a release has recorded its digests
+    words = {word for path in HERE.glob("*.toml") for word in path.read_text().split()}
+    assert {*KEYS, *ENDPOINT_KEYS, *GUARD_KEYS} - words == unreleased
+
+
+@pytest.mark.parametrize(
+    ("value", "text"),
+    [
+        ((1, 1.0, True, None, "it's", b"\0"), "(1, 1.0, True, None, \"it's\", b'\\x00')"),
+        (((),), "((),)"),
+        ([("a",), []], "[('a',), []]"),
+        ({"b": {}, "a": [1]}, "{'b': {}, 'a': [1]}"),
+    ],
+)
+def test_builtin_values_have_a_fixed_text(value: object, text: str) -> None:
+    assert fingerprint(value) == text
+
+
+class Pair(NamedTuple):
+    left: int
+    right: int
+
+
+class Colour(enum.StrEnum):
+    RED = "red"
+
+
+@pytest.mark.parametrize("value", [Pair(1, 2), Colour.RED, {"a"}, OrderedDict(), Path("/")])
+def test_value_without_a_stable_text_is_rejected(value: object) -> None:
+    with pytest.raises(TypeError, match="has no fingerprint"):
+        fingerprint((1, [value]))
