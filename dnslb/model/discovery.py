@@ -110,6 +110,5 @@ def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
         host_header=host_header,
     )
     address = target.address or (target.host if pattern.address == ANY_ADDRESS else pattern.address)
-    return Endpoint(
-        monitor, address, target.priority or pattern.priority, target.site or pattern.site
-    )
+    priority, site = target.priority or pattern.priority, target.site or pattern.site
+    return replace(pattern, monitor=monitor, address=address, priority=priority, site=site)

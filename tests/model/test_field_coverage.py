@@ -1,0 +1,198 @@
+"""Each field of a check, an endpoint or a policy reaches every place that must know it.
+
+After adding a field, give it a value in `EXAMPLES`. The tests then name each place that loses it.
+Pass it on there, or list it in `EXEMPT` with the reason.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import fields, replace
+from typing import Any, NamedTuple
+
+import pytest
+
+from tests.build.config import ENDPOINT_KEYS, LB_KEYS
+from tests.build.model import (
+    ANY_ADDRESS,
+    Endpoint,
+    EndpointSource,
+    HttpOptions,
+    LoadBalancer,
+    Monitor,
+    MonitorList,
+    Policy,
+    Sourced,
+    Target,
+    with_found,
+)
+from tests.build.receiver import WireMonitors, read_monitors
+from tests.tidy import ROOT
+
+HOST = "192.0.2.1"
+HTTP = Monitor("http", HOST, 80, http=HttpOptions(body="ok"))
+COMMAND = Monitor("exec", HOST, 80, "/bin/true")
+
+EXAMPLES: dict[str, object] = {
+    "Monitor.protocol": "https",
+    "Monitor.host": "192.0.2.2",
+    "Monitor.port": 8080,
+    "Monitor.path": "/ready",
+    "Monitor.interval_s": 5.0,
+    "Monitor.timeout_s": 0.5,
+    "Monitor.host_header": "www.example.org",
+    "Monitor.expect": (200, 399),
+    "Monitor.rise": 3,
+    "Monitor.fall": 3,
+    "Monitor.hold": False,
+    "Monitor.http": None,
+    "Monitor.dead_codes": (1,),
+    "HttpOptions.method": "POST",
+    # Agents receive values without their source, so only an empty source comes back unchanged.
+    "HttpOptions.headers": (("X-Probe", Sourced("", "dnslb")),),
+    "HttpOptions.body": "ready",
+    "HttpOptions.ca": Sourced("", "PEM"),
+    "HttpOptions.server_name": "backend.example.org",
+    "Endpoint.monitor": replace(HTTP, port=8080),
+    "Endpoint.address": "192.0.2.2",
+    "Endpoint.priority": 1,
+    "Endpoint.site": "fra",
+    "Policy.ttl": 30,
+    "Policy.up_after_s": 10.0,
+    "Policy.down_after_s": 10.0,
+    "Policy.when_all_down": "all",
+    "Policy.fallback": ("192.0.2.9",),
+    "Policy.min_published": 0.5,
+    "Policy.max_withdraw": 0.5,
+    "Policy.failback": "manual",
+    "Policy.enough": 1,
+    "Policy.returns_at_once": True,
+    "Policy.keeps_ttl": True,
+    "Policy.fallback_names": ("sorry.example.net",),
+}
+"""For each field, a valid value other than the one in `example_pair`."""
+
+EXEMPT: dict[str, dict[str, str]] = {
+    "id": {
+        "Endpoint.priority": "overrides name an endpoint by id and must survive a reload",
+        "Endpoint.site": "overrides name an endpoint by id and must survive a reload",
+        "Policy": "a policy has no id",
+    },
+    "fingerprint": {
+        "Monitor.hold": "released versions leave it out; it is in the monitor's id",
+        "Policy.returns_at_once": "true for configurations of 0.2.0, which does not hash it",
+        "Policy.keeps_ttl": "true for configurations of 0.2.0, which does not hash it",
+    },
+    "wire form": {
+        "Monitor.dead_codes": "commands are never sent to agents",
+        "Endpoint.priority": "agents only check; the leader decides what is published",
+        "Endpoint.site": "agents only check; the leader decides what is published",
+        "Policy": "agents only check; the leader decides what is published",
+    },
+    "reference": {
+        "Monitor.protocol": "part of the endpoint's URL",
+        "Monitor.host": "part of the endpoint's URL",
+        "Monitor.port": "part of the endpoint's URL",
+        "Monitor.path": "part of the endpoint's URL",
+        "Monitor.http": "each field of HttpOptions has its own key",
+        "Policy.returns_at_once": "derived: up-after is not set",
+        "Policy.keeps_ttl": "derived: ttl is not set",
+        "Policy.fallback_names": "derived: the host names in fallback",
+    },
+    "discovery": {"Monitor.host": "this is what is discovered"},
+}
+"""Place → field, or class for all its fields → why it does not reach that place."""
+
+FIELDS = [
+    f"{cls.__name__}.{field.name}"
+    for cls in (Monitor, HttpOptions, Endpoint, Policy)
+    for field in fields(cls)
+]
+
+
+class Pair(NamedTuple):
+    """Two load balancers with one endpoint each, which differ only in the named field."""
+
+    field: str
+    before: LoadBalancer
+    after: LoadBalancer
+
+
+def example_pair(field: str) -> Pair:
+    owner, name = field.split(".")
+    change: dict[str, Any] = {name: EXAMPLES[field]}
+    monitor = COMMAND if field == "Monitor.dead_codes" else HTTP
+    endpoint = Endpoint(monitor, HOST)
+    before = LoadBalancer("www.example.org", (endpoint,))
+    if owner == "Policy":
+        return Pair(field, before, replace(before, policy=replace(before.policy, **change)))
+    if owner == "HttpOptions":
+        change = {"http": replace(monitor.http, **change)}
+    if owner != "Endpoint":
+        change = {"monitor": replace(monitor, **change)}
+    return Pair(field, before, replace(before, endpoints=(replace(endpoint, **change),)))
+
+
+def reaches_id(pair: Pair) -> bool:
+    before, after = pair.before.endpoints[0], pair.after.endpoints[0]
+    if pair.field.startswith("Endpoint."):
+        return before.id != after.id
+    return before.monitor.id != after.monitor.id
+
+
+def reaches_fingerprint(pair: Pair) -> bool:
+    return pair.before.fingerprint() != pair.after.fingerprint()
+
+
+def received_by_agent(lb: LoadBalancer) -> MonitorList:
+    return read_monitors(WireMonitors(MonitorList.of([lb])).rich_body, rich=True).monitors
+
+
+def reaches_wire_form(pair: Pair) -> bool:
+    before, after = received_by_agent(pair.before), received_by_agent(pair.after)
+    return before != after and after.monitors == (pair.after.endpoints[0].monitor,)
+
+
+def reaches_reference(pair: Pair) -> bool:
+    owner, name = pair.field.split(".")
+    reference = (ROOT / "docs/reference/configuration.md").read_text()
+    if owner == "Endpoint":
+        return name in ENDPOINT_KEYS and any(f"\n- {b}`{name}`" in reference for b in ("", "["))
+    keys = [key for key, flag in LB_KEYS.items() if flag.field_name == name]
+    return any(f"\n| `{key}` |" in reference for key in keys)
+
+
+def survives_discovery(pair: Pair) -> bool:
+    (listed,) = pair.after.endpoints
+    pattern = replace(listed, monitor=replace(listed.monitor, host=ANY_ADDRESS))
+    source = EndpointSource("web.example.org", (pattern,))
+    lb = replace(pair.after, endpoints=(), sources=(source,))
+    (discovered,) = with_found((lb,), {source.place: (Target(HOST),)})
+    return (discovered.endpoints, discovered.policy) == (pair.after.endpoints, pair.after.policy)
+
+
+PLACES: dict[str, Callable[[Pair], bool]] = {
+    "id": reaches_id,
+    "fingerprint": reaches_fingerprint,
+    "wire form": reaches_wire_form,
+    "reference": reaches_reference,
+    "discovery": survives_discovery,
+}
+
+
+def test_every_field_has_an_example_that_changes_it() -> None:
+    assert set(EXAMPLES) == set(FIELDS)
+    assert [pair.field for pair in map(example_pair, FIELDS) if pair.before == pair.after] == []
+
+
+@pytest.mark.parametrize("place", PLACES)
+def test_every_field_reaches_the_place_or_is_exempt(place: str) -> None:
+    lost = {field for field in EXAMPLES if not PLACES[place](example_pair(field))}
+    exempt = {field for field in FIELDS if {field, field.split(".")[0]} & EXEMPT[place].keys()}
+    assert not lost - exempt, f"missing from the {place}: {sorted(lost - exempt)}"
+    assert not exempt - lost, f"exempt, but in the {place}: {sorted(exempt - lost)}"
+
+
+def test_exemptions_name_existing_fields() -> None:
+    known = {*FIELDS, *(field.split(".")[0] for field in FIELDS)}
+    assert {name for names in EXEMPT.values() for name in names} <= known
