@@ -18,7 +18,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.net.http_client import HttpAnswer, HttpClient, HttpFailure
+from dnslb.net.http_client import HttpAnswer, HttpClient, HttpFailure, TooSlow
 from dnslb.net.proxy import proxy_for
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.providers.dump import Dump, Redactor, plain
@@ -82,13 +82,27 @@ CONNECTIONS_MAX = 8
 ERROR_LENGTH_MAX = 200
 
 
+class ErrorStatus(Exception):
+    """The HTTP status behind a `ProviderError` of `JsonApi`, attached as its cause."""
+
+    def __init__(self, status: int) -> None:
+        super().__init__(f"HTTP {status}")
+        self.status = status
+
+
+def status_of(error: ProviderError) -> int | None:
+    """Return the HTTP status for which `JsonApi` raised ``error``; None if there was none."""
+    return error.__cause__.status if isinstance(error.__cause__, ErrorStatus) else None
+
+
 class JsonApi:
     """An API that says by the HTTP status whether it did what was asked, and changes nothing if it
     answers 4xx.
 
     ``who``: for sentences. ``url``: as `checked_url` returns it. ``credentials``: headers, made for
     each call. ``renew``: reads them again after a 401, and returns whether they are others; it
-    blocks. ``advice``: what to do about a status.
+    blocks. ``advice``: what to do about a status. ``hang_up_advice``: the likely cause if the
+    server closes the connection without a response.
     """
 
     def __init__(
@@ -99,6 +113,7 @@ class JsonApi:
         *,
         renew: Callable[[], bool] = lambda: False,
         advice: Mapping[int, str] = {},
+        hang_up_advice: str = "",
         dump: Dump | None = None,
         tls: TlsFiles | None = None,
     ) -> None:
@@ -107,6 +122,7 @@ class JsonApi:
         self._credentials = credentials
         self._renew = renew
         self._advice = advice
+        self._hang_up_advice = hang_up_advice
         self._dump = dump
         self._tls = tls or TlsFiles()
         self._client: HttpClient | None = None
@@ -133,7 +149,7 @@ class JsonApi:
         if answer.status == 401 and await trio.to_thread.run_sync(self._renew):
             answer = await self._ask(method, path, what, body)
         if not 200 <= answer.status < 300:
-            raise self._error(answer, what, writes=body is not None)
+            raise self._error(answer, what, writes=body is not None) from ErrorStatus(answer.status)
         return answer
 
     async def _ask(self, method: str, path: str, what: str, body: bytes | None) -> HttpAnswer:
@@ -156,7 +172,11 @@ class JsonApi:
                     f"{self._who} was sent {what} and gave no whole answer ({error}), so whether "
                     "it was done is not known; the zone is read again."
                 ) from error
-            raise ProviderTemporary(f"{self._who} cannot be asked ({what}): {error}.") from error
+            why = str(error)
+            hung_up = error.sent and error.partial is None and not isinstance(error, TooSlow)
+            if hung_up and self._hang_up_advice:
+                why += f". {self._hang_up_advice}"
+            raise ProviderTemporary(f"{self._who} cannot be asked ({what}): {why}.") from error
 
     async def _opened(self) -> HttpClient:
         if self._client is None:

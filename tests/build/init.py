@@ -8,7 +8,7 @@ from dnslb.cli.init.kept import KeptZone, NotReadable
 from dnslb.cli.init.machine import Machine, look_around
 from dnslb.cli.init.main import run
 from dnslb.cli.init.named_conf import named_zones
-from dnslb.cli.init.place import Place, at_service
+from dnslb.cli.init.place import Place, at_service, find_place
 from dnslb.cli.init.powerdns import read_powerdns
 from dnslb.cli.init.services import SERVICES, service_of
 from dnslb.cli.init.survey import Site

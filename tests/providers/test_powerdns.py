@@ -195,6 +195,8 @@ async def serve(nursery: trio.Nursery) -> Serve:
             async with stream:
                 request = await stream.receive_some(65_536)
                 right = RECORDS if b"/zones/" in request else ZONES
+                if b"/zones" not in request:
+                    right = b'{"version": "4.7.3"}'
                 await stream.send_all(wrong if request.startswith(method) else answer(200, right))
 
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")

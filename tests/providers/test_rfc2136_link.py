@@ -229,6 +229,15 @@ def wire_id(wire: bytes, other: bytes) -> int:
     return int.from_bytes(wire[:2], "big") - int.from_bytes(other[:2], "big")
 
 
+async def test_unsigned_notauth_is_reported_as_a_rejected_key(peer: Peer) -> None:
+    async def of_powerdns(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
+        await stream.send_all(response(wire, rcode=dns.rcode.NOTAUTH))
+
+    link, peer.behave = peer.link(KEY), of_powerdns
+    with pytest.raises(ProviderRefusal, match="an unknown key or a wrong secret"):
+        await link.ask(ASK)
+
+
 async def test_an_answer_counts_only_with_the_keys_signature(peer: Peer) -> None:
     link, peer.key = peer.link(KEY), KEY
     assert (await link.ask(ASK)).signed_at

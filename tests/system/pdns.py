@@ -14,6 +14,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -34,18 +35,21 @@ def rrset(name: str, rtype: str, *contents: str, ttl: int = 60) -> RRset:
 
 
 class Pdns:
-    """Started by its constructor, ended by `stop`."""
+    """Started by its constructor, ended by `stop`. ``settings``: more lines for pdns.conf."""
 
-    def __init__(self, directory: Path, program: str) -> None:
+    def __init__(self, directory: Path, program: str, *settings: str) -> None:
         directory.mkdir(parents=True, exist_ok=True)
         self.port, web_port = free_port(), free_port()
         self.url = f"http://{HOST}:{web_port}"
-        with sqlite3.connect(directory / "zones") as database:
+        self._database = directory / "zones"
+        with sqlite3.connect(self._database) as database:
             database.executescript(SCHEMA.read_text())
         database.close()
+        more = "\n".join(settings)
         (directory / "pdns.conf").write_text(f"""\
 launch=gsqlite3
 gsqlite3-database={directory}/zones
+gsqlite3-dnssec=yes
 local-address={HOST}
 local-port={self.port}
 socket-dir={directory}
@@ -55,6 +59,10 @@ webserver-address={HOST}
 webserver-port={web_port}
 webserver-loglevel=none
 security-poll-suffix=
+primary=yes
+only-notify=
+zone-metadata-cache-ttl=0
+{more}
 """)
         self._log = directory / "log"
         with self._log.open("wb") as log:
@@ -89,6 +97,15 @@ security-poll-suffix=
         changes = [{**one, "changetype": "REPLACE"} for one in rrsets]
         self.ask("PATCH", f"/{zone}.", {"rrsets": changes})
 
+    def store(self, table: str, zone: str, **columns: object) -> None:
+        """Insert a row for ``zone`` into the database, bypassing the API's validation."""
+        with closing(sqlite3.connect(self._database)) as database, database:
+            database.execute(
+                f"INSERT INTO {table} (domain_id, {', '.join(columns)}) "
+                f"SELECT id{', ?' * len(columns)} FROM domains WHERE name = ?",
+                (*columns.values(), zone),
+            )
+
     def records(self, zone: str) -> dict[tuple[str, str], tuple[int, list[str]]]:
         """By name and type, without the SOA, whose serial rises; the disabled ones begin with #."""
         whole = self.ask("GET", f"/{zone}.")
@@ -119,12 +136,17 @@ security-poll-suffix=
         return True
 
 
-@pytest.fixture(scope="module")
-def pdns_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pdns]:
+def start_pdns(directory: Path, *settings: str) -> Pdns:
+    """Start the first pdns_server on the path, or skip the test."""
     program = shutil.which("pdns_server") or shutil.which("pdns_server", path="/usr/sbin")
     if program is None or not SCHEMA.exists():
         pytest.skip("there is no PowerDNS here (Debian: pdns-backend-sqlite3)")
-    server = Pdns(tmp_path_factory.mktemp("pdns"), program)
+    return Pdns(directory, program, *settings)
+
+
+@pytest.fixture(scope="module")
+def pdns_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pdns]:
+    server = start_pdns(tmp_path_factory.mktemp("pdns"))
     yield server
     server.stop()
 

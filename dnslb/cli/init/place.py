@@ -14,6 +14,7 @@ from typing import NamedTuple
 from dnslb.cli.init.asking import zone_at
 from dnslb.cli.init.kept import KeptZone
 from dnslb.cli.init.machine import Machine
+from dnslb.cli.init.powerdns import DEFAULT_API, PowerDns
 from dnslb.cli.init.reading import FOR_NOW, rehearse
 from dnslb.cli.init.services import Service, service_of
 from dnslb.config.config import Config
@@ -73,7 +74,7 @@ async def find_place(name: str, machine: Machine, chosen: Chosen | None) -> Plac
     for database in machine.databases:
         server = Server(*database.address)
         if zone := await zone_at(server, name):
-            return _in_database(zone, server, takes_updates=database.takes_updates)
+            return _in_database(zone, server, database)
     return await _elsewhere(name, machine)
 
 
@@ -160,13 +161,28 @@ def _load(toml: str) -> Config:
             raise DnslbError("; ".join(one.sentence for one in problems.problems)) from problems
 
 
-def _in_database(zone: str, server: Server, *, takes_updates: bool) -> Place:
-    steps = "" if takes_updates else "set dnsupdate=yes in its pdns.conf, "
-    missing = (
-        f"PowerDNS keeps {zone} in a database, which dnslb changes by signed updates: {steps}make "
-        f"a key as docs/bind.md says, and name it with -provider bind -bind-server {server} "
-        "-bind-key-file FILE"
-    )
+def _in_database(zone: str, server: Server, database: PowerDns) -> Place:
+    """Return a PowerDNS zone with the steps to write it: by the API, unless only updates are on."""
+    if database.takes_updates and not database.has_api:
+        missing = (
+            f"PowerDNS keeps {zone} in a database, which dnslb changes by signed updates: make a "
+            f"key as docs/bind.md says, and name it with -provider bind -bind-server {server} "
+            "-bind-key-file FILE"
+        )
+    else:
+        steps = "" if database.has_api else "set api=yes and api-key in pdns.conf, restart it, "
+        url = ""
+        if database.api_address is None:
+            steps += "put an HTTPS proxy in front of the API, which does not listen on loopback, "
+            url = " -powerdns-url https://HOST"
+        elif database.api_address != DEFAULT_API:
+            host, port = database.api_address
+            url = f" -powerdns-url http://{f'[{host}]' if ':' in host else host}:{port}"
+        missing = (
+            f"PowerDNS keeps {zone} in a database, which dnslb changes through its API "
+            f"(docs/powerdns.md): {steps}write the API key to a file, and run dnslb init again "
+            f"with -provider powerdns -powerdns-key file:FILE{url}"
+        )
     return Place(zone, "PowerDNS on this machine", (server,), missing=missing)
 
 

@@ -1,10 +1,11 @@
-"""Reads the configuration of PowerDNS: zone files, or a database that takes updates."""
+"""Reads the configuration of PowerDNS: zone files, or a database and how to change it."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from ipaddress import ip_address
 from pathlib import Path
 
 from dnslb.cli.init.kept import DNS_PORT, KeptZone, included, local_address, read_text, to_port
@@ -12,6 +13,7 @@ from dnslb.cli.init.named_conf import named_zones
 
 CONFIG_DIRECTORIES = ("/etc/powerdns", "/etc/pdns")
 """Of the packages of Debian and Fedora."""
+DEFAULT_API = ("127.0.0.1", 8081)
 _WITH_PORT = re.compile(r"\[(.*)\](?::(.*))?|([^:]*):([^:]*)")
 _COMMENT = re.compile(r"(?<!\S)#.*")
 
@@ -24,6 +26,9 @@ class PowerDns:
     files: tuple[KeptZone, ...]
     has_database: bool
     takes_updates: bool
+    has_api: bool
+    api_address: tuple[str, int] | None
+    """Where the API listens or would listen on loopback; None if it does not listen there."""
 
 
 def read_powerdns(path: Path) -> PowerDns:
@@ -51,8 +56,28 @@ def read_powerdns(path: Path) -> PowerDns:
             )
             for zone in named_zones(Path(config))
         ]
-    takes_updates = settings.get("dnsupdate", "no").lower() not in ("no", "off", "0", "")
-    return PowerDns(address, tuple(files), bool(backends - {"bind"}), takes_updates)
+    return PowerDns(
+        address,
+        tuple(files),
+        has_database=bool(backends - {"bind"}),
+        takes_updates=_is_on(settings, "dnsupdate"),
+        has_api=_is_on(settings, "api"),
+        api_address=_api_address(settings, str(path)),
+    )
+
+
+def _is_on(settings: dict[str, str], key: str) -> bool:
+    return settings.get(key, "no").lower() not in ("no", "off", "0", "")
+
+
+def _api_address(settings: dict[str, str], place: str) -> tuple[str, int] | None:
+    """Return the loopback address of the web server, if it has one. Raises `DnslbError`."""
+    text = settings.get("webserver-address") or DEFAULT_API[0]
+    if text.startswith("/"):  # a Unix socket
+        return None
+    port = to_port(settings.get("webserver-port") or str(DEFAULT_API[1]), place)
+    host, port = local_address(_listens(text, port, place), port)
+    return (host, port) if ip_address(host).is_loopback else None
 
 
 def _words(text: str) -> list[str]:
@@ -74,7 +99,7 @@ def _read(path: Path, known: dict[str, str] | None = None) -> dict[str, str]:
     for number, key, is_more, value in _lines(read_text(path)):
         settings[key] = f"{settings[key]},{value}" if is_more and settings.get(key) else value
         # Checked here, where the file and the line are known.
-        if key == "local-port" and value:
+        if key in ("local-port", "webserver-port") and value:
             to_port(settings[key], f"{path}:{number}")
         elif key == "local-address":
             _listens(value, DNS_PORT, f"{path}:{number}")

@@ -28,7 +28,7 @@ from dnslb.errors import (
 )
 from dnslb.net.clock import Clock
 from dnslb.net.dns_client import ClosedByServer, MessageStream
-from dnslb.net.dns_wire import BadMessage, Request, Response, Signer, read, sign
+from dnslb.net.dns_wire import BadMessage, NotSigned, Request, Response, Signer, read, sign
 from dnslb.providers.bind.server import (
     NO_UPDATES,
     KeyRefused,
@@ -38,6 +38,7 @@ from dnslb.providers.bind.server import (
     key_refused,
     no_trust,
     unreachable,
+    unsigned_notauth,
 )
 
 CONNECT_S_MAX = 3.0
@@ -296,6 +297,8 @@ class ServerLink:
         except BadMessage as e:
             if (refused := key_refused(self.server, e)) is not None:
                 raise refused from e
+            if isinstance(e, NotSigned) and wire[3] & 15 == dns.rcode.NOTAUTH:
+                raise unsigned_notauth(self.server) from e
             raise BadMessage(_with_rcode(str(e), wire)) from e
         if answer.signed_at is not None:
             self.clock_skew_s = answer.signed_at - self._clock.now().wall

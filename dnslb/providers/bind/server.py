@@ -282,6 +282,16 @@ def key_refused(server: Server, error: Exception) -> ProviderError | None:
     return None
 
 
+def unsigned_notauth(server: Server) -> KeyRefused:
+    """Return the error for an unsigned NOTAUTH, which is how PowerDNS rejects a signature."""
+    origin = f" from {server.key.origin}" if server.key and server.key.origin else ""
+    return KeyRefused(
+        f"The server {server} responded to {server.key_words}{origin} with an unsigned NOTAUTH, as "
+        "PowerDNS does for an unknown key or a wrong secret: compare the key's name, algorithm and "
+        "secret with the server's ('pdnsutil list-tsig-keys'), and check that it serves the zone."
+    )
+
+
 def no_trust(server: Server, why: str) -> ProviderTemporary:
     """For an answer that may be anybody's."""
     return ProviderTemporary(
