@@ -49,13 +49,15 @@ class Workers:
     def __init__(self) -> None:
         self.rested: list[FencingToken] = []
         self.busy_s = 0.0
+        self.barred: FencingToken | None = None
 
     async def rest(self, token: FencingToken) -> None:
+        self.barred = token
         await trio.sleep(self.busy_s)
         self.rested.append(token)
 
     def resume(self, token: FencingToken) -> None:
-        raise AssertionError("nobody takes it back")
+        self.barred = None
 
 
 class Board:

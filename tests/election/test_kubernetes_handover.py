@@ -1,8 +1,11 @@
 """A Lease that is released to a successor can be taken at once, but only by that successor."""
 
 import pytest
+import trio
 
+from dnslb.errors import CommandRefused
 from tests.build.kubernetes import LeaseContest, Wait, micro_time
+from tests.election.kubernetes_stage import holding, wait_holder
 from tests.election.kubernetes_steps import (
     TIMING,
     WALL,
@@ -14,6 +17,7 @@ from tests.election.kubernetes_steps import (
     held,
     write,
 )
+from tests.election.kubernetes_twin import MemoryServer
 
 
 def test_only_the_successor_takes_a_lease_that_was_handed_over():
@@ -52,3 +56,14 @@ def test_lease_that_merely_names_us_is_waited_for(spec):
     one.found(foreign(), at(0))
     one.see(foreign(2, holderIdentity="a_1", **spec), at(1))
     assert one.next_call(at(1)) == Wait(1016.0)
+
+
+async def test_holder_writes_again_after_the_lease_lapsed_during_a_handover(autojump_clock):
+    async with holding(MemoryServer()) as a:
+        a.door.is_cut_off, a.workers.busy_s = True, 3.0
+        await trio.sleep(8)
+        with pytest.raises(CommandRefused, match="lost in the meantime"):
+            await a.elector.hand_over("b_n1")
+        a.door.is_cut_off = False
+        await wait_holder(a, within_s=10)
+        assert a.lease.token != a.workers.barred

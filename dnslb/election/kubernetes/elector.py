@@ -388,6 +388,9 @@ class KubernetesElector:
         if lease is not None:
             await self._context.workers.rest(lease.token)
         if lease is None or self._published is None or self._published.token != lease.token:
+            if lease is not None:
+                # A late renewal continues the same term, with the same token.
+                self._context.workers.resume(lease.token)
             raise CommandRefused("the Lease was lost in the meantime")
         contest.give_up(self._clock.now().boot + contest.timing.duration_s, successor)
         self._publish_lease()

@@ -179,9 +179,9 @@ class RaftElector:
         if member.configuration.voters == {member.id}:
             raise CommandRefused(f"{member.id} is the only voter: there is nobody to take over.")
         term, lease = member.term, self._published
-        if lease is not None:
-            await self._workers.rest(lease.token)
         try:
+            if lease is not None:
+                await self._workers.rest(lease.token)
             successor = await self._ask_successor(target, term)
         except BaseException:
             if self._leads(term):

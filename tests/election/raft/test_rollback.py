@@ -94,6 +94,17 @@ async def test_what_cannot_be_seen_to_be_taken_back_is_not_called_so(
         assert suffrages(a)["c"] == "nonvoter"
 
 
+async def test_handover_that_is_cancelled_while_writes_drain_lets_them_resume(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
+    async with raft_cluster(tmp_path, "b") as (_, a):
+        assert a.lease is not None
+        a.works = 2.0
+        with trio.move_on_after(0.5):
+            await a.member.elector.hand_over("b")
+        assert a.rested == [f"resume {a.lease.term}"]
+
+
 async def test_a_hand_over_that_is_cut_off_leaves_the_lease_and_the_workers(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
