@@ -45,6 +45,8 @@ class HandoverPolicy:
         self._recoveries: deque[float] = deque(maxlen=2 * (SUCCESSES_MAX - SUCCESSES_MIN))
         self._handovers = 0
         self._last_handover_mono = -math.inf
+        self._tried_mono: dict[str, float] = {}
+        """When this member last tried to hand over to each other one."""
 
     def record_failure(self, provider: str, round_began_mono: float) -> None:
         """Record a round in which no call to the provider succeeded."""
@@ -57,9 +59,16 @@ class HandoverPolicy:
 
     def record_handover(self, earlier: int, mono: float) -> None:
         """Start the back-off after a hand-over from or to this member that followed ``earlier``
-        recent ones. A failed attempt counts, too."""
+        recent ones."""
         self._handovers = max(earlier, self.handovers(mono)) + 1
         self._last_handover_mono = mono
+
+    def record_attempt(self, member: str, mono: float) -> None:
+        """Record that a hand-over to ``member`` begins. The back-off applies even if it fails."""
+        self.record_handover(0, mono)
+        # Older entries go, since a replica has a new identity after each restart.
+        recent = {one: at for one, at in self._tried_mono.items() if mono - at < _CALM_S}
+        self._tried_mono = recent | {member: mono}
 
     def handovers(self, mono: float) -> int:
         """Return the number of hand-overs since the last long calm."""
@@ -82,15 +91,19 @@ class HandoverPolicy:
     def successor(
         self, is_limited: Mapping[str, bool], replies: Mapping[str, ProbeReply], mono: float
     ) -> str | None:
-        """Return the member to hand over to, or None. Of several that qualify, the one that
-        reaches the most providers wins. ``is_limited``: whether each provider has a rate limit."""
+        """Return the member to hand over to, or None.
+
+        Of several that qualify, the one that reaches the most providers wins. Equals take turns, so
+        that one which cannot take over does not block the others. ``is_limited``: whether each
+        provider has a rate limit; one that is missing was removed during the round."""
         if self.is_backing_off(mono):
             return None
-        lost, needed = self.lost(mono), self.successes_needed(mono)
+        lost, needed = self.lost(mono) & is_limited.keys(), self.successes_needed(mono)
         gains = {
             member: sum(reply.successes.get(one, 0) >= needed - is_limited[one] for one in lost)
             for member, reply in sorted(replies.items())
             if all(one in lost or reply.successes.get(one) for one in is_limited)
         }
-        best = max(gains, key=gains.__getitem__, default=None)
+        tried = self._tried_mono
+        best = max(gains, key=lambda one: (gains[one], -tried.get(one, -math.inf)), default=None)
         return best if best is not None and gains[best] else None

@@ -16,3 +16,4 @@ from dnslb.election.state_codec import Saved, from_bytes, to_bytes
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.store_watch import StoreWatch
 from dnslb.election.surroundings import Surroundings
+from dnslb.model.handover import ProbeRequest, ProbeTarget

@@ -81,9 +81,12 @@ class Member:
             ),
             digest="other" if name in world.misconfigured else "same",
         )
+        self.publications = {
+            n: Publication(p, p, is_watched=world.is_watched) for n, p in self.providers.items()
+        }
         context = HandoverContext(
             name,
-            {n: Publication(p, p, is_watched=world.is_watched) for n, p in self.providers.items()},
+            self.publications,
             lambda: self.settings,
             self.changes.values,
             leads=lambda: world.leader == name,
@@ -112,7 +115,7 @@ class Member:
     async def hand_over(self, member):
         await trio.sleep(TRANSFER_S if self.changes else 0.01)
         self.world.attempts += 1
-        if self.world.transfers_fail:
+        if member in self.world.unfit:
             raise CommandRefused("it did not catch up")
         self.world.leader = member
         self.world.handovers.append((trio.current_time(), member))
@@ -169,7 +172,8 @@ class World:
     call_s: float = 0.01
     old: tuple = ()
     misconfigured: tuple = ()
-    transfers_fail: bool = False
+    unfit: tuple = ()
+    """Members to which a hand-over fails."""
     leader: str = "m1"
     attempts: int = 0
     handovers: list = field(default_factory=list)

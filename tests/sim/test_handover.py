@@ -8,20 +8,23 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.election import HandoverPolicy
+from tests.build.election import HandoverPolicy, ProbeRequest, ProbeTarget
 from tests.build.model import CallLimits, RateLimit
-from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, World
+from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, Member, World
 
 FAULT_AT = 20.0
 AUTODNS = CallLimits((RateLimit(3, 1.0),))
 
 
-def simulate(world, seconds, *, failures_every_s=None, fault_at=FAULT_AT):
-    """Run ``world``. An endpoint fails at ``fault_at``, and then at the given interval."""
+def simulate(world, seconds, *, failures_every_s=None, fault_at=FAULT_AT, meanwhile=None):
+    """Run ``world``, and the task ``meanwhile``. An endpoint fails at ``fault_at``, and then at the
+    given interval."""
 
     async def main():
         async with trio.open_nursery() as nursery:
             world.start(nursery)
+            if meanwhile is not None:
+                nursery.start_soon(meanwhile)
             nursery.cancel_scope.deadline = fault_at + seconds
             await trio.sleep(fault_at)
             while True:
@@ -189,12 +192,58 @@ def test_fault_that_follows_the_leader_backs_off_across_members():
 
 
 def test_failed_handover_is_logged_and_backs_off():
-    world = simulate(World(cut(DOWN, "m1"), transfers_fail=True), 200)
+    world = simulate(World(cut(DOWN, "m1"), unfit=("m2", "m3")), 200)
     assert world.attempts == 3
     assert world.notes[0] == (
         "m1 failed to hand over the leadership (it did not catch up), and it cannot reach the DNS "
         "provider: no route to host"
     )
+
+
+def test_failed_handover_is_retried_with_another_member():
+    assert successors(simulate(World(cut(DOWN, "m1"), unfit=("m2",)), 60)) == ["m3"]
+
+
+@pytest.mark.parametrize("removed_at", [32.0, 34.0])
+def test_leader_survives_a_reload_that_removes_an_unreachable_provider(removed_at):
+    world = World(cut(DOWN, "m1", "m2", "m3"), providers=("a", "b"))
+
+    async def reload():
+        await trio.sleep(removed_at)
+        del world.members["m1"].publications["a"]
+
+    assert not simulate(world, 60, meanwhile=reload).handovers
+
+
+def test_leader_does_not_spin_when_the_other_members_are_removed_during_an_outage(monkeypatch):
+    world, passes = World(cut(DOWN, "m1", "m2", "m3")), itertools.count()
+
+    def others(member):
+        assert next(passes) < 1000, "the leader loops without sleeping"
+        return 2 if trio.current_time() < FAULT_AT + 7 else 0
+
+    monkeypatch.setattr(Member, "others", property(others))
+    assert not simulate(world, 60).handovers
+
+
+async def test_member_that_stops_while_it_probes_still_replies(autojump_clock):
+    world = World(providers=("a", "b"), call_s=0.5)
+    targets = {"a": ProbeTarget("www.a.org", failing_s=10.0), "b": ProbeTarget("www.b.org")}
+    request = ProbeRequest("same", targets)
+    async with trio.open_nursery() as running:
+        await running.start(run_until, world, 2.2)
+        follower = world.members["m2"].handover.follower
+        await trio.sleep(0.5)
+        await follower.answer(request)
+        await trio.sleep_until(2.0)
+        assert (await follower.answer(request)).successes == {"a": 1, "b": 1}
+
+
+async def run_until(world, deadline, task_status):
+    async with trio.open_nursery() as nursery:
+        world.start(nursery)
+        nursery.cancel_scope.deadline = deadline
+        task_status.started()
 
 
 def test_probes_of_all_members_stay_within_a_tenth_of_the_rate_limit():

@@ -57,12 +57,17 @@ class Handover:
 
     async def run(self) -> None:
         """Run until cancelled."""
-        async with trio.open_nursery() as self._probes.nursery:
-            while True:
-                earlier = await self.follower.run()
-                if earlier is not None:
-                    self._policy.record_handover(earlier, mono_s())
-                await self._lead()
+        async with trio.open_nursery() as nursery:
+            self._probes.nursery = nursery
+            try:
+                while True:
+                    earlier = await self.follower.run()
+                    if earlier is not None:
+                        self._policy.record_handover(earlier, mono_s())
+                    await self._lead()
+            finally:
+                # Another task may still be answering a request, and must start no more probes.
+                nursery.cancel_scope.cancel()
 
     def observe(self, event: Event) -> None:
         """Learn from the result of a call that the controller asked for."""
@@ -100,7 +105,9 @@ class Handover:
         self._replies = {}
         self._policy.outages.clear()
         while self._context.leads():
-            if self._successors.others and (providers := self._due_providers()):
+            if not self._successors.others:
+                self._policy.outages.clear()
+            elif providers := self._due_providers():
                 await self._round(providers)
             await trio.sleep(self._pause_s())
 
@@ -197,7 +204,7 @@ class Handover:
         lost = self._probes.of(sorted(self._policy.lost(mono_s())))
         errors = {provider: probe.error or "no response" for provider, probe in lost.items()}
         instance, why = self._context.instance_id, unreachable(errors)
-        self._policy.record_handover(0, mono_s())
+        self._policy.record_attempt(member, mono_s())
         try:
             successor = await self._successors.hand_over(member)
         except CommandRefused as refused:

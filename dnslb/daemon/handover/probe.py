@@ -55,6 +55,8 @@ class ProviderProbe:
         """Start a probe unless one is running, or the provider must not be called yet.
         ``overlap``: start one beside those that hang."""
         now, cost = mono_s(), Cost(max(target.calls, 1))
+        if self._nursery.cancel_scope.cancel_called:
+            return
         if self._running.value >= (_AT_ONCE_MAX if overlap else 1):
             return
         if now < max(self._not_before_mono, self._budget.ready_mono(cost)):
