@@ -12,7 +12,16 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.alert_log import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges, AlertLog
+from tests.build.alert_log import (
+    BURST,
+    INFO_S,
+    STABLE_S,
+    AlertChange,
+    AlertChanges,
+    AlertLog,
+    AttentionList,
+    ChangeHistory,
+)
 from tests.build.daemon import EventLog, set_up_logging
 from tests.build.decide import Controller, SettingsChanged
 from tests.build.model import (
@@ -133,6 +142,18 @@ def test_mass_failure_is_rate_limited_and_delays_no_other_kind_or_severity() -> 
     later = [bench.show(*flood, after_s=1) for _ in range(100 - BURST)]
     subjects = [line["fields"].get("subject") for lines in later for line in lines]
     assert [one for one in subjects if one] == [f"zone{n}" for n in range(BURST, 100)]
+
+
+def test_active_alert_is_not_resolved_when_more_than_100_change_their_order() -> None:
+    # Held changes move to the end of their list whenever their zone is planned again.
+    held = [alert("critical", "held-withdrawal", f"c{n}") for n in range(150)]
+    bench, alerts, history = Bench(), AttentionList(), ChangeHistory(lambda *_: None)
+    lines = []
+    for rows in (held, held[10:] + held[:10]):
+        listed = alerts.update(rows, history, Settings(), Now(0, 0, 0), waits_for_agents=False)
+        lines += bench.show(*listed, after_s=1)
+    assert lines
+    assert [line for line in lines if line["fields"].get("state") == "resolved"] == []
 
 
 @pytest.mark.parametrize("seed", range(5))

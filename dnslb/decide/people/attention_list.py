@@ -5,7 +5,7 @@ Decides nothing. The rows of thousands of names and zones are made anew only whe
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from itertools import chain, islice
 
 from dnslb.decide.people import attention, readiness
@@ -100,7 +100,7 @@ class AttentionList:
             others.append(attention.of_disputes(disputed))
         if settings.providers:
             others += self._of_questions(history, settings)
-        rows = [*names, *visitors, *self._zones.listed(), *_capped(others)]
+        rows = [*names, *visitors, *self._zones.listed(), *_capped(others, self._since)]
         # Made anew only when something changed: thousands of changes may be held for hours.
         basis = (self._deaths.revision, history.revision, settings.guard, rows)
         if basis != self._outages_basis:
@@ -166,13 +166,18 @@ class _RowBook:
         return listed
 
 
-def _capped(rows: Iterable[Attention]) -> list[Attention]:
-    """Of each kind at most `_KIND_MAX` by name, the rest as a number."""
+def _capped(rows: Iterable[Attention], shown: Container[tuple[str, str]]) -> list[Attention]:
+    """Return at most `_KIND_MAX` rows of each kind, and one that counts the rest.
+
+    ``shown``: kind and subject of the rows listed last time. They keep their places, because an
+    alert that leaves the list is logged as resolved."""
     kinds: dict[str, list[Attention]] = {}
     for row in rows:
         kinds.setdefault(row.kind, []).append(row)
     listed: list[Attention] = []
     for alike in kinds.values():
+        if len(alike) > _KIND_MAX:
+            alike.sort(key=lambda row: (row.kind, row.subject) not in shown)
         listed += alike[:_KIND_MAX]
         if len(alike) > _KIND_MAX:
             listed.append(attention.of_more(alike[-1], len(alike) - _KIND_MAX))
