@@ -40,6 +40,14 @@ async def test_wildcard_is_not_taken_for_records_of_a_name(named: StartNamed) ->
     assert dict(reading.cnames) == {}
 
 
+async def test_looping_wildcard_does_not_fail_the_reading(named: StartNamed) -> None:
+    records = "www A 192.0.2.1\n*.sub CNAME gone.sub\nmail.sub MX 10 www\n"
+    provider = provider_of(named(NamedZone(ZONE, records)))
+    reading = await provider.read(ZONE, frozenset({WWW, f"mail.sub.{ZONE}"}))
+    await provider.aclose()
+    assert (set(reading.rrsets), reading.wildcards) == ({RRsetKey(WWW, "A")}, {})
+
+
 async def test_wildcard_itself_can_be_read(named: StartNamed) -> None:
     provider = provider_of(named(NamedZone(ZONE, RECORDS)))
     reading = await provider.read(ZONE, frozenset({f"*.{ZONE}"}))

@@ -69,10 +69,13 @@ class WildcardFinder:
         for start in range(0, len(questions), AT_ONCE):
             part = questions[start : start + AT_ONCE]
             responses = await self._link.ask_all([partial(query, *one) for one in part])
-            for (name, _), response in zip(part, responses, strict=True):
-                if response.rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
-                    raise query_error(self._link.server, self._zone, response.rcode)
+            for (name, asked), response in zip(part, responses, strict=True):
                 codes = (one.rtype for one in response.answer if one.owner == name_wire(name))
                 rtypes = {dns.rdatatype.RdataType.to_text(code) for code in codes}
+                # A CNAME loop gives SERVFAIL, and a server may refuse ANY. Neither is a reason to
+                # fail the reading, on which the other names depend.
+                is_usable = response.rcode in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN)
+                if not (is_usable or asked == "ANY" or "CNAME" in rtypes):
+                    raise query_error(self._link.server, self._zone, response.rcode)
                 found.append(rtypes - SIGNING_TYPES)
         return found
