@@ -260,7 +260,12 @@ class Writer:
             repairs = {key.name for key in paced} - urgent
         admitted = self._zones.pacing.admit(zone.name, changes, repairs, now.mono)
         if changes and not admitted:
-            zone.blocked = WAITS_FOR_BUDGET
+            # The quarantine may have passed over an urgent change in favour of these repairs.
+            skipped = {key.name for key in plan.repairs}
+            skipped -= {c.key.name for c in plan.changes if c.key not in plan.repairs}
+            admitted = zone.quarantine.select(plan.changes, now, skipped)
+            admitted = [change for change in admitted if change.key not in plan.repairs]
+            zone.blocked = None if admitted else WAITS_FOR_BUDGET
         return admitted
 
     def _look_at_configuration(self, lease: Lease | None, now: Now) -> None:

@@ -80,14 +80,15 @@ class RoutineBudget:
         """Return the budget of one of ``followers`` instances that may probe the service."""
         return cls(limits, PROBE_SHARE / max(followers, 1))
 
-    def ready_mono(self, cost: Cost) -> float:
+    def ready_mono(self, cost: Cost, reserve: float = 0.0) -> float:
         """Return the instant from which ``cost`` may be spent.
 
-        What is larger than a burst waits until the budget has been idle for the excess.
+        ``reserve`` is the part of a burst that must be left afterwards. What is larger than the
+        rest waits until the budget has been idle for the excess.
         """
         return max(
             (
-                bucket.full_mono + (tokens - bucket.burst) * bucket.token_s
+                bucket.full_mono + (tokens - bucket.burst * (1 - reserve)) * bucket.token_s
                 for bucket in self._buckets
                 if (tokens := bucket.tokens(cost))
             ),

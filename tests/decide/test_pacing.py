@@ -92,3 +92,15 @@ def test_emptied_name_is_restored_ahead_of_waiting_comparisons() -> None:
     world.feed(ZonesTouched((ZONES[-1],)))
     world.wait(8)
     assert world.dns(LAST) == (C, D)
+
+
+def test_comparisons_leave_room_to_restore_a_name_under_a_daily_limit() -> None:
+    daily = Capabilities(call_limits=CallLimits((RateLimit(500, 86_400.0),)))
+    world = Metered(settings(balancer(LAST, C, D), capabilities=daily), ZONES)
+    world.start().vote_all("up")
+    world.wait(3600)
+    for _ in range(3):
+        world.publish(LAST)
+        world.feed(ZonesTouched((ZONES[-1],)))
+        world.wait(8)
+        assert world.dns(LAST) == (C, D)

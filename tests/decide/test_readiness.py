@@ -9,9 +9,11 @@ import pytest
 from tests.build.decide import LeaseChanged, SettingsChanged, WriteEnded
 from tests.build.model import (
     Blocker,
+    CallLimits,
     Capabilities,
     Failure,
     Plan,
+    RateLimit,
     RRsetKey,
     WriteOutcome,
     ZoneReading,
@@ -164,6 +166,19 @@ def test_outdated_blocker_does_not_prevent_a_failover() -> None:
     world.wait(3)
     assert world.not_failed_over() == []
     assert world.attempts == 2
+
+
+def test_repair_that_waits_for_the_budget_does_not_delay_a_withdrawal() -> None:
+    limits = CallLimits((RateLimit(20, 3600.0, writes_only=True),))
+    world = started({NAMES[1]: INCLUDED}, capabilities=Capabilities(call_limits=limits))
+    world.refuses = False
+    for _ in range(2):
+        world.publish(NAMES[0], *pair(0), ttl=9)
+        world.command("sync")
+    assert len(world.applied) == 1
+    world.vote_all({pair(1)[0]: "down"})
+    world.wait(3)
+    assert world.dns(NAMES[1]) == (pair(1)[1],)
 
 
 @pytest.mark.parametrize(("kind", "severity"), [("refused", "critical"), ("temporary", "warning")])

@@ -21,6 +21,9 @@ from dnslb.model.settings import Settings
 
 WAITS_FOR_BUDGET = "drift repair is waiting, to stay within half of the provider's rate limit"
 _GRANT_S = 10.0
+_SCAN_RESERVE = 0.5
+"""The part of a burst that periodic comparisons leave unused. Without it, the read that finds an
+emptied name would wait for minutes under a daily limit."""
 _SEARCH_SHARE = 0.25
 """Of the budget, for repeated searches for zones that the provider does not have."""
 
@@ -56,15 +59,18 @@ class _Account:
                 return zone, kind, cost
         return None
 
+    def _ready_mono(self, kind: Routine, cost: Cost) -> float:
+        return self.budget.ready_mono(cost, _SCAN_RESERVE if kind is Routine.SCAN else 0.0)
+
     @property
     def due_mono(self) -> float:
         first = self._first()
-        return math.inf if first is None else self.budget.ready_mono(first[2])
+        return math.inf if first is None else self._ready_mono(*first[1:])
 
     def serve(self, mono: float) -> list[str]:
         """Give all grants that the budget allows now, and return their zones."""
         served = []
-        while (first := self._first()) and self.budget.ready_mono(first[2]) <= mono:
+        while (first := self._first()) and self._ready_mono(*first[1:]) <= mono:
             zone, kind, cost = first
             del self.queues[kind][zone]
             self._grant(zone, kind, cost, mono)
@@ -81,7 +87,7 @@ class _Account:
         if grant is not None and mono <= grant.until_mono:
             return grant.cost
         self.queues[kind][zone] = cost
-        if self._first() != (zone, kind, cost) or self.budget.ready_mono(cost) > mono:
+        if self._first() != (zone, kind, cost) or self._ready_mono(kind, cost) > mono:
             return None
         del self.queues[kind][zone]
         self._grant(zone, kind, cost, mono)

@@ -134,11 +134,17 @@ class Quarantine:
         found = (self._blockers.get(change.key) for change in changes)
         return {one for one in found if one is not None and one not in self._disproved}
 
-    def select(self, changes: Sequence[Change], now: Now) -> list[Change]:
-        """Which of these go out now: all that are not set aside; else one that may be tried again,
-        alone."""
+    def select(
+        self, changes: Sequence[Change], now: Now, skipped: Collection[str] = ()
+    ) -> list[Change]:
+        """Return the changes that go out now: all that are not set aside, or else a single retry.
+
+        Changes at the ``skipped`` names are not chosen, but keep their back-off.
+        """
         units = _units(changes)
         self.keep(units)
+        if skipped:
+            units = {unit: some for unit, some in units.items() if unit.name not in skipped}
         blocked = {u for u in units if self._blockers_of(units[u])} if self._blockers else set()
         sound = sorted(unit for unit in units.keys() - blocked if unit not in self._refused)
         if self._is_split:
@@ -150,6 +156,7 @@ class Quarantine:
             # Among thousands of additions the search takes a dozen writes.
             sound = [u for u in sound if any(change.withdrawn for change in units[u])] or sound
         due = [u for u, refused in self._refused.items() if refused.not_before_mono <= now.mono]
+        due = [unit for unit in due if unit in units]
         if now.mono < self._blocked_until_mono:
             due = [unit for unit in due if unit not in blocked]
         else:
