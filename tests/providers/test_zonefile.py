@@ -835,6 +835,28 @@ async def test_change_by_somebody_else_is_noticed_once(
         nursery.cancel_scope.cancel()
 
 
+async def test_change_is_reported_although_a_zone_lookup_saw_it_first(
+    file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The leader of a cluster probes the provider with such lookups every few seconds."""
+    monkeypatch.setattr(disk_module, "LOOK_S", 0.01)
+    provider, news = provider_of(file), News()
+    await provider.read(ZONE, NAMES)
+    file.write_text(TEXT.replace("192.0.2.99", "192.0.2.198"))
+    os.utime(file, (1, 1))
+    assert await provider.find_zone(KEY.name) == ZONE
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(provider.watch, news)
+        await until(lambda: news.looks >= 6)
+        assert news.told == [ZONE]
+        await provider.read(ZONE, NAMES)
+        await write(provider)
+        end = news.looks + 6
+        await until(lambda: news.looks >= end)
+        assert news.told == [ZONE]
+        nursery.cancel_scope.cancel()
+
+
 async def test_the_name_servers_are_read_from_the_zone_files(file: Path) -> None:
     file.write_text(TEXT + "@ NS ns.example.net.\n NS ns.elsewhere.test.\nns1 A 10.0.0.1\n")
     file.with_name("example.net.zone").write_text(TEXT + "ns AAAA fd00::1\nns A 10.0.0.2\n")

@@ -154,6 +154,8 @@ class ZoneFileProvider:
         self._swept: set[Path] = set()
         self._replacing: set[str] = set()
         self._unreadable: set[str] = set()
+        # Zones whose changed file only a lookup has loaded, so that the watch must still report it.
+        self._unread: set[str] = set()
         # Reading needs the processor, and few threads leave the event loop its share. Writing
         # waits for the disk, which syncs many files at once as quickly as one; but with hundreds
         # of threads the event loop would wait too long for its turn.
@@ -278,7 +280,7 @@ class ZoneFileProvider:
         """Notices changes of the files by others, until cancelled."""
         self._news = news
         async with trio.open_nursery() as nursery:
-            files = FileWatch(self._in_thread, self._file_signatures, self._clock)
+            files = FileWatch(self._in_thread, self._watched_signatures, self._clock)
             nursery.start_soon(files.run, news)
             while True:
                 await trio.sleep(CATCH_UP_S)
@@ -331,6 +333,8 @@ class ZoneFileProvider:
             return None
         known = self._known.get(zone)
         if known is None or not known.snapshot.looks_the_same():
+            if known is not None:
+                self._unread.add(zone)
             # With this name, since most zones are read for one only, and next.
             known = self._load(zone, frozenset({name}), wall)
         if cut := cut_above(known.text, name):
@@ -437,6 +441,11 @@ class ZoneFileProvider:
         then = (known.snapshot.signature, *(file.signature for file in known.included))
         return (disk.signature_of(self._path(zone)), *included), then
 
+    def _watched_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
+        """Return the signatures for the watch, to which a file is changed until it is read."""
+        now, then = self._file_signatures(zone)
+        return now, None if now and zone in self._unread else then
+
     async def _look(self, zones: Sequence[str]) -> dict[str, FileVersion]:
         def look() -> dict[str, FileVersion]:
             found = ((zone, self._version(zone)) for zone in zones)
@@ -456,6 +465,7 @@ class ZoneFileProvider:
         return FileVersion(path, known.directory, serial_of(known.text), size, now)
 
     def _read(self, zone: str, names: frozenset[str], wall: float) -> ZoneReading:
+        self._unread.discard(zone)
         known = self._load(zone, names, wall, parsed=True)
         editor = Editor(known.text, names, str(self._path(zone)))
         return ZoneReading(
