@@ -11,9 +11,9 @@ import trio
 from dnslb.model.commands import EXEC
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
 from dnslb.model.visits import Seen, learn, next_step, questions, seen_by, told
-from dnslb.sources.prober import http, tcp
-from dnslb.sources.prober.searcher import Searcher
-from dnslb.sources.prober.tcp import CheckResult
+from dnslb.sources.prober.checks import http, tcp
+from dnslb.sources.prober.checks.regex_client import Searcher
+from dnslb.sources.prober.result import CheckResult, timed_out
 
 ENDPOINTS_MAX = 2_000
 AT_ONCE_MAX = 100
@@ -130,7 +130,7 @@ async def _try(
         if monitor.protocol == "tcp":
             return await tcp.check_tcp(monitor)
         return await http.check(monitor, trust, names, keeper)
-    return tcp.timed_out(monitor.timeout_s)
+    return timed_out(monitor.timeout_s)
 
 
 def _judge(

@@ -1,8 +1,10 @@
 """What tests use of `prober`."""
 
-from dnslb.sources.prober import advice, command, farewells, held, http, tcp
+from dnslb.sources.prober import farewells, held
 from dnslb.sources.prober.checker import Checker, check
-from dnslb.sources.prober.exchange import NOT_HTTP
+from dnslb.sources.prober.checks import exec as exec_check, http, http_diagnosis, tcp
+from dnslb.sources.prober.checks.http import Trust, first_target, server_name
+from dnslb.sources.prober.checks.http_codec import NOT_HTTP
 from dnslb.sources.prober.held import (
     CLOSINGS_MAX,
     DROPPED_MAX,
@@ -12,7 +14,6 @@ from dnslb.sources.prober.held import (
     TRIAL_S,
     HeldConnections,
 )
-from dnslb.sources.prober.http import Trust, first_target, server_name
 from dnslb.sources.prober.pace import AT_ONCE_MIN, Pace, Place
 from dnslb.sources.prober.probe import (
     APART_S,
@@ -31,6 +32,18 @@ from dnslb.sources.prober.probe import (
     phase,
 )
 from dnslb.sources.prober.prober import KEEP_ALIVE_S, NEWS_RATE, Prober, default_concurrency
+from dnslb.sources.prober.result import (
+    AGAIN,
+    NOTHING_ASKED,
+    SUCCESS,
+    CheckFailed,
+    CheckResult,
+    RunningCheck,
+    failed_at_once,
+    failed_later,
+    not_checked,
+    timed_out,
+)
 from dnslb.sources.prober.schedule import (
     BATCH_MAX,
     COSTLY_MAX,
@@ -42,16 +55,4 @@ from dnslb.sources.prober.schedule import (
     Lateness,
     ProberCounts,
     Schedule,
-)
-from dnslb.sources.prober.tcp import (
-    AGAIN,
-    NOTHING_ASKED,
-    SUCCESS,
-    CheckFailed,
-    CheckResult,
-    RunningCheck,
-    failed_at_once,
-    failed_later,
-    not_checked,
-    timed_out,
 )

@@ -12,7 +12,7 @@ import trustme
 
 from tests.build.model import DOWN, HttpOptions, Monitor, MonitorList, Report, Sourced
 from tests.build.net import TlsFiles, Watchable
-from tests.build.prober import NOT_HTTP, Prober, Trust, advice, http
+from tests.build.prober import NOT_HTTP, Prober, Trust, http, http_diagnosis
 from tests.patience import PATIENCE_S
 from tests.sources import endpoints
 
@@ -47,7 +47,7 @@ async def explained(monitor: Monitor, trust: Trust | None = None, **options: boo
     lived = {"has_lived": False, **options}
     with trio.fail_after(PATIENCE_S):
         why = (await http.check(monitor, trust, NAMES)).message
-        return why + await advice.explain(monitor, NAMES, trust or Trust(), why, **lived)
+        return why + await http_diagnosis.explain(monitor, NAMES, trust or Trust(), why, **lived)
 
 
 @pytest.mark.parametrize(

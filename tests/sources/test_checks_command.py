@@ -12,7 +12,7 @@ import trio
 from dnslb.errors import InvalidValue
 from tests.build.model import Endpoint, Monitor
 from tests.build.net import Clock
-from tests.build.prober import check, command
+from tests.build.prober import check, exec_check
 from tests.build.receiver import read_monitors
 from tests.sources import both_ways
 from tests.sources.statuses import HTTP, wire
@@ -58,7 +58,7 @@ async def test_more_exit_codes_can_mean_dead(plugin: Path) -> None:
 
 
 async def test_a_command_that_is_not_there_proves_nothing(tmp_path: Path) -> None:
-    result = await command.check(monitor(f"exec://192.0.2.1{tmp_path}/none"))
+    result = await exec_check.check(monitor(f"exec://192.0.2.1{tmp_path}/none"))
     assert result.healthy is None
     assert "none cannot be started: No such file or directory" in result.message
 
@@ -71,18 +71,18 @@ async def test_it_ends_with_its_time_out() -> None:
 async def test_only_some_run_at_once(plugin: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     running = most = 0
 
-    async def run(_: Monitor) -> command.CheckResult:
+    async def run(_: Monitor) -> exec_check.CheckResult:
         nonlocal running, most
         running += 1
         most = max(most, running)
         await trio.lowlevel.checkpoint()
         running -= 1
-        return command.CheckResult(True, "success")
+        return exec_check.CheckResult(True, "success")
 
-    monkeypatch.setattr(command, "check", run)
-    many = [monitor(f"exec://192.0.2.1{plugin} {n}") for n in range(3 * command.AT_ONCE_MAX)]
+    monkeypatch.setattr(exec_check, "check", run)
+    many = [monitor(f"exec://192.0.2.1{plugin} {n}") for n in range(3 * exec_check.AT_ONCE_MAX)]
     assert len(await both_ways.check_all(many)) == len(many)
-    assert most == command.AT_ONCE_MAX
+    assert most == exec_check.AT_ONCE_MAX
 
 
 def test_how_a_command_is_called() -> None:

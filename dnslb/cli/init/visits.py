@@ -22,8 +22,9 @@ from dnslb.model.visits import (
     seen_by,
     to_visit,
 )
-from dnslb.sources.prober.http import Trust, ask, check, first_target, server_name
-from dnslb.sources.prober.tcp import CheckFailed, check_tcp, timed_out
+from dnslb.sources.prober.checks.http import Trust, ask, check, first_target, server_name
+from dnslb.sources.prober.checks.tcp import check_tcp
+from dnslb.sources.prober.result import CheckFailed, timed_out
 
 AT_ONCE_MAX = 200
 PORT_S_MAX = 3.0

@@ -19,13 +19,13 @@ import trio
 from dnslb.errors import LocalError
 from dnslb.model.loadbalancer import Monitor
 from dnslb.net.clock import Clock, mono_s
-from dnslb.sources.prober import advice, command, http, tcp
-from dnslb.sources.prober.exchange import Exchange
+from dnslb.sources.prober.checks import exec as exec_check, http, http_diagnosis, tcp
+from dnslb.sources.prober.checks.http import RequestTarget, Trust
+from dnslb.sources.prober.checks.http_codec import Exchange
+from dnslb.sources.prober.checks.regex_client import Searcher
 from dnslb.sources.prober.held import HeldConnections, Place, Visit
-from dnslb.sources.prober.http import RequestTarget, Trust
 from dnslb.sources.prober.pace import Pace, Request
-from dnslb.sources.prober.searcher import Searcher
-from dnslb.sources.prober.tcp import (
+from dnslb.sources.prober.result import (
     AGAIN,
     NOTHING_ASKED,
     CheckFailed,
@@ -62,7 +62,7 @@ class Checker(Generic[K]):
         self._held = HeldConnections[K](self._epoll)
         self._pace = Pace()
         self._searcher = Searcher(nursery)
-        self._commands = trio.CapacityLimiter(command.AT_ONCE_MAX)
+        self._commands = trio.CapacityLimiter(exec_check.AT_ONCE_MAX)
 
     def __enter__(self) -> Checker[K]:
         return self
@@ -126,7 +126,7 @@ class Checker(Generic[K]):
         self, monitor: Monitor, names: Collection[str], why: str, *, has_lived: bool
     ) -> str:
         """What to say behind ``why`` a check failed."""
-        return await advice.explain(monitor, names, self._trust, why, has_lived=has_lived)
+        return await http_diagnosis.explain(monitor, names, self._trust, why, has_lived=has_lived)
 
     def _not_begun(self, visit: Visit[K] | None, result: CheckResult) -> CheckResult:
         if visit is not None:
@@ -447,7 +447,7 @@ class _Asking(Generic[K]):
             with self._being_delayed():
                 await places.acquire_on_behalf_of(self)
             try:
-                result = await command.check(self._monitor)
+                result = await exec_check.check(self._monitor)
             finally:
                 places.release_on_behalf_of(self)
             self._ended.append((self._key, self, result))
@@ -524,7 +524,7 @@ async def check(monitor: Monitor, clock: Clock, trust: Trust | None = None) -> C
             case "http" | "https":
                 result = await http.check(monitor, trust)
             case "exec":
-                result = await command.check(monitor)
+                result = await exec_check.check(monitor)
             case "none":
                 result = NOTHING_ASKED
     return result._replace(duration_s=clock.now().mono - began_at)

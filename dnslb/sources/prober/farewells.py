@@ -12,7 +12,7 @@ import socket
 from dataclasses import dataclass
 
 from dnslb.net.clock import mono_s
-from dnslb.sources.prober.tcp import close_in_order
+from dnslb.sources.prober.checks.tcp import close_in_order
 
 COUNT_MAX = 100
 """Beyond that, connections are closed at once. A server usually needs less than a millisecond."""

@@ -25,8 +25,9 @@ from typing import Generic, TypeVar
 
 from dnslb.model.loadbalancer import Monitor
 from dnslb.net.clock import mono_s
+from dnslb.sources.prober.checks.tcp import begin
 from dnslb.sources.prober.farewells import Farewells
-from dnslb.sources.prober.tcp import CheckFailed, begin
+from dnslb.sources.prober.result import CheckFailed
 
 K = TypeVar("K")
 log = logging.getLogger(__name__)

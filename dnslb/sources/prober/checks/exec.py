@@ -10,7 +10,7 @@ from dnslb.model.commands import CRITICAL, OK, WARNING, WARNS
 from dnslb.model.health import bounded_message
 from dnslb.model.loadbalancer import Monitor
 from dnslb.net.subprocesses import run_command, without_secrets
-from dnslb.sources.prober.tcp import SUCCESS, CheckResult, not_checked
+from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
 
 AT_ONCE_MAX = 16
 """Commands that run at the same time."""

@@ -1,4 +1,4 @@
-"""Searches answers for regular expressions, in a process of its own (`search_process`): Python's
+"""Searches answers for regular expressions, in a process of its own (`regex_worker`): Python's
 ``re`` can take for ever, and nothing but the end of its process stops it."""
 
 from __future__ import annotations
@@ -8,10 +8,10 @@ import sys
 
 import trio
 
-from dnslb.sources.prober.search_process import SIZES
-from dnslb.sources.prober.tcp import CheckFailed, not_checked
+from dnslb.sources.prober.checks.regex_worker import SIZES
+from dnslb.sources.prober.result import CheckFailed, not_checked
 
-_COMMAND = (sys.executable, "-P", "-m", "dnslb.sources.prober.search_process")
+_COMMAND = (sys.executable, "-P", "-m", "dnslb.sources.prober.checks.regex_worker")
 """-P: the daemon's working directory is no place to import from."""
 _GONE = (trio.BrokenResourceError, trio.ClosedResourceError)
 

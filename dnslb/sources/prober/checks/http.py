@@ -27,15 +27,15 @@ from dnslb.model.names import to_name
 from dnslb.model.visits import HAS_SITE, NO_SITE
 from dnslb.net.clock import OLDEST_WALL, wall_s
 from dnslb.net.tls import TlsFiles, client_context, handshake_sentence, is_hang_up, knows_anybody
-from dnslb.sources.prober import tcp
-from dnslb.sources.prober.exchange import (
+from dnslb.sources.prober.checks import tcp
+from dnslb.sources.prober.checks.http_codec import (
     HUNG_UP,
     NOT_HTTP,
     SWITCHING_PROTOCOLS,
     Answer,
     Exchange,
 )
-from dnslb.sources.prober.tcp import SUCCESS, CheckFailed, CheckResult, failed_later, not_checked
+from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed_later, not_checked
 
 _PORTS = {"http": 80, "https": 443}
 _HAS_SITE = re.compile(HAS_SITE)

@@ -15,10 +15,10 @@ import trio
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.loadbalancer import DEFAULT_PATH, Monitor, to_address
-from dnslb.sources.prober import http
-from dnslb.sources.prober.exchange import NOT_HTTP
-from dnslb.sources.prober.http import Trust
-from dnslb.sources.prober.tcp import CheckFailed
+from dnslb.sources.prober.checks import http
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http_codec import NOT_HTTP
+from dnslb.sources.prober.result import CheckFailed
 
 WORDS_LENGTH_MAX = 80
 _NO_WORDS = re.compile(

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from dnslb import __version__
 from dnslb.model.http_options import HttpOptions, Method
 from dnslb.model.loadbalancer import Monitor
-from dnslb.sources.prober.tcp import CheckFailed, CheckResult
+from dnslb.sources.prober.result import CheckFailed, CheckResult
 
 HEAD_BYTES_MAX = 300 * 1024
 """Of an answer's status line and headers, interim answers included; curl's own limit."""
