@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 import trio
 
-from dnslb.model.commands import EXEC
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
 from dnslb.model.visits import Seen, learn, next_step, questions, seen_by, told
-from dnslb.sources.prober.checks import http, tcp
+from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.regex_client import Searcher
-from dnslb.sources.prober.result import CheckResult, timed_out
+from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext, check_once
+from dnslb.sources.prober.result import CheckResult
 
 ENDPOINTS_MAX = 2_000
 AT_ONCE_MAX = 100
@@ -58,9 +58,13 @@ def _attempts(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_Attempt]:
             monitor = one.monitor
             if one in servers:
                 yield _Attempt(lb.name, one.address, questions([one]), is_visit=True)
-            elif monitor not in known and monitor.protocol not in (EXEC, "none"):
+            elif monitor not in known and _is_tried(monitor):
                 known.add(monitor)
                 yield _Attempt(lb.name, monitor.url, (one,))
+
+
+def _is_tried(monitor: Monitor) -> bool:
+    return CHECK_TYPES[monitor.protocol].runner not in ("command", "constant")
 
 
 class _Keeper:
@@ -103,11 +107,11 @@ async def try_endpoints(loadbalancers: Sequence[LoadBalancer]) -> Trial:
     async def attempt(monitor: Monitor, keeper: _Keeper) -> None:
         names = listed.names_of(listed.index_of[monitor])
         async with limit:
-            results[monitor] = await _try(monitor, names, trust, keeper)
+            results[monitor] = await check_once(monitor, CheckContext(trust, names, keeper))
 
     with trio.move_on_after(TRY_S_MAX):
         monitors = [check.monitor for one in chosen for check in one.checks]
-        if any(monitor.protocol == "https" for monitor in monitors):
+        if any(CHECK_TYPES[monitor.protocol].needs_trust for monitor in monitors):
             await trust.prepare()
         async with trio.open_nursery() as processes:
             searcher = Searcher(processes)
@@ -121,16 +125,6 @@ async def try_endpoints(loadbalancers: Sequence[LoadBalancer]) -> Trial:
     dead = list(_judge(tried, results))
     failed = [failure for failure, _ in dead]
     return Trial(tuple(failed), len(tried) - sum(n for _, n in dead), len(tried), len(attempts))
-
-
-async def _try(
-    monitor: Monitor, names: Collection[str], trust: http.Trust, keeper: _Keeper
-) -> CheckResult:
-    with trio.move_on_after(monitor.timeout_s):
-        if monitor.protocol == "tcp":
-            return await tcp.check_tcp(monitor)
-        return await http.check(monitor, trust, names, keeper)
-    return timed_out(monitor.timeout_s)
 
 
 def _judge(

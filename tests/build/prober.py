@@ -1,10 +1,11 @@
 """What tests use of `prober`."""
 
 from dnslb.sources.prober import farewells, held
-from dnslb.sources.prober.checker import Checker, check
+from dnslb.sources.prober.checker import Checker
 from dnslb.sources.prober.checks import exec as exec_check, http, http_diagnosis, tcp
 from dnslb.sources.prober.checks.http import Trust, first_target, server_name
 from dnslb.sources.prober.checks.http_codec import NOT_HTTP
+from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext, check_once
 from dnslb.sources.prober.held import (
     CLOSINGS_MAX,
     DROPPED_MAX,

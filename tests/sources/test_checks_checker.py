@@ -13,8 +13,15 @@ from trio.testing import MockClock
 
 from dnslb.errors import LocalError
 from tests.build.model import Monitor
-from tests.build.net import FakeClock
-from tests.build.prober import NOTHING_ASKED, Checker, CheckResult, RunningCheck, Trust, check
+from tests.build.prober import (
+    NOTHING_ASKED,
+    CheckContext,
+    Checker,
+    CheckResult,
+    RunningCheck,
+    Trust,
+    check_once,
+)
 from tests.patience import PATIENCE_S
 from tests.sources import endpoints
 
@@ -92,7 +99,7 @@ async def test_a_good_http_check_is_repeated_once_beside_the_connection_that_it_
             while not told:
                 await checker.wait()
                 told = checker.collect()
-        assert told == [("a", (True, "success", 0.0)), ("a", None)]
+        assert told == [("a", (True, "success")), ("a", None)]
         assert checker.collect() == []
 
 
@@ -101,7 +108,7 @@ async def test_checks_that_are_redirected_wake_their_collector() -> None:
     async with serving as port, checking() as (checker, waker):
         checker.start("a", monitor("http", port))
         await woken(checker, waker)
-        assert checker.collect() == [("a", (False, "stopped after 10 redirects", 0.0))]
+        assert checker.collect() == [("a", (False, "stopped after 10 redirects"))]
         assert checker.collect() == []
 
 
@@ -123,7 +130,7 @@ async def woken(checker: Checker[str], waker: Waker) -> None:
 async def test_protocol_none_needs_nothing() -> None:
     async with checking() as (checker, _):
         assert checker.start("a", monitor("none", 80)) == NOTHING_ASKED
-    assert NOTHING_ASKED == (True, "unknown", 0.0)
+    assert NOTHING_ASKED == (True, "unknown")
 
 
 async def test_a_cancelled_tcp_check_is_never_heard_of_again() -> None:
@@ -240,9 +247,9 @@ async def test_a_whole_check_is_bounded_by_its_time_out(
     protocol: str, autojump_clock: MockClock
 ) -> None:
     with endpoints.silent() as port:
-        result = await check(monitor(protocol, port, timeout_s=0.5), FakeClock())
+        result = await check_once(monitor(protocol, port, timeout_s=0.5), CheckContext(Trust()))
     assert result[:2] == (False, "timed out after 0.5 s")
-    assert result.duration_s == pytest.approx(0.5)
+    assert trio.current_time() == pytest.approx(0.5)
 
 
 @pytest.mark.parametrize("protocol", ["http", "https"])
@@ -250,9 +257,9 @@ async def test_an_endpoint_that_connects_and_hangs(
     protocol: str, autojump_clock: MockClock
 ) -> None:
     async with endpoints.serving(endpoints.hang) as port:
-        result = await check(monitor(protocol, port, timeout_s=2.0), FakeClock())
+        result = await check_once(monitor(protocol, port, timeout_s=2.0), CheckContext(Trust()))
     assert result[:2] == (False, "timed out after 2 s")
-    assert result.duration_s == pytest.approx(2.0)
+    assert trio.current_time() == pytest.approx(2.0)
 
 
 async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
@@ -265,14 +272,12 @@ async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
             await trio.sleep(0.1)
 
     async with endpoints.serving(trickle) as port:
-        result = await check(monitor("http", port, timeout_s=1.0), FakeClock())
+        result = await check_once(monitor("http", port, timeout_s=1.0), CheckContext(Trust()))
     assert result[:2] == (False, "timed out after 1 s")
 
 
 async def test_one_check_of_each_protocol_by_itself() -> None:
     async with endpoints.serving(endpoints.answering(OK)) as port:
-        clock = FakeClock()
         for protocol in ("tcp", "http", "none"):
-            result = await check(monitor(protocol, port), clock)
+            result = await check_once(monitor(protocol, port), CheckContext(Trust()))
             assert result.healthy
-            assert result.duration_s >= 0

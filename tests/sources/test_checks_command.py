@@ -11,8 +11,7 @@ import trio
 
 from dnslb.errors import InvalidValue
 from tests.build.model import Endpoint, Monitor
-from tests.build.net import Clock
-from tests.build.prober import check, exec_check
+from tests.build.prober import CheckContext, Trust, check_once, exec_check
 from tests.build.receiver import read_monitors
 from tests.sources import both_ways
 from tests.sources.statuses import HTTP, wire
@@ -47,14 +46,14 @@ async def test_exit_codes(
     monkeypatch.setenv("TOKEN", "s3cret")
     one = monitor(f"exec://192.0.2.1:25{plugin} {{host}} '{{port}} a' {code}")
     result = await both_ways.check_without_task(one)
-    assert result == (healthy, message.format(plugin), 0.0)
+    assert result == (healthy, message.format(plugin))
 
 
 async def test_more_exit_codes_can_mean_dead(plugin: Path) -> None:
     """Debian's check_dig says WARNING and its check_time UNKNOWN when nothing answers."""
     for code, healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
         one = replace(monitor(f"exec://192.0.2.1{plugin} a b {code}"), dead_codes=(1, 3))
-        assert (await check(one, Clock())).healthy is healthy
+        assert (await check_once(one, CheckContext(Trust()))).healthy is healthy
 
 
 async def test_a_command_that_is_not_there_proves_nothing(tmp_path: Path) -> None:
@@ -65,7 +64,7 @@ async def test_a_command_that_is_not_there_proves_nothing(tmp_path: Path) -> Non
 
 async def test_it_ends_with_its_time_out() -> None:
     one = Monitor.from_url("exec://192.0.2.1/bin/sleep 1000", may_run=True, timeout_s=0.5)
-    assert (await check(one, Clock())).message == "timed out after 0.5 s"
+    assert (await check_once(one, CheckContext(Trust()))).message == "timed out after 0.5 s"
 
 
 async def test_only_some_run_at_once(plugin: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,9 +22,10 @@ from dnslb.model.visits import (
     seen_by,
     to_visit,
 )
-from dnslb.sources.prober.checks.http import Trust, ask, check, first_target, server_name
+from dnslb.sources.prober.checks.http import Trust, ask, first_target, server_name
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.tcp import check_tcp
-from dnslb.sources.prober.result import CheckFailed, timed_out
+from dnslb.sources.prober.result import CheckFailed
 
 AT_ONCE_MAX = 200
 PORT_S_MAX = 3.0
@@ -78,11 +79,9 @@ class Visitor:
         return Visit(found, way, await self._lost(servers, found, way) if way else ())
 
     async def _ask(self, one: Endpoint) -> str:
-        monitor = one.monitor
+        context = CheckContext(self._trust, self._published[one.address])
         async with self._limit:
-            with trio.move_on_after(monitor.timeout_s):
-                return (await check(monitor, self._trust, self._published[one.address])).message
-        return timed_out(monitor.timeout_s).message
+            return (await check_once(one.monitor, context)).message
 
     async def _lost(
         self, servers: Sequence[Endpoint], seen: Sequence[Seen], way: Way

@@ -3,6 +3,7 @@
 tcp and http checks are no tasks: their sockets wait in one epoll set of all, since a task with a
 time-out for each costs much more (tests/bench/bench_prober.py). https checks are tasks, and those
 that run a command or search for an expression. An http check becomes one when it is redirected.
+`checks.registry` says which type runs in which way.
 """
 
 from __future__ import annotations
@@ -10,19 +11,20 @@ from __future__ import annotations
 import contextlib
 import select
 import socket
-from collections.abc import Callable, Collection, Container, Iterator
+from collections.abc import Awaitable, Callable, Collection, Container, Iterator
 from types import TracebackType
-from typing import Generic, TypeVar
+from typing import Generic, TypeVar, assert_never
 
 import trio
 
 from dnslb.errors import LocalError
 from dnslb.model.loadbalancer import Monitor
-from dnslb.net.clock import Clock, mono_s
-from dnslb.sources.prober.checks import exec as exec_check, http, http_diagnosis, tcp
+from dnslb.net.clock import mono_s
+from dnslb.sources.prober.checks import exec as exec_check, http, tcp
 from dnslb.sources.prober.checks.http import RequestTarget, Trust
 from dnslb.sources.prober.checks.http_codec import Exchange
 from dnslb.sources.prober.checks.regex_client import Searcher
+from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
 from dnslb.sources.prober.held import HeldConnections, Place, Visit
 from dnslb.sources.prober.pace import Pace, Request
 from dnslb.sources.prober.result import (
@@ -32,7 +34,6 @@ from dnslb.sources.prober.result import (
     CheckResult,
     RunningCheck,
     failed_at_once,
-    timed_out,
 )
 
 _ONCE = select.EPOLLOUT | select.EPOLLONESHOT
@@ -104,10 +105,26 @@ class Checker(Generic[K]):
     ) -> RunningCheck | CheckResult:
         """Starts a check; the result at once where there is nothing to wait for. ``names``: what
         the endpoint is published under."""
-        if monitor.protocol == "none":
-            return NOTHING_ASKED
-        if monitor.protocol in ("https", "exec") or http.expression_of(monitor) is not None:
-            return self._ask(key, monitor, names)
+        match runner := CHECK_TYPES[monitor.protocol].runner:
+            case "epoll-tcp":
+                return self._connect(key, monitor, names, sends_request=False)
+            case "epoll-http" if http.expression_of(monitor) is None:
+                return self._connect(key, monitor, names, sends_request=True)
+            case "epoll-http" | "task":
+                return self._ask(key, monitor, names)
+            case "command":
+                task = self._new_task(key, monitor)
+                self._nursery.start_soon(task.run_command, self._trust, names, self._commands)
+                return task
+            case "constant":
+                return NOTHING_ASKED
+            case _:
+                assert_never(runner)
+
+    def _connect(
+        self, key: K, monitor: Monitor, names: Collection[str], *, sends_request: bool
+    ) -> RunningCheck | CheckResult:
+        """Start a check that waits in the epoll set."""
         visit = self._held.begin(key, monitor, monitor.port) if monitor.hold else None
         try:
             sock = tcp.begin(monitor.host, monitor.port)
@@ -118,7 +135,7 @@ class Checker(Generic[K]):
         except OSError as error:  # no memory, or too many watched already: epoll_ctl(2)
             sock.close()
             return self._not_begun(visit, failed_at_once(error.errno or 0))
-        if monitor.protocol == "http":
+        if sends_request:
             return _Requesting(key, sock, monitor, names, self._connecting, self._epoll, visit)
         return _Connecting(key, sock, monitor.port, self._connecting, self._epoll, visit)
 
@@ -126,7 +143,9 @@ class Checker(Generic[K]):
         self, monitor: Monitor, names: Collection[str], why: str, *, has_lived: bool
     ) -> str:
         """What to say behind ``why`` a check failed."""
-        return await http_diagnosis.explain(monitor, names, self._trust, why, has_lived=has_lived)
+        if (diagnose := CHECK_TYPES[monitor.protocol].diagnose) is None:
+            return ""
+        return await diagnose(monitor, names, self._trust, why, has_lived=has_lived)
 
     def _not_begun(self, visit: Visit[K] | None, result: CheckResult) -> CheckResult:
         if visit is not None:
@@ -140,14 +159,14 @@ class Checker(Generic[K]):
         names: Collection[str],
         redirected_to: RequestTarget | None = None,
     ) -> _Asking[K]:
-        asking = _Asking(
+        task = self._new_task(key, monitor)
+        self._nursery.start_soon(task.run, self._trust, names, redirected_to)
+        return task
+
+    def _new_task(self, key: K, monitor: Monitor) -> _Asking[K]:
+        return _Asking(
             key, monitor, self._held, self._ended, self._wake, self._pace, self._searcher
         )
-        if monitor.protocol == "exec":
-            self._nursery.start_soon(asking.run_command, self._commands)
-        else:
-            self._nursery.start_soon(asking.run, self._trust, names, redirected_to)
-        return asking
 
     async def wait(self) -> None:
         """Returns when a check without a task may go on, or a held connection may have ended."""
@@ -430,9 +449,7 @@ class _Asking(Generic[K]):
         self, trust: Trust, names: Collection[str], redirected_to: RequestTarget | None
     ) -> None:
         with self._scope:
-            result = await http.check(
-                self._monitor, trust, names, self, redirected_to=redirected_to
-            )
+            result = await self._check(CheckContext(trust, names, self, redirected_to))
             if self._end_request(result.healthy):
                 result = AGAIN
             self._ended.append((self._key, self, result))
@@ -442,16 +459,21 @@ class _Asking(Generic[K]):
             return
         self._end_request(None)
 
-    async def run_command(self, places: trio.CapacityLimiter) -> None:
+    async def run_command(
+        self, trust: Trust, names: Collection[str], places: trio.CapacityLimiter
+    ) -> None:
         with self._scope:
             with self._being_delayed():
                 await places.acquire_on_behalf_of(self)
             try:
-                result = await exec_check.check(self._monitor)
+                result = await self._check(CheckContext(trust, names))
             finally:
                 places.release_on_behalf_of(self)
             self._ended.append((self._key, self, result))
             self._wake()
+
+    def _check(self, context: CheckContext) -> Awaitable[CheckResult]:
+        return CHECK_TYPES[self._monitor.protocol].run(self._monitor, context)
 
     @property
     def delayed_s(self) -> float:
@@ -511,20 +533,3 @@ class _Asking(Generic[K]):
         if self._visit is None:
             return False
         return self._held.end(self._visit, healthy, is_connected=self.is_connected)
-
-
-async def check(monitor: Monitor, clock: Clock, trust: Trust | None = None) -> CheckResult:
-    """One check of any protocol, by itself, ended by the monitor's time-out."""
-    began_at = clock.now().mono
-    result = timed_out(monitor.timeout_s)
-    with trio.move_on_after(monitor.timeout_s):
-        match monitor.protocol:
-            case "tcp":
-                result = await tcp.check_tcp(monitor)
-            case "http" | "https":
-                result = await http.check(monitor, trust)
-            case "exec":
-                result = await exec_check.check(monitor)
-            case "none":
-                result = NOTHING_ASKED
-    return result._replace(duration_s=clock.now().mono - began_at)

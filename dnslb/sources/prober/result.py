@@ -18,7 +18,6 @@ class CheckResult(NamedTuple):
 
     healthy: bool | None
     message: str
-    duration_s: float = 0.0
 
 
 class RunningCheck(Protocol):

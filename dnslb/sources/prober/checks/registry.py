@@ -1,0 +1,130 @@
+"""The table of check types, which the daemon, the agent and ``dnslb check`` all use.
+
+To add a type, put its name in `Protocol`, write its module in this package, and give it an entry
+in `_check_type`. mypy rejects a name without an entry.
+"""
+
+from __future__ import annotations
+
+import typing
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from dataclasses import dataclass
+from typing import Literal, NamedTuple, assert_never
+
+import trio
+
+from dnslb.model.loadbalancer import PROTOCOLS, Monitor, Protocol
+from dnslb.sources.prober.checks import exec as exec_check, http, http_diagnosis, tcp
+from dnslb.sources.prober.checks.http import Keeper, RequestTarget, Trust
+from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, timed_out
+
+Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
+"""How the prober runs a check. A new network protocol uses ``task``.
+
+- ``task``: `CheckType.run` in a trio task.
+- ``command``: likewise, but it runs a local program. Only a few run at once, a timeout says nothing
+  about the network, and ``dnslb check`` skips it.
+- ``constant``: always healthy, so it is never scheduled and ``dnslb check`` skips it.
+- ``epoll-tcp``, ``epoll-http``: the fast paths in `checker`, which give the result of
+  `CheckType.run` without the cost of a task.
+"""
+
+
+class CheckContext(NamedTuple):
+    """What a check may need besides its monitor."""
+
+    trust: Trust
+    names: Collection[str] = ()
+    """The names and addresses that the endpoint is published under."""
+    keeper: Keeper | None = None
+    """Takes over connections, paces TLS handshakes and searches for regular expressions."""
+    redirected_to: RequestTarget | None = None
+    """Where to continue an HTTP check whose first request the fast path made."""
+
+
+class Diagnose(typing.Protocol):
+    """Returns text to append to ``why``, the message of a check that got a bad response."""
+
+    async def __call__(
+        self, monitor: Monitor, names: Collection[str], trust: Trust, why: str, *, has_lived: bool
+    ) -> str: ...
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckType:
+    """How one protocol is checked. No field has a default, so each type decides each of them."""
+
+    run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]
+    """Makes one check. The caller enforces the timeout by cancelling it."""
+    runner: Runner
+    diagnose: Diagnose | None
+    needs_trust: bool
+    """Whether it may verify certificates, so that the CA certificates are loaded beforehand."""
+    is_costly: bool
+    """Whether each check takes milliseconds of CPU, so that the schedule spreads them out."""
+
+
+def _check_type(protocol: Protocol) -> CheckType:
+    match protocol:
+        case "tcp":
+            return CheckType(
+                run=lambda monitor, _: tcp.check_tcp(monitor),
+                runner="epoll-tcp",
+                diagnose=None,
+                needs_trust=False,
+                is_costly=False,
+            )
+        case "http":
+            return CheckType(
+                run=_check_http,
+                runner="epoll-http",
+                diagnose=http_diagnosis.explain,
+                needs_trust=True,  # it may be redirected to https
+                is_costly=False,
+            )
+        case "https":
+            return CheckType(
+                run=_check_http,
+                runner="task",
+                diagnose=http_diagnosis.explain,
+                needs_trust=True,
+                is_costly=True,
+            )
+        case "exec":
+            return CheckType(
+                run=lambda monitor, _: exec_check.check(monitor),
+                runner="command",
+                diagnose=None,
+                needs_trust=False,
+                is_costly=False,
+            )
+        case "none":
+            return CheckType(
+                run=_check_nothing,
+                runner="constant",
+                diagnose=None,
+                needs_trust=False,
+                is_costly=False,
+            )
+        case _:
+            assert_never(protocol)
+
+
+def _check_http(monitor: Monitor, context: CheckContext) -> Awaitable[CheckResult]:
+    return http.check(
+        monitor, context.trust, context.names, context.keeper, redirected_to=context.redirected_to
+    )
+
+
+async def _check_nothing(_monitor: Monitor, _context: CheckContext) -> CheckResult:
+    return NOTHING_ASKED
+
+
+CHECK_TYPES: Mapping[Protocol, CheckType] = {name: _check_type(name) for name in PROTOCOLS}
+
+
+async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:
+    """Make one check of any type outside the prober, within the monitor's timeout."""
+    with trio.move_on_after(monitor.timeout_s):
+        return await CHECK_TYPES[monitor.protocol].run(monitor, context)
+    return timed_out(monitor.timeout_s)

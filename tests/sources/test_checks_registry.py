@@ -1,0 +1,51 @@
+"""A check type's entry in the registry alone decides how its endpoints are checked."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+import trio
+
+from tests.build.cli import endpoint_trial
+from tests.build.model import Endpoint, LoadBalancer, Monitor
+from tests.build.prober import CHECK_TYPES, CheckContext, Checker, CheckResult, Trust
+from tests.sources import both_ways, endpoints
+
+FAILURE = CheckResult(False, "SERVFAIL")
+
+
+@pytest.fixture
+def checked(monkeypatch: pytest.MonkeyPatch) -> list[Monitor]:
+    """Register a check under the name ``tcp`` that fails; return the monitors that it gets."""
+    monitors = []
+
+    async def run(monitor: Monitor, _: CheckContext) -> CheckResult:
+        monitors.append(monitor)
+        return FAILURE
+
+    monkeypatch.setitem(CHECK_TYPES, "tcp", replace(CHECK_TYPES["tcp"], run=run, runner="task"))
+    return monitors
+
+
+async def test_prober_runs_the_registered_check(checked: list[Monitor]) -> None:
+    async with endpoints.serving(endpoints.hang) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port)
+        assert await both_ways.check_without_task(monitor) == FAILURE
+    assert checked == [monitor]
+
+
+async def test_dnslb_check_runs_the_registered_check(checked: list[Monitor]) -> None:
+    async with endpoints.serving(endpoints.hang) as port:
+        monitor = Monitor("tcp", "127.0.0.1", port)
+        lb = LoadBalancer("ns.example.org", (Endpoint(monitor, monitor.host),))
+        trial = await endpoint_trial.try_endpoints([lb])
+    assert [failure.sentence for failure in trial.failed] == [FAILURE.message]
+    assert checked == [monitor]
+
+
+async def test_type_without_a_diagnosis_gets_no_http_diagnosis() -> None:
+    async with endpoints.serving(endpoints.hang) as port, trio.open_nursery() as nursery:
+        with Checker[str](nursery, Trust(), lambda: None) as checker:
+            monitor = Monitor("tcp", "127.0.0.1", port)
+            assert await checker.explain(monitor, (), FAILURE.message, has_lived=True) == ""
