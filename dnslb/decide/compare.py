@@ -66,7 +66,8 @@ def as_found(zone: str, existing: RRset, known: Owned | None) -> Owned:
     """Return what is ours when ``existing`` is as wanted."""
     if known is None or known.ttl != existing.ttl:
         return Owned(zone, existing.ttl, existing.values)
-    return Owned(zone, existing.ttl, existing.values, asked_ttl=known.asked_ttl)
+    asked_ttl, proxied = known.asked_ttl, known.proxied
+    return Owned(zone, existing.ttl, existing.values, asked_ttl=asked_ttl, proxied=proxied)
 
 
 class Difference(NamedTuple):

@@ -397,6 +397,7 @@ class Controller:
             if result.shows_marker:
                 self._compare_marker(zone.name, result.marker)
             self._relocation.record_reading(zone, now)
+            self._store.decisions.note_proxied(zone.rrsets, zone.proxied)
             for change, plan_id, _ in self._writer.recognize(zone, now):
                 self._journal.log("applied", f"{change.key}: {change.reason}", now, plan=plan_id)
         self._evaluate_soon(names)
@@ -705,7 +706,9 @@ class Controller:
         ours = self._store.remembered(name)
         published = self._published(name, ours)
         balancer.unserved = self._zones.why_unserved(name) if self._reads else ""
-        balancer.ttl = self._zones.ttl(name)
+        stored_ttl, was_raised = self._store.remembered_ttl(name)
+        balancer.ttl = (self._zones.ttl(name) if self._reads else None) or stored_ttl
+        balancer.ttl_is_minimum = was_raised and balancer.ttl == stored_ttl
         if balancer.frozen is not None:
             balancer.freeze(balancer.frozen, published)
             return []

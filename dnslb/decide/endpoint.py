@@ -357,7 +357,7 @@ class Balancer:
         "_known_since", "_left_dead", "_new", "_new_until_mono", "_orders", "_returning",
         "_returning_until_mono", "_rows", "_since_wall", "_states", "awaiting", "dampers",
         "decided", "desired", "due_mono", "flaps", "frozen", "indexes", "is_dying", "lb", "living",
-        "operator_out", "ttl", "turned", "unserved", "unsure", "view", "zone",
+        "operator_out", "ttl", "ttl_is_minimum", "turned", "unserved", "unsure", "view", "zone",
     )  # fmt: skip
 
     def __init__(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
@@ -367,6 +367,7 @@ class Balancer:
         """Why nobody finds what is published here; "" if nothing is known to stand in the way."""
         self.ttl: int | None = None
         """Of its records in DNS; None where there are none."""
+        self.ttl_is_minimum = False
         self.dampers: dict[str, FlapDamper] = {a: FlapDamper() for a in lb.addresses}
         self.desired = Desired((), "unknown", "nothing has been decided yet")
         self.decided = False
@@ -773,6 +774,7 @@ class Balancer:
             else (),
             awaited=self.desired.awaited if self._is_overdue(now) else (),
             unserved=bool(self.unserved),
+            ttl_is_minimum=self.ttl_is_minimum,
             sources=tuple(source.place for source in self.lb.sources),
             dead=sum([death.endpoints for death in deaths]),
             sites=counts_of(self.lb.sites, expected),

@@ -15,7 +15,7 @@ from collections.abc import (
     Mapping,
     Set as AbstractSet,
 )
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from dnslb.decide.compare import Difference, as_found, differences, is_as_left, to_change
 from dnslb.decide.endpoint import Balancer, pause_on
@@ -421,6 +421,8 @@ class Planner:
                 if not (d.wanted or stays or others_live):
                     out.troubles.append(attention.would_empty(d.key))
                 continue
+            if change.before is None and inputs.decisions.was_proxied(d.key.name):
+                change = replace(change, proxied=True)
             pause = inputs.pause_on(zone.name, d.balancer.lb.name)
             if pause is not None:
                 out.waiting.append((change, messages.paused(pause)))

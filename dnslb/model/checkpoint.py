@@ -41,6 +41,9 @@ class Owned:
     asked_ttl: int | UnsetType = UNSET
     """The TTL that our write asked for, if the provider stored ``ttl`` instead. Otherwise it is
     left out of the stored state. Releases before 0.4.0 ignore it."""
+    proxied: bool | UnsetType = UNSET
+    """True if the name is behind the service's proxy. The service keeps that setting only with the
+    records, so it is needed to restore them. Stored like ``asked_ttl``."""
 
     @property
     def newest(self) -> tuple[str, ...]:

@@ -110,6 +110,8 @@ class Change:
     cause: Cause
     empties_because: str | None = None
     renews: bool = False
+    proxied: bool = False
+    """The name was behind the service's proxy, so this new RRset must be as well."""
 
     @property
     def added(self) -> tuple[str, ...]:

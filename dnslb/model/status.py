@@ -186,6 +186,8 @@ class LoadBalancerView:
     sources: tuple[str, ...] = ()
     deaths: tuple[Death, ...] = ()
     down_since: Mapping[str, float] = field(default_factory=dict)
+    ttl_is_minimum: bool = False
+    """Whether the provider stored ``ttl`` when dnslb asked for a lower one."""
 
     @cached_property
     def endpoints(self) -> tuple[EndpointView, ...]:

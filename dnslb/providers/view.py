@@ -64,6 +64,8 @@ class Edit:
     present: tuple[Record, ...]
     ttl: int
     values: tuple[str, ...]
+    proxied: bool = False
+    """See `Change.proxied`."""
 
 
 def names_to_read(zone: str, names: Iterable[str]) -> frozenset[str]:
@@ -164,7 +166,8 @@ class View:
                 raise ProviderConflict(f"{change.key} in {self.zone} is not as it was read.")
             if after is not None and name in self.cnames:
                 raise ProviderConflict(f"{name} in {self.zone} has become a CNAME.")
-            edits.append(self.edit(change.key, *((after.ttl, after.values) if after else (0, ()))))
+            edit = self.edit(change.key, *((after.ttl, after.values) if after else (0, ())))
+            edits.append(replace(edit, proxied=True) if change.proxied else edit)
         return edits
 
     def _check_proxied(self, changes: Sequence[Change]) -> None:

@@ -75,6 +75,18 @@ def test_long_ttl_is_reported_unless_it_is_configured(
     assert alerts == [("info", "long-ttl", True)] * is_reported
 
 
+def test_follower_reports_the_long_ttl_that_the_leader_stored() -> None:
+    leader = World(settings(balancer(WWW, A, B, keeps_ttl=True)))
+    leader.publish(WWW, A, B, ttl=86400)
+    leader.start().vote_all("up")
+    leader.wait(5)
+    follower = World(leader.settings, state=leader.state).start(lease=False)
+    follower.vote_all("up")
+    follower.wait(5)
+    assert follower.status.loadbalancers[WWW].ttl == 86400
+    assert follower.kinds() == ["long-ttl"]
+
+
 def test_failed_address_of_an_unread_zone_is_not_called_absent() -> None:
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, A, B)

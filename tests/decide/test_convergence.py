@@ -56,6 +56,16 @@ def test_raised_ttl_is_not_drift_even_after_a_restart(drift: str, keeps_ttl: boo
     assert (len(world.applied), world.records[KEY]) == (1, (120, (B, C)))
 
 
+@pytest.mark.parametrize("keeps_ttl", [False, True])
+def test_long_ttl_that_the_provider_imposes_is_reported_as_such(keeps_ttl: bool) -> None:
+    world = MinimumTtl(configured(keeps_ttl=keeps_ttl))
+    world.ttl_min = 3600
+    (alert,) = running(world).status.attention
+    assert (alert.severity, alert.kind) == ("info", "long-ttl")
+    assert "3600 s" in alert.sentence
+    assert "the provider allows no lower TTL" in alert.sentence
+
+
 def test_raised_ttl_is_ours_if_the_answer_to_the_write_was_lost() -> None:
     world = MinimumTtl(configured(drift="hold"))
     world.lose_answers(landed=True)

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from tests.build.decide import ZonesTouched
+from tests.build.election import Saved, from_bytes, to_bytes
 from tests.build.model import Failure, LoadBalancer, ZoneReading
 from tests.decide.world import World, balancer, settings
 
@@ -50,6 +51,22 @@ def test_verification_ends_when_the_proxy_is_turned_on() -> None:
     world.feed(ZonesTouched((ZONE,)))
     world.wait(5)
     assert world.verified_names() == set()
+
+
+@pytest.mark.parametrize("last_seen", [{WWW}, {API}, set()], ids=["always", "turned on", "off"])
+def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_seen: set[str]) -> None:
+    world = started(balancer(WWW, A, B))
+    world.proxied = frozenset(last_seen)
+    world.feed(ZonesTouched((ZONE,)))
+    world.vote_all({A: "down"})
+    world.wait(30)
+    state = from_bytes(to_bytes(Saved(world.state)), "state.json").state
+    world = Proxying(world.settings, state=state)
+    world.proxied = frozenset()
+    world.start().vote_all("up")
+    world.wait(5)
+    created = [change for plan in world.applied for change in plan.changes if not change.before]
+    assert {c.key.name: c.proxied for c in created} == {n: n in last_seen for n in (WWW, API)}
 
 
 @pytest.mark.parametrize(

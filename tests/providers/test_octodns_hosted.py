@@ -9,7 +9,7 @@ import pytest
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
 from tests.build.model import Change, FencingToken, Plan, RRsetKey
 from tests.build.octodns import load_class, with_defaults
-from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out
+from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, rrset
 from tests.doubles.hosted import cloudflare, hetzner, route53
 from tests.doubles.hosted.api import Fault, HostedApi, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
@@ -183,6 +183,15 @@ async def test_proxied_name_that_others_deleted_is_restored_proxied(
     empty(cf.api, WWW)
     await cf.publish(WWW, ONE)
     assert cf.api.at(WWW, "proxied") == {ONE: (True,)}
+
+
+async def test_new_provider_creates_a_name_proxied_if_the_plan_says_so(
+    cf: HostedBench[Cloudflare],
+) -> None:
+    restore = Change(RRsetKey(WWW, "A"), None, rrset(WWW, ONE, TWO), "test", "drift", proxied=True)
+    await carry_out(cf.provider, Plan(ZONE, (restore,), TOKEN.term))
+    assert cf.api.at(WWW, "proxied") == {ONE: (True,), TWO: (True,)}
+    assert [call.method for call in cf.api.writes] == ["POST", "POST"]
 
 
 async def test_last_proxied_record_is_removed_only_by_a_release(

@@ -72,6 +72,7 @@ def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attentio
             Attention.new("warning", one.kind, view.name, one.sentence, one.mend) for one in found
         ]
         ttl_min = settings.provider_of(view.name).capabilities.ttl_min
+        ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
         if view.published and (slow := long_ttl(view.name, lb.policy, view.ttl, ttl_min)):
             rows.append(Attention.new("info", slow.kind, view.name, slow.sentence, slow.mend))
     if view.state == "down":

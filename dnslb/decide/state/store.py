@@ -7,7 +7,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Set as AbstractSet
+from dataclasses import replace
 from typing import NamedTuple
+
+from msgspec import UNSET
 
 from dnslb.decide.endpoint import Balancer
 from dnslb.decide.events import Action, Commit
@@ -91,6 +94,8 @@ class Decisions:
         self.loads = 0
         self.emptied: set[str] = set()
         """Names that lost an RRset of ours while this process ran."""
+        self._proxied: set[str] = set()
+        """Names whose records were behind the service's proxy when they were last read."""
 
     @property
     def owned(self) -> Mapping[RRsetKey, Owned]:
@@ -112,6 +117,7 @@ class Decisions:
         self.loads += 1
         self.emptied.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
         self._owned = dict(checkpoint.owned)
+        self._proxied = {key.name for key, one in self._owned.items() if one.proxied is True}
         self._places = dict(checkpoint.places)
         self._aside = {}
         self.guard.restore(checkpoint.guard, guard_age_s, now)
@@ -226,6 +232,8 @@ class Decisions:
 
     def remember(self, key: RRsetKey, owned: Owned | None) -> None:
         """Records that an RRset is ours (None: no longer), as of the next commit."""
+        if owned is not None and (owned.proxied is True) != self.was_proxied(key.name):
+            owned = replace(owned, proxied=self.was_proxied(key.name) or UNSET)
         if self._owned.get(key) == owned:
             return
         if owned is None or key not in self._owned:
@@ -245,6 +253,20 @@ class Decisions:
         ):
             self._note_present_place(owned.zone)
         self.version += 1
+
+    def was_proxied(self, name: str) -> bool:
+        """Return whether the name was behind the service's proxy when it last had records."""
+        return name in self._proxied
+
+    def note_proxied(self, present: Iterable[RRsetKey], proxied: AbstractSet[str]) -> None:
+        """Store which names of the ``present`` RRsets are proxied. Other names keep the setting."""
+        if not (proxied or self._proxied):
+            return
+        names = {key.name for key in present}
+        changed = sorted(name for name in names if (name in proxied) != self.was_proxied(name))
+        self._proxied.symmetric_difference_update(changed)
+        for key in (RRsetKey(name, rtype) for name in changed for rtype in ("A", "AAAA")):
+            self.remember(key, self._owned.get(key))
 
     def note_charges(self) -> None:
         """Call after the guard judged: new charges or episodes make a new version."""
@@ -417,6 +439,16 @@ class Store:
         if mine == [None, None]:
             return None
         return tuple(value for one in mine if one is not None for value in one.values)
+
+    def remembered_ttl(self, name: str) -> tuple[int | None, bool]:
+        """Return the TTL that we last left at ``name``, and whether the provider raised it."""
+        found = (self.decisions.owned.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA"))
+        ttls = (
+            (one.ttl, one.asked_ttl is not UNSET and one.asked_ttl < one.ttl)
+            for one in found
+            if one is not None and one.newest
+        )
+        return max(ttls, default=(None, False))
 
     def propose_command(
         self,

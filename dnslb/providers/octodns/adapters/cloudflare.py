@@ -14,7 +14,7 @@ from typing import Any
 from dnslb.model.loadbalancer import address_of
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.octodns.messages import Attributes
+from dnslb.providers.octodns.messages import Attributes, Metadata
 from dnslb.providers.octodns.zone import absolute
 from dnslb.providers.view import Contents, Edit
 
@@ -54,7 +54,10 @@ class CloudflareAdapter(Adapter):
         )
 
     def adjust(self, edit: Edit, data: dict[str, Any]) -> None:
-        if edit.ttl != AUTO_TTL_S and not self._is_proxied(edit.key.name):
+        name = edit.key.name
+        if edit.proxied and not any(one["name"] == name for one in self._records.values()):
+            self.metadata[name] = Metadata(self.metadata.get(name, Metadata()).attributes, True)
+        if edit.ttl != AUTO_TTL_S and not self._is_proxied(name):
             # Otherwise the class keeps "Auto" and ignores the configured TTL.
             data.get("octodns", {}).get("cloudflare", {}).pop("auto-ttl", None)
 
