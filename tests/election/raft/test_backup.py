@@ -5,13 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from trio.testing import MockClock
 
 from dnslb.errors import CommandRefused
 from tests.build.election import from_bytes
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 from tests.election.raft.test_directory import pause
-
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
 async def backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
@@ -19,7 +18,9 @@ async def backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
     return set(from_bytes(data, "backup").state.operator.pauses), stale
 
 
-async def test_follower_waits_for_what_was_just_acknowledged(tmp_path: Path) -> None:
+async def test_follower_waits_for_what_was_just_acknowledged(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await pause(a, "newest")
         assert await backup(cluster.daemons["c"]) == ({"newest"}, None)
@@ -27,7 +28,9 @@ async def test_follower_waits_for_what_was_just_acknowledged(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("name", ["a", "c"], ids=["leader", "follower"])
-async def test_isolated_member_reports_that_it_may_be_stale(tmp_path: Path, name: str) -> None:
+async def test_isolated_member_reports_that_it_may_be_stale(
+    autojump_clock: MockClock, tmp_path: Path, name: str
+) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         await pause(a, "old")
         await backup(cluster.daemons[name])
@@ -37,7 +40,7 @@ async def test_isolated_member_reports_that_it_may_be_stale(tmp_path: Path, name
         assert stale
 
 
-async def test_empty_state_is_refused(tmp_path: Path) -> None:
+async def test_empty_state_is_refused(autojump_clock: MockClock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path) as (cluster, a):
         with pytest.raises(CommandRefused, match="the cluster has stored nothing yet"):
             await backup(a)

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 import trio
-import trio.testing
+from trio.testing import MockClock
 
 from dnslb.errors import CommandRefused
 from tests.build.election import StateDirectory
@@ -20,9 +20,7 @@ DRAIN = Command("drain", ("192.0.2.1",), "kim", "why")
 
 
 @pytest.fixture(autouse=True)
-def _simulated_time(
-    autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def _no_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     """Simulated time would run on while a thread works, so its work is done at once."""
 
     async def at_once(work: Callable[[], object], **options: object) -> object:
@@ -61,7 +59,9 @@ LOSSES: dict[str, Callable[[Path, Path], object]] = {
 
 
 @pytest.mark.parametrize("loss", LOSSES)
-async def test_restart_finds_all_that_was_acknowledged(tmp_path: Path, loss: str) -> None:
+async def test_restart_finds_all_that_was_acknowledged(
+    autojump_clock: MockClock, tmp_path: Path, loss: str
+) -> None:
     async with raft_cluster(tmp_path / "raft") as (cluster, a):
         await pause(a, "in the snapshot")
         await a.raft("snapshot")
@@ -81,7 +81,9 @@ async def test_restart_finds_all_that_was_acknowledged(tmp_path: Path, loss: str
         assert is_kept == (loss not in ("removed", "moved"))
 
 
-async def test_cluster_restarts_after_all_directories_were_removed(tmp_path: Path) -> None:
+async def test_cluster_restarts_after_all_directories_were_removed(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path / "raft", "b", "c") as (cluster, a):
         await pause(a, "kept")
         shutil.rmtree(tmp_path / "raft")
@@ -96,7 +98,9 @@ async def test_cluster_restarts_after_all_directories_were_removed(tmp_path: Pat
         assert [pauses(one) for one in cluster.daemons.values()] == [{"kept", "new"}] * 3
 
 
-async def test_leader_refuses_commands_while_it_cannot_rewrite(tmp_path: Path) -> None:
+async def test_leader_refuses_commands_while_it_cannot_rewrite(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path) as (_, a):
         shutil.rmtree(a.directory)
         a.directory.write_text("a file is in the way")
@@ -110,7 +114,9 @@ async def test_leader_refuses_commands_while_it_cannot_rewrite(tmp_path: Path) -
         assert ("state-directory", str(a.directory)) not in a.rows
 
 
-async def test_leader_hands_over_if_another_process_has_its_directory(tmp_path: Path) -> None:
+async def test_leader_hands_over_if_another_process_has_its_directory(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, a):
         shutil.rmtree(a.directory)
         with StateDirectory(a.directory):
@@ -119,7 +125,9 @@ async def test_leader_hands_over_if_another_process_has_its_directory(tmp_path: 
             assert not (a.directory / "raft.sqlite").exists()
 
 
-async def test_only_member_has_no_lease_while_its_directory_is_taken(tmp_path: Path) -> None:
+async def test_only_member_has_no_lease_while_its_directory_is_taken(
+    autojump_clock: MockClock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path) as (cluster, a):
         shutil.rmtree(a.directory)
         with StateDirectory(a.directory):
