@@ -343,7 +343,7 @@ def of_publication(zone: Zone, provider: str) -> list[Attention]:
 def of_unserved(name: str, provider: ProviderSettings) -> Attention:
     asked = f"provider {provider.name}" if provider.name else "the provider"
     return Attention.new(
-        "warning",
+        "critical",
         "no-zone",
         name,
         f"{name} is not published: {asked} has no zone for it",
