@@ -19,8 +19,6 @@ from dnslb.model.visits import Known, Ways
 
 EARLIER_MAX = 4
 """How many older intentions of one RRset are kept beside the newest."""
-PLACE_OF_ALL = ""
-"""In `Checkpoint.places`: stands for all zones that are not named there."""
 Member = tuple[str, str]
 """A published address: (load balancer, address)."""
 

@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
-from dnslb.model.checkpoint import PLACE_OF_ALL
 from dnslb.model.names import of_closest_zone, provider_in
 
+PLACE_OF_ALL = ""
+"""In `Checkpoint.places`: stands for all zones that are not named there."""
 _KEY = "@"
 """Begins the keys of `Checkpoint.places` that say who has the plain names. Older releases read them
 as zones in which nothing is ours."""

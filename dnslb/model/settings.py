@@ -7,10 +7,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import islice
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from dnslb.errors import InvalidValue
-from dnslb.model.checkpoint import Member
 from dnslb.model.discovery import Found, with_found
 from dnslb.model.fingerprint import record
 from dnslb.model.loadbalancer import LoadBalancer, Monitor, MonitorList
@@ -18,6 +17,9 @@ from dnslb.model.names import at_provider, of_closest_zone, plain_name, provider
 from dnslb.model.naming import Naming, naming_for
 from dnslb.model.records import Capabilities
 from dnslb.model.visits import Made, Ways, with_ways
+
+if TYPE_CHECKING:  # `dnslb check` does not load msgspec
+    from dnslb.model.checkpoint import Member
 
 DriftPolicy = Literal["restore", "report", "hold"]
 DRIFT_POLICIES: tuple[DriftPolicy, ...] = ("restore", "report", "hold")

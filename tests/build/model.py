@@ -3,7 +3,6 @@
 from dnslb.model.availability import Availability
 from dnslb.model.checkpoint import (
     EARLIER_MAX,
-    PLACE_OF_ALL,
     Flaps,
     GuardMemory,
     Held,
@@ -66,6 +65,7 @@ from dnslb.model.loadbalancer import (
     Policy,
 )
 from dnslb.model.names import longest_zone, marker_name, to_name
+from dnslb.model.naming import PLACE_OF_ALL
 from dnslb.model.operator import (
     COMMAND_KINDS,
     Approval,

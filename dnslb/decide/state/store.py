@@ -20,7 +20,6 @@ from dnslb.decide.state.expiry import OrderEnds
 from dnslb.decide.state.newcomers import inherited_overrides
 from dnslb.decide.zones.quarantine import Backoff
 from dnslb.model.checkpoint import (
-    PLACE_OF_ALL,
     Checkpoint,
     Flaps,
     Member,
@@ -33,7 +32,7 @@ from dnslb.model.checkpoint import (
 )
 from dnslb.model.instant import Now
 from dnslb.model.names import of_closest_zone, plain_name
-from dnslb.model.naming import stored_naming, with_naming
+from dnslb.model.naming import PLACE_OF_ALL, stored_naming, with_naming
 from dnslb.model.operator import (
     Approve,
     ClearOverrides,

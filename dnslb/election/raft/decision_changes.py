@@ -17,7 +17,6 @@ from msgspec import Struct
 from msgspec.structs import replace as with_
 
 from dnslb.model.checkpoint import (
-    PLACE_OF_ALL,
     Checkpoint,
     Flaps,
     GuardMemory,
@@ -27,6 +26,7 @@ from dnslb.model.checkpoint import (
     RecordDecisions,
     Window,
 )
+from dnslb.model.naming import PLACE_OF_ALL
 from dnslb.model.records import RRsetKey
 
 AGE_S_OFF_MAX = 0.5
