@@ -47,8 +47,6 @@ class Coordinator:
         self.store = store
         self.elector = elector
         self.cluster = cluster
-        self.member_alerts: Alerts = daemon.alerts
-        """For alerts about this instance that the other members should show too, if they can."""
 
     # ------------------------------------------------------------------------------- its life
 
@@ -91,6 +89,16 @@ class Coordinator:
         return fence
 
     # -------------------------------------------------------------------------- the other members
+
+    @property
+    def member_alerts(self) -> Alerts:
+        """For alerts about this instance that the other members should show too, if they can."""
+        return self._daemon.alerts
+
+    @property
+    def could_lead(self) -> bool:
+        """Whether this instance would take the lease and write if it were handed over now."""
+        return True
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Carries out an operator's command, here or at the leader. Raises `CommandRefused`."""

@@ -66,7 +66,7 @@ class KubernetesCoordinator(Coordinator):
             deadline_s=kubernetes.renew_deadline_s,
             retry_s=kubernetes.retry_period_s,
         )
-        contest = LeaseContest(place.identity, timing, SystemRandom().random)
+        contest = self._contest = LeaseContest(place.identity, timing, SystemRandom().random)
 
         def count_error() -> None:
             counters.kubernetes_errors += 1
@@ -126,6 +126,10 @@ class KubernetesCoordinator(Coordinator):
 
     async def aclose(self) -> None:
         await self._client.aclose()
+
+    @property
+    def could_lead(self) -> bool:
+        return self._contest.is_candidate
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         """Here or not at all: replicas do not talk to each other. Raises `CommandRefused`."""

@@ -29,7 +29,7 @@ from dnslb.model.operator import Command, CommandReply
 from dnslb.model.records import Plan
 from dnslb.model.status import Attention
 from dnslb.net.clock import Clock
-from dnslb.ports import Fence
+from dnslb.ports import Alerts, Fence
 
 
 class RaftCoordinator(Coordinator):
@@ -67,7 +67,7 @@ class RaftCoordinator(Coordinator):
             prove=self._listener.prove,
         )
         super().__init__(daemon, member.store, member.watched_elector, member)
-        self.successors, self.member_alerts = member.successors, member.own_alerts
+        self.successors = member.successors
         self._voting = VotingAgents(config.instance_id, member.voters)
         self.voters, self.sources = self._voting.agents, (member.source,)
         self.own_alerts = frozenset((LEADERLESS, REMOVED, ADDRESS, CONFIG_REFUSED, STATE_DIRECTORY))
@@ -138,6 +138,14 @@ class RaftCoordinator(Coordinator):
         return KnownMarkers(
             fence, member, new_epoch=self._new_epoch, alone_since=member.alone_since
         )
+
+    @property
+    def member_alerts(self) -> Alerts:
+        return self._member.own_alerts
+
+    @property
+    def could_lead(self) -> bool:
+        return not self._member.watch.is_taken
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
         return await self._member.perform(command, timeout_s)

@@ -59,6 +59,13 @@ async def test_timings_and_names_are_those_of_the_configuration(
     assert coordinator.cluster.view().role == "candidate"
 
 
+async def test_replica_that_gave_up_the_lease_is_no_successor(loader: Loader) -> None:
+    coordinator = coordinator_of(loader, Board())
+    assert coordinator.could_lead
+    await coordinator.leave(clean=True)
+    assert not coordinator.could_lead
+
+
 async def test_a_dry_run_stands_for_nothing(loader: Loader) -> None:
     assert coordinator_of(loader, Board(), "-dry-run").cluster.view().role == "standby"
 

@@ -90,7 +90,7 @@ class Member:
             lambda: self.settings,
             self.changes.values,
             leads=lambda: world.leader == name,
-            is_ready=lambda: True,
+            is_ready=lambda: name not in world.not_ready,
             alerts=self.alerts,
             note=lambda kind, message: world.notes.append(message),
         )
@@ -172,6 +172,7 @@ class World:
     call_s: float = 0.01
     old: tuple = ()
     misconfigured: tuple = ()
+    not_ready: tuple = ()
     unfit: tuple = ()
     """Members to which a hand-over fails."""
     leader: str = "m1"

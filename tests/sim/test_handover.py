@@ -106,9 +106,9 @@ def test_member_that_regains_the_provider_first_takes_over_within_15_s():
         assert when - back_at <= 15
 
 
-@pytest.mark.parametrize("others", [{"old": ("m2", "m3")}, {"misconfigured": ("m2", "m3")}])
-def test_older_release_or_other_configuration_does_not_qualify(others):
-    world = simulate(World(cut(DOWN, "m1"), **others), 300)
+@pytest.mark.parametrize("flaw", ["old", "misconfigured", "not_ready"])
+def test_old_misconfigured_or_unready_member_does_not_qualify(flaw):
+    world = simulate(World(cut(DOWN, "m1"), **{flaw: ("m2", "m3")}), 300)
     assert not world.handovers
     assert world.probes["m2", ""] == 0
 

@@ -22,7 +22,7 @@ class HandoverContext:
     """The DNS changes of the current status."""
     leads: Callable[[], bool]
     is_ready: Callable[[], bool]
-    """Whether this instance has started, is not stopping, and has a valid configuration."""
+    """Whether this instance runs with a valid configuration, and could take the lease now."""
     alerts: Alerts
     note: Note
 
