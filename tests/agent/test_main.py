@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb import __version__
 from tests.build.agent import run
 from tests.build.net import TlsFiles
 from tests.doubles.healthd import GoHealthd
@@ -91,7 +92,8 @@ async def test_a_signal_ends_it_with_0(
         if process.returncode is None:
             process.kill()
     assert [line["level"] for line in lines] == ["info"] * len(lines)
-    assert lines[0]["msg"] == "agent fra-1 started"
+    assert lines[0]["version"] == __version__
+    assert lines[1]["msg"] == "agent fra-1 started"
     assert lines[-1]["msg"] == f"agent fra-1 stops: {number.name}"
     with supervisor:
         told = [supervisor.recv(1000) for _ in range(2)]
@@ -121,7 +123,8 @@ async def test_out_of_reach_it_goes_on_and_says_why_once(tmp_path: Path) -> None
         metrics = await trio.to_thread.run_sync(fetch, url)
         process.terminate()
         assert await process.wait() == 0
-    lines = (text + await read(process.stderr)).decode().splitlines()
+    first, *lines = (text + await read(process.stderr)).decode().splitlines()
+    assert first.endswith(f"info dnslb {__version__} starting as an agent")
     assert "warning -key: every user of this machine can read" in lines[0]
     assert "-keep-alive 60: reports older than 45 s count for nothing" in lines[1]
     assert lines[2].endswith(f"info metrics are at {url}")

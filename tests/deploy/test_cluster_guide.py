@@ -42,7 +42,7 @@ class Admin:
         self.folder = directory / "admin"
         self.folder.mkdir()
         shutil.copy(ground.key_file, self.folder / "tsig.key")
-        [settings] = re.findall(r"(?s)`dnslb\.toml`.*?```toml\n(.*?)```", (ROOT / PAGE).read_text())
+        settings, *_ = re.findall(r"(?s)```toml\n(.*?)```", (ROOT / PAGE).read_text())
         # On a busy machine heartbeats are late.
         text = 'raft-profile = "wan"\n' + settings
         text = text.replace(f'"{NAME_SERVER}"', f'"{NAME_SERVER}:{ground.named.port}"')

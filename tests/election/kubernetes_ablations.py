@@ -41,15 +41,16 @@ class CountsUnknown(LeaseContest):
 class TrustsRecorded(LeaseContest):
     """A foreign Lease is waited for no shorter than our own duration, whatever a person wrote."""
 
-    def _wait_until(self, record: LeaseRecord | None, at: float) -> float:
+    def _wait_until(self, found, record: LeaseRecord | None, at: float) -> float:
         return at if record is None else at + record.duration_s
 
 
 class EmptyIsReleased(LeaseContest):
     """A holder that a person emptied has given nothing up."""
 
-    def _wait_until(self, record: LeaseRecord | None, at: float) -> float:
-        return at if record is not None and not record.holder else super()._wait_until(record, at)
+    def _wait_until(self, found, record: LeaseRecord | None, at: float) -> float:
+        is_empty = record is not None and not record.holder
+        return at if is_empty else super()._wait_until(found, record, at)
 
 
 class WaitsOnce(LeaseContest):
