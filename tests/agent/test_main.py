@@ -92,7 +92,7 @@ async def test_a_signal_ends_it_with_0(
         if process.returncode is None:
             process.kill()
     assert [line["level"] for line in lines] == ["info"] * len(lines)
-    assert lines[0]["version"] == __version__
+    assert lines[0]["msg"] == f"dnslb {__version__} starting as an agent"
     assert lines[1]["msg"] == "agent fra-1 started"
     assert lines[-1]["msg"] == f"agent fra-1 stops: {number.name}"
     with supervisor:

@@ -41,9 +41,9 @@ def test_the_page(boot: Boot, named: StartNamed, tmp_path: Path) -> None:
         host.run(f"for i in {{1..200}}; do dnslbctl {words} && exit; sleep 0.1; done; exit 1")
 
     scripts = [block.script for block in blocks_of(GUIDE)]
-    # Snapshots are for clusters: test_systemd_guide.py.
+    # Snapshots are for clusters: test_systemd_guide.py. This host has no Kubernetes.
     backup, restore, let_go, install, change_over, back, back_to_the_copy = (
-        script for script in scripts if "snapshot" not in script
+        script for script in scripts if not re.search("snapshot|kubectl", script)
     )
     (to_install,) = section(SOLO, "1. Install")
     # The release that the page starts from.

@@ -55,7 +55,7 @@ class LeaseSuccessors:
     """Implements `dnslb.election.surroundings.Successors`. Run `serve` on every replica."""
 
     others = _OTHERS_ASSUMED
-    """Replicas are unknown until they reply; the manifests have three."""
+    """Replicas are unknown until they reply, so the probe budget assumes three in all."""
 
     def __init__(
         self,
