@@ -3,8 +3,9 @@
 from dnslb.decide import events, plan as planner, write as writer
 from dnslb.decide.compare import earlier_than
 from dnslb.decide.controller import Controller
+from dnslb.decide.damping import FLAP_WINDOW_S, STEADY_S, UP_AFTER_S_MAX, FlapDamper
 from dnslb.decide.desired import Candidate, Desired, decide
-from dnslb.decide.endpoint import FLAP_WINDOW_S, STEADY_S, UP_AFTER_S_MAX, Balancer, FlapDamper
+from dnslb.decide.endpoint import Balancer
 from dnslb.decide.events import (
     Action,
     Answer,
