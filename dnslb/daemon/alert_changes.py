@@ -55,7 +55,7 @@ class Backlog(NamedTuple):
 
 @dataclass(slots=True)
 class _Logged:
-    """What the log says about one alert. Times are monotonic."""
+    """The last logged state of one alert. Times are monotonic."""
 
     alert: Attention | None = None
     """None once it is logged as resolved."""

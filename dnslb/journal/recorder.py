@@ -153,7 +153,8 @@ class Recorder:
             "journal",
             str(self._directory),
             f"the journal cannot be written, so this time will be missing from it: {why}",
-            "put that right there; dnslb tries again every minute",
+            "check the disk space and permissions there; dnslb retries every minute, and recreates "
+            "the directory if it is missing",
         )
 
     async def _begin(self, *, first: bool) -> None:

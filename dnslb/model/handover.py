@@ -18,7 +18,7 @@ ROUND_S = 2.5
 
 @dataclass(frozen=True, slots=True)
 class ProbeTarget:
-    """What to probe at one provider."""
+    """The zone to probe at one provider, named by one of its load balancers."""
 
     name: str
     """The load balancer whose zone is read."""

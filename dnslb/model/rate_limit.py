@@ -30,7 +30,7 @@ class RateLimit:
 
 
 class Cost(NamedTuple):
-    """What one read or write takes from the limits."""
+    """The calls and writes that one operation counts against the limits."""
 
     calls: int
     writes: int = 0

@@ -9,7 +9,7 @@ from dnslb.errors import ProviderError, ProviderRefusal
 
 @dataclass(frozen=True, slots=True)
 class Blocker:
-    """What would keep a provider from changing an RRset."""
+    """A reason why a provider could not change an RRset."""
 
     cause: str
     """A clause without a final period. RRsets with equal blockers are reported together."""

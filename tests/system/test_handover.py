@@ -46,6 +46,7 @@ def test_raft_leader_hands_over_to_the_member_that_reaches_bind(named, tmp_path,
             cluster.raft("m1", "add_voter", name, cluster[name].address, "0")
         fail_over_without_the_leader(cluster, ground, proxy, "m1", "m3")
         cluster.wait(lambda: ("provider-unreachable", "m1") in alerts(cluster.status("m3")))
+        assert "m2 handed the leadership" not in cluster["m2"].log, "m2 is cut off too"
 
 
 def test_lease_holder_hands_over_to_the_replica_that_reaches_bind(

@@ -34,7 +34,7 @@ class Routine(IntEnum):
     RECHECK = 0
     """Reading a zone that may have changed, for example because a name server lacks a name."""
     REPAIR = 1
-    """Undoing somebody else's edit."""
+    """Undoing another writer's edit."""
     SCAN = 2
     """The periodic comparison of a zone."""
 

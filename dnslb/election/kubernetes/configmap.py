@@ -49,7 +49,7 @@ class Claim(NamedTuple):
 
 
 class ClaimedState(NamedTuple):
-    """What the ConfigMap says. ``claim``: None before the first."""
+    """The content of the ConfigMap. ``claim``: None before the first."""
 
     saved: Saved
     claim: Claim | None
@@ -113,11 +113,11 @@ def _size(data: Mapping[str, str]) -> int:
 
 
 def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedState:
-    """Raises `StoreError`."""
+    """Decode the ConfigMap. Raises `StoreError` if it is damaged or of a newer format."""
     target = f"-n {namespace} configmap {found.name}"
     way_out = (
-        f"`kubectl get {target} -o yaml` shows it; put a copy from before in its place, or stop "
-        f"all instances and `kubectl delete {target}` to begin anew"
+        f"`kubectl get {target} -o yaml` shows it; restore it from a backup, or stop "
+        f"all instances and `kubectl delete {target}` to start with an empty state"
     )
     state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM)
     packed = _payload_text(found.payload, PACKED)

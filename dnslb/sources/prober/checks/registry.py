@@ -31,7 +31,7 @@ Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
 
 
 class CheckContext(NamedTuple):
-    """What a check may need besides its monitor."""
+    """The resources that a check may need besides its monitor."""
 
     trust: Trust
     names: Collection[str] = ()
