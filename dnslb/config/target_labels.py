@@ -101,11 +101,15 @@ class GroupReader:
         return values
 
     def _report_typos(self, labels: Node, absent: list[str]) -> None:
-        for key, _ in labels.entries or ():
+        for key, value in labels.entries or ():
             name = key.text or ""
             word = name[:_QUOTED_LENGTH_MAX].strip().lower()
-            for meant in difflib.get_close_matches(word, absent, 1, _TYPO_SIMILARITY_MIN):
-                self._ignored(key, f"label {_quoted(name)} is ignored; did you mean {meant}?")
+            swapped = [one for one in absent if sorted(one) == sorted(word)]
+            if meant := swapped or difflib.get_close_matches(word, absent, 1, _TYPO_SIMILARITY_MIN):
+                self._ignored(key, f"label {_quoted(name)} is ignored; did you mean {meant[0]}?")
+            elif value.entries is not None and name not in _LABELS:
+                text = "its value is a mapping; move the keys directly into labels"
+                self._ignored(key, f"label {_quoted(name)} is ignored: {text}")
 
     def _scalar(self, labels: Mapping[str, Node], name: str) -> Node | None:
         node = labels.get(name)

@@ -106,6 +106,8 @@ def test_wrong_lists_get_one_sentence_with_its_line(text: str, sentence: str) ->
         ("Labels: {site: a}", "", "f:2: unknown key 'Labels' is ignored; did you mean labels?"),
         ("labels:\n  - address: 192.0.2.1", "", "f:3: labels is ignored: expected a mapping"),
         ("labels: {adress: 192.0.2.1}", "", "f:2: label 'adress' is ignored; did you mean"),
+        ("labels: {adderss: 192.0.2.1}", "", "f:2: label 'adderss' is ignored; did you mean"),
+        ("labels: {labels: {address: 192.0.2.1}}", "", "f:2: label 'labels' is ignored: its"),
         ("labels: {SITE: a}", "", "f:2: label 'SITE' is ignored; did you mean site?"),
         ("targets: ['10.1.0.2:8081']", "", "f:2: duplicate key 'targets'"),
     ],
