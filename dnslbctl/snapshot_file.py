@@ -38,7 +38,8 @@ def save(path: str, response: Mapping[str, object]) -> str | None:
 
 
 def _replace(path: str, data: bytes) -> None:
-    directory, name = os.path.split(os.path.abspath(path))
+    path = os.path.realpath(path)
+    directory, name = os.path.split(path)
     descriptor, part = tempfile.mkstemp(prefix=f".{name}.", suffix=".part", dir=directory)
     try:
         with open(descriptor, "wb") as file:

@@ -48,3 +48,10 @@ def test_full_disk_leaves_only_the_old_file(file: Path, monkeypatch: pytest.Monk
     with pytest.raises(Failed, match="No space left"):
         snapshot_file.save(str(file), {"snapshot": PAUSED, "stale": None})
     assert (file.read_text(), os.listdir(file.parent)) == ("good", ["backup"])
+
+
+def test_symbolic_link_stays_and_its_target_is_replaced(file: Path) -> None:
+    link = file.with_name("link")
+    link.symlink_to(file.name)
+    snapshot_file.save(str(link), {"snapshot": PAUSED, "stale": None})
+    assert (link.is_symlink(), file.read_text()) == (True, PAUSED)
