@@ -7,6 +7,7 @@ here because several directories share it.
 from __future__ import annotations
 
 import gc
+import logging
 import signal
 import socket
 from collections.abc import Iterator
@@ -29,6 +30,23 @@ pytest_addoption = workers.pytest_addoption
 hypothesis.settings.register_profile("exact", max_examples=50, derandomize=True, deadline=None)
 hypothesis.settings.register_profile("long", max_examples=2000, deadline=None, print_blob=True)
 hypothesis.settings.load_profile("exact")
+
+
+@pytest.fixture(autouse=True)
+def _restore_logging() -> Iterator[None]:
+    """Restore the logging configuration, which commands that a test calls change process-wide."""
+    names = ("", "dnslb", "httpx", "httpcore", "h11", "asyncio")
+    saved = [
+        (logger, logger.handlers[:], logger.level, logger.propagate)
+        for logger in map(logging.getLogger, names)
+    ]
+    raises = logging.raiseExceptions
+    yield
+    logging.raiseExceptions = raises
+    for logger, handlers, level, propagate in saved:
+        logger.handlers[:], logger.propagate = handlers, propagate
+        if logger.level != level:
+            logger.setLevel(level)
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -36,7 +36,6 @@ from tests.build.model import (
 )
 from tests.doubles.operations import ep, lb
 
-pytestmark = pytest.mark.usefixtures("log_settings")
 WWW = "www.example.org"
 
 

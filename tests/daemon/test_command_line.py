@@ -136,7 +136,6 @@ def test_an_error_of_a_verb_is_a_sentence(
     assert capsys.readouterr().err == "dnslb: the disk is full\n"
 
 
-@pytest.mark.usefixtures("log_settings")
 def test_the_daemon_gets_its_configuration_and_a_way_to_read_it_again(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: Captured
 ) -> None:

@@ -57,7 +57,6 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "80")
 
 
-@pytest.mark.usefixtures("log_settings")
 @pytest.mark.parametrize("name", sorted(path.stem for path in APPROVED.glob("*.txt")))
 def test_what_a_command_line_gets(
     name: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch

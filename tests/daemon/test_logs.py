@@ -14,7 +14,6 @@ import pytest
 from tests.build.config import Secret
 from tests.build.daemon import LINE_LENGTH_MAX, set_up_logging
 
-pytestmark = pytest.mark.usefixtures("log_settings")
 log = logging.getLogger("dnslb.tests")
 
 

@@ -31,7 +31,7 @@ from tests.build.raft import (
 )
 from tests.patience import PATIENCE_S
 
-pytestmark = pytest.mark.usefixtures("log_settings", "bare_environment")
+pytestmark = pytest.mark.usefixtures("bare_environment")
 Captured = pytest.CaptureFixture[str]
 ROOT = Path(__file__).resolve().parents[2]
 BOTH = ("--dead", "b", "--dead=c")

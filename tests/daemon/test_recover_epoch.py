@@ -15,7 +15,7 @@ from tests.daemon.test_recover import BOTH, Verb, bare_environment, raft_dir, ve
 from tests.doubles.memory_provider import MemoryProvider
 
 __all__ = ["bare_environment", "raft_dir", "verb"]
-pytestmark = pytest.mark.usefixtures("log_settings", "bare_environment")
+pytestmark = pytest.mark.usefixtures("bare_environment")
 AHEAD = 4_102_444_800
 
 

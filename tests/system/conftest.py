@@ -2,7 +2,6 @@
 
 import pytest
 
-from tests.daemon.conftest import log_settings
 from tests.system import daemons
 from tests.system.etcd import etcd
 from tests.system.grounds import ground, unhurried
@@ -15,7 +14,6 @@ from tests.system.small_disk import small_disk
 __all__ = [
     "etcd",
     "ground",
-    "log_settings",
     "make_cluster",
     "make_fleet",
     "named",

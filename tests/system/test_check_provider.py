@@ -20,7 +20,7 @@ from tests.system import stage
 from tests.system.grounds import ZONE, AutoDnsGround, BindGround, Ground
 from tests.system.named import POLICY, StartNamed
 
-pytestmark = pytest.mark.usefixtures("log_settings", "unhurried")
+pytestmark = pytest.mark.usefixtures("unhurried")
 Captured = pytest.CaptureFixture[str]
 WWW, CANARY = f"www.{ZONE}", f"canary.{ZONE}"
 OURS = marker.to_text(FencingToken("tests", 1_700_000_000, 0, "n1"))

@@ -14,7 +14,7 @@ from tests.build.providers import marker
 from tests.system.grounds import ZONE, BindGround, Ground
 from tests.system.named import POLICY, NamedZone, StartNamed
 
-pytestmark = pytest.mark.usefixtures("log_settings", "unhurried")
+pytestmark = pytest.mark.usefixtures("unhurried")
 Captured = pytest.CaptureFixture[str]
 THEIRS = marker.to_text(FencingToken("them", 1_700_000_000, 3, "n0"))
 OURS = marker.to_text(FencingToken("tests", 1_700_000_000, 0, "n1"))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from pathlib import Path
 
 import pytest
@@ -18,9 +17,6 @@ def test_plan_reports_a_configmap_that_it_may_not_read(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     monkeypatch.setattr("dnslb.cli.plan.STATE_RETRY_S", 0.1)
-    # plan silences the logger for the rest of its process.
-    monkeypatch.setattr(logging.getLogger("dnslb"), "propagate", True)
-    monkeypatch.setattr(logging.getLogger("dnslb"), "handlers", [])
     config = tmp_path / "dnslb.toml"
     config.write_text(
         f'election = "k8s"\nowner-id = "example"\nk8s-lock-namespace = "{kube.name}"\n'

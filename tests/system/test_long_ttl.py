@@ -9,7 +9,6 @@ import pytest
 
 from tests.build.cli import main_run as run
 
-pytestmark = pytest.mark.usefixtures("log_settings")
 ZONE = """\
 $TTL 86400
 @ SOA ns1 hostmaster 7 3600 900 1w 300

@@ -10,7 +10,6 @@ import pytest
 from dnslb.errors import DnslbError
 from tests.build.cli import main_run as run, plan
 
-pytestmark = pytest.mark.usefixtures("log_settings")
 ZONE = "$TTL 60\n@ SOA ns h 1 3600 600 86400 300\n@ NS ns.example.net.\napi A 192.0.2.3\n"
 
 
