@@ -17,8 +17,8 @@ import dns.resolver
 import hypothesis
 import pytest
 
+from dnslb.net import resolver as resolver_module, tls
 from tests import skip_ledger, workers
-from tests.build.net import resolver as resolver_module, tls
 from tests.system.kube_apiserver import kube_apiserver, start_if_needed
 from tests.system.kube_namespace import kube
 

@@ -366,8 +366,6 @@ def offences(source: Source) -> Iterator[str]:
         yield from tidy.missing_header(source)
         if source.path != "dnslb/net/clock.py":
             yield from tidy.clock_reads(source, CLOCKS.get(source.path, frozenset()))
-    elif source.path.startswith("tests/") and not source.path.startswith("tests/build/"):
-        yield from tidy.inner_imports(source)
 
 
 def test_every_file_is_tidy() -> None:

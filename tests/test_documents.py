@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.config import FLAGS_BY_KEY, TABLES
+from dnslb.config.config import FLAGS_BY_KEY, TABLES
 from tests.tidy import ROOT
 
 DOCUMENTS = sorted([ROOT / "README.md", *(ROOT / "docs").rglob("*.md")])

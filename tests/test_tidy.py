@@ -58,22 +58,6 @@ def test_an_allowed_clock_is_left_alone() -> None:
     assert clock(text, "time.monotonic") == ["some.py:3: time.time"]
 
 
-@pytest.mark.parametrize(
-    ("text", "count"),
-    [
-        ("from dnslb.model.lease import Lease, Takeover", 2),
-        ("def late():\n    from dnslbctl import cli", 1),
-        ("import dnslb.net.clock", 1),
-        ("from dnslb import __version__\nfrom dnslb.api.codec import encode", 0),
-        ("from dnslbctl import client\nfrom dnslb.errors import ConfigError", 0),
-        ("from tests.build.model import Lease", 0),
-        ("SCRIPT = 'import dnslb.net.clock'", 0),
-    ],
-)
-def test_inner_names_come_from_one_module(text: str, count: int) -> None:
-    assert len(list(tidy.inner_imports(Source("tests/some.py", text)))) == count
-
-
 def test_headers() -> None:
     assert list(tidy.missing_header(Source("dnslb/a.py", "x = 1")))
     assert list(tidy.missing_header(Source("dnslb/model/__init__.py", "x = 1")))

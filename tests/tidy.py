@@ -34,12 +34,6 @@ _CLOCK_WORD = re.compile(
     r"^ *(?:import|from)\b.*\b(?:time|datetime|asyncio)\b|\bcurrent_(?:time|clock)\b|\btimes\b",
     re.MULTILINE,
 )
-_PACKAGE_IMPORT = re.compile(r"^ *(?:import|from) dnslb(?:ctl)?\b", re.MULTILINE)
-# What tests may import directly. All else comes from `tests/build`, which has one module for each
-# package, so that a name that moves is changed there only.
-SURFACE = re.compile(
-    r"dnslb(ctl)?\.__version__|(dnslb\.(api|errors|ports)|dnslbctl\.client)(\..*)?"
-)
 # Of `time` only this reads no clock; gmtime and the like read one when called without arguments.
 CLOCKLESS_TIME = frozenset({"sleep", "struct_time"})
 CLOCK_READERS = frozenset(
@@ -179,15 +173,6 @@ def clock_reads(source: Source, allowed: frozenset[str] = frozenset()) -> Iterat
         for name in names:
             if _reads_clock(name) and name not in allowed:
                 yield f"{source.path}:{node.lineno}: {name}"
-
-
-def inner_imports(source: Source) -> Iterator[str]:
-    """Names that only `tests/build` may import from the two packages."""
-    if not _PACKAGE_IMPORT.search(source.text):
-        return
-    for name in sorted(set(_imported_names(source.tree).values())):
-        if name.partition(".")[0] in ("dnslb", "dnslbctl") and not SURFACE.fullmatch(name):
-            yield f"{source.path}: {name} comes from tests/build"
 
 
 def _reads_clock(name: str) -> bool:

@@ -9,15 +9,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.build.agent import Upstream, UpstreamError
-from tests.build.net import (
-    TlsFiles,
-    TlsListener,
-    bound_port,
-    client_context,
-    open_tcp,
-    server_context,
-)
+from dnslb.agent.upstream import Upstream, UpstreamError
+from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.tls import TlsFiles, TlsListener, client_context, server_context
 from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S
 

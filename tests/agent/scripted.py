@@ -10,19 +10,13 @@ from typing import Any
 import trio
 from trio.testing import wait_all_tasks_blocked
 
+from dnslb.agent.agent import Agent, Link, NotResolved, ResolvedUpstream
+from dnslb.agent.upstream import Answer, Upstream, UpstreamError
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import FakeClock
 from dnslb.ports import Deliver, Watched
-from tests.build.agent import (
-    Agent,
-    Answer,
-    Link,
-    NotResolved,
-    ResolvedUpstream,
-    Upstream,
-    UpstreamError,
-)
-from tests.build.model import DOWN, UNKNOWN, UP, Monitor, MonitorList, Report
-from tests.build.net import FakeClock
-from tests.build.receiver import WireMonitors
+from dnslb.sources.receiver.codec import WireMonitors
 
 ONE = Monitor("tcp", "10.0.0.1", 80)
 TWO = Monitor("tcp", "10.0.0.2", 80)

@@ -9,8 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.agent.agent import GAP_S
 from tests.agent.scripted import ONE, SIX, TWO, ScriptedUpstream, Stage, Start, letter
-from tests.build.agent import GAP_S
 
 
 async def test_what_is_announced_is_checked_and_what_is_seen_is_posted(

@@ -11,12 +11,17 @@ from typing import Any
 import pytest
 import trio
 
-from tests.build.agent import Agent, Link, Resolve, ResolvedUpstream, Upstream, addresses_of
-from tests.build.daemon import ActiveAlerts
-from tests.build.model import DOWN, UNKNOWN, UP, Monitor, MonitorList, Report
-from tests.build.net import Clock, Watchable, bound_port, client_context, open_tcp
-from tests.build.prober import Prober
-from tests.build.receiver import HealthdReceiver
+from dnslb.agent.agent import Agent, Link, Resolve, ResolvedUpstream, addresses_of
+from dnslb.agent.upstream import Upstream
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import Clock
+from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.tls import client_context
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.prober import Prober
+from dnslb.sources.receiver.receiver import HealthdReceiver
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S

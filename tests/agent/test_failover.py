@@ -8,8 +8,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.agent.agent import BACKOFF, RETURN_S
 from tests.agent.scripted import ONE, SIX, TWO, ScriptedUpstream, Start
-from tests.build.agent import BACKOFF, RETURN_S
 
 
 async def test_an_upstream_out_of_reach_at_the_start_is_tried_until_it_answers(

@@ -10,8 +10,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.agent.scripted import ONE, TWO, ScriptedResolver, ScriptedUpstream, Stage, Start
-from tests.build.agent import (
+from dnslb.agent.agent import (
     ABSENCES_MAX,
     ADDRESSES_MAX,
     RESOLVE_GAP_S,
@@ -21,6 +20,7 @@ from tests.build.agent import (
     ResolvedUpstream,
     addresses_of,
 )
+from tests.agent.scripted import ONE, TWO, ScriptedResolver, ScriptedUpstream, Stage, Start
 
 A, B, C = "10.1.0.1", "10.1.0.2", "10.1.0.3"
 

@@ -15,8 +15,8 @@ import pytest
 import trio
 
 from dnslb import __version__
-from tests.build.agent import run
-from tests.build.net import TlsFiles
+from dnslb.agent.main import run
+from dnslb.net.tls import TlsFiles
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S

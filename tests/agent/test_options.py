@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.agent import Options, read_options
-from tests.build.config import Findings
+from dnslb.agent.options import Options, read_options
+from dnslb.config.findings import Findings
 
 FILES = ["-ca", "ca.crt", "-crt", "client.crt", "-key", "client.key"]
 UPSTREAM = ["-upstream", "https://192.0.2.1:8443"]

@@ -10,20 +10,13 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.agent.upstream import ANSWER_BYTES_MAX, Answer, Upstream, UpstreamError
+from dnslb.net.http_messages import Request, Response
+from dnslb.net.http_server import HttpServer
+from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
+from dnslb.sources.receiver.codec import MONITORS_TYPE
 from tests.agent.loopback import HUNG_UP, Stage, fails, serve
-from tests.build.agent import ANSWER_BYTES_MAX, Answer, Upstream, UpstreamError
-from tests.build.net import (
-    HttpServer,
-    ReloadingContext,
-    Request,
-    Response,
-    TlsListener,
-    bound_port,
-    client_context,
-    open_tcp,
-    server_context,
-)
-from tests.build.receiver import MONITORS_TYPE
 from tests.doubles.healthd import GoHealthd
 
 

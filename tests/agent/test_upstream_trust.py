@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.net.tls import TlsFiles, server_context
 from tests.agent.loopback import Stage, fails, serve
-from tests.build.net import TlsFiles, server_context
 from tests.doubles.healthd import GoHealthd
 
 

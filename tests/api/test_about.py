@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.api.about import about
-from tests.build.bind import Server, cut_off, unreachable
+from dnslb.providers.bind.server import Server, cut_off, unreachable
 
 NAMES = {"www.example.org", "api.example.org"}
 

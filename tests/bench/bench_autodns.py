@@ -17,11 +17,13 @@ from pathlib import Path
 import trio
 from trio.testing import MockClock
 
+from dnslb.config.load import load_config
+from dnslb.daemon.instance import Instance
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.status import Status
+from dnslb.net.clock import FakeClock
 from dnslb.ports import Deliver, Watched
-from tests.build.config import load_config
-from tests.build.daemon import Instance
-from tests.build.model import DOWN, UP, MonitorList, Report, Status
-from tests.build.net import FakeClock
 from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER, AutoDns
 from tests.doubles.autodns.zones import record
 

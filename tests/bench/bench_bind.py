@@ -29,13 +29,16 @@ import dns.xfr
 import dns.zone
 import trio
 
+from dnslb.config.load import load_config
+from dnslb.daemon.instance import Instance
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.records import Change, Plan, RRset
+from dnslb.net.clock import Clock
+from dnslb.net.dns_wire import query
 from dnslb.ports import Deliver, Watched
-from tests.build.bind import BATCH_MAX, Rfc2136Provider, Update, address_rdata
-from tests.build.config import load_config
-from tests.build.daemon import Instance
-from tests.build.dns import query
-from tests.build.model import DOWN, UP, Change, MonitorList, Plan, Report, RRset
-from tests.build.net import Clock
+from dnslb.providers.bind.messages import Update, address_rdata
+from dnslb.providers.bind.provider import BATCH_MAX, Rfc2136Provider
 from tests.providers.rfc2136_stage import TOKEN, WWW, ZONE, a, provider_on
 from tests.system.named import HOST, KEY, Named, NamedZone, dns_key, key_statement
 

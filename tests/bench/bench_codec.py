@@ -14,9 +14,11 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
-from tests.build.etcd import AgentKey, Held, Seen
-from tests.build.model import Monitor, MonitorList, Now
-from tests.build.receiver import WireMonitors, read_monitors, write_statuses
+from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.sources.etcd.codec import Held
+from dnslb.sources.etcd.source import AgentKey, Seen
+from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 

@@ -35,9 +35,11 @@ from pathlib import Path
 
 import trio
 
-from tests.build.control import ControlServer
-from tests.build.model import RecentVotes, Status
-from tests.build.net import Clock, open_unix
+from dnslb.control.server import ControlServer
+from dnslb.model.recent_votes import RecentVotes
+from dnslb.model.status import Status
+from dnslb.net.clock import Clock
+from dnslb.net.listeners import open_unix
 from tests.doubles.operations import AGENTS, INFO, Shown, agent, ep, lb, picture
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

@@ -14,18 +14,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from tests.build.control import (
-    EndpointIndex,
-    Moment,
-    Votes,
-    delta_between,
-    endpoint_message,
-    endpoint_pieces,
-    snapshot_pieces,
-    status_message,
-    to_json,
-)
-from tests.build.metrics import BuildInfo, Counters, families
+from dnslb.control.views import Votes, endpoint_message, endpoint_pieces, status_message, to_json
+from dnslb.control.watch import EndpointIndex, Moment, delta_between, snapshot_pieces
+from dnslb.metrics.families import BuildInfo, Counters, families
 from tests.decide.world import World, balancer, settings
 from tests.doubles.operations import ALONE, INFO
 

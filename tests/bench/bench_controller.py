@@ -14,8 +14,8 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.build.decide import ReportArrived, Woke
-from tests.build.model import DOWN, UP, Report
+from dnslb.decide.events import ReportArrived, Woke
+from dnslb.model.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

@@ -16,11 +16,12 @@ from pathlib import Path
 
 import trio
 
+from dnslb.config.load import load_config
+from dnslb.daemon.instance import Instance
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import MonitorList
+from dnslb.net.clock import Clock
 from dnslb.ports import Deliver, Watched
-from tests.build.config import load_config
-from tests.build.daemon import Instance
-from tests.build.model import DOWN, UP, MonitorList, Report
-from tests.build.net import Clock
 
 FLIPS = 200
 ZONE = "$TTL 300\n@ IN SOA ns h ( 1 3600 600 86400 300 )\n IN NS ns\nns IN A 127.0.0.1\n"

@@ -19,8 +19,9 @@ from pathlib import Path
 
 import trio
 
-from tests.build.control import ControlServer
-from tests.build.net import FakeClock, open_unix
+from dnslb.control.server import ControlServer
+from dnslb.net.clock import FakeClock
+from dnslb.net.listeners import open_unix
 from tests.doubles.operations import ALONE, INFO, Shown, ep, lb, picture, row
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

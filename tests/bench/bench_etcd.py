@@ -19,9 +19,9 @@ from pathlib import Path
 import httpx
 import trio
 
-from tests.build.config import load_config
-from tests.build.daemon import Instance
-from tests.build.model import Status
+from dnslb.config.load import load_config
+from dnslb.daemon.instance import Instance
+from dnslb.model.status import Status
 from tests.system.etcd import Etcd, stored
 
 FLIPS = 300

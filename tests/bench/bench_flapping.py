@@ -18,9 +18,12 @@ from pathlib import Path
 if __name__ == "__main__":
     sys.path.insert(0, sys.argv[1] if sys.argv[1:] else str(Path(__file__).resolve().parents[2]))
 
-from tests.build.decide import FlapDamper
-from tests.build.model import VOTE_WORDS, Monitor, MonitorList, Now, Policy
-from tests.build.prober import SUCCESS, CheckResult, Schedule
+from dnslb.decide.damping import FlapDamper
+from dnslb.model.health import VOTE_WORDS
+from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import Monitor, MonitorList, Policy
+from dnslb.sources.prober.result import SUCCESS, CheckResult
+from dnslb.sources.prober.schedule import Schedule
 
 HOUR_S = 3600.0
 REFUSED = CheckResult(False, "connection refused")

@@ -12,9 +12,12 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.build.decide import Event, ReportArrived
-from tests.build.journal import SYNC_EVERY_S, WRITE_EVERY_S, JournalFiles, Transcript, to_bytes
-from tests.build.model import DOWN, UP, Report
+from dnslb.decide.events import Event, ReportArrived
+from dnslb.journal.files import JournalFiles
+from dnslb.journal.lines import to_bytes
+from dnslb.journal.recorder import SYNC_EVERY_S, WRITE_EVERY_S
+from dnslb.journal.transcript import Transcript
+from dnslb.model.health import DOWN, UP, Report
 from tests.decide.world import World, balancer, settings
 
 AGENTS = ("a1", "a2", "a3", "a4", "a5")

@@ -33,8 +33,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from tests.bench.bench_hoster import Daemon, Files, own, wait_until
-from tests.build.decide import (
+from dnslb.decide.events import (
     Action,
     Event,
     FindZones,
@@ -45,16 +44,13 @@ from tests.build.decide import (
     ZoneFound,
     ZonesAnswered,
 )
-from tests.build.journal import (
-    FORMAT,
-    Began,
-    JournalFiles,
-    Transcript,
-    files_in,
-    recorder,
-    to_bytes,
-)
-from tests.build.model import DOWN, UP, Report, RRset, RRsetKey, ZoneReading
+from dnslb.journal import recorder
+from dnslb.journal.files import JournalFiles, files_in
+from dnslb.journal.lines import FORMAT, Began, to_bytes
+from dnslb.journal.transcript import Transcript
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.records import RRset, RRsetKey, ZoneReading
+from tests.bench.bench_hoster import Daemon, Files, own, wait_until
 from tests.decide.world import World, balancer, settings
 from tests.system.stage import CLI, Endpoint
 

@@ -23,9 +23,10 @@ from octodns.record import Record
 from octodns.zone import Zone
 from octodns_bind import Rfc2136Provider
 
-from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey
-from tests.build.octodns import OctodnsProvider
-from tests.build.providers import marker
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.providers import marker
+from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.system.named import KEY, Named, NamedZone
 
 ZONE = "example.org"

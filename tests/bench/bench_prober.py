@@ -32,18 +32,17 @@ from typing import Literal, NamedTuple
 
 import trio
 
-from tests.build.model import Monitor, MonitorList, Report
-from tests.build.net import Watchable, raise_descriptor_limit
-from tests.build.prober import (
-    Checker,
-    CheckResult,
-    HeldConnections,
-    Probe,
-    Prober,
-    RunningCheck,
-    Schedule,
-    Trust,
-)
+from dnslb.model.health import Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.limits import raise_descriptor_limit
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.held import HeldConnections
+from dnslb.sources.prober.probe import Probe
+from dnslb.sources.prober.prober import Prober
+from dnslb.sources.prober.result import CheckResult, RunningCheck
+from dnslb.sources.prober.schedule import Schedule
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 

@@ -22,8 +22,8 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
+from dnslb.election.raft.lease import LAN
 from dnslbctl.client import Failed
-from tests.build.raft import LAN
 from tests.system.raft_stage import Cluster
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import trio
 
-from tests.build.election import StateFileStore
-from tests.build.net import Clock
+from dnslb.election.local import StateFileStore
+from dnslb.net.clock import Clock
 from tests.election.test_statefile import CHANGES
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

@@ -15,10 +15,12 @@ from pathlib import Path
 
 import trio
 
-from tests.build.dns import query
-from tests.build.model import Expected, RRset, RRsetKey, Sighting
-from tests.build.net import Clock, StallWatch
-from tests.build.verify import Exchange, ServerFinder, Watch
+from dnslb.model.records import Expected, RRset, RRsetKey, Sighting
+from dnslb.net.clock import Clock, StallWatch
+from dnslb.net.dns_wire import query
+from dnslb.verify.exchange import Exchange
+from dnslb.verify.servers import ServerFinder
+from dnslb.verify.watch import Watch
 from tests.system.named import Named, NamedZone
 
 ZONE, VALUES = "example.org", ("192.0.2.1", "192.0.2.2")

@@ -19,9 +19,10 @@ from pathlib import Path
 
 import trio
 
-from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey
-from tests.build.net import FakeClock
-from tests.build.zonefile import ZoneFileProvider
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.net.clock import FakeClock
+from dnslb.providers.zonefile.provider import ZoneFileProvider
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 

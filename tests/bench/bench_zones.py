@@ -17,8 +17,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from tests.build.cli import main as command_line
-from tests.build.decide import (
+from dnslb.cli import main as command_line
+from dnslb.decide.events import (
     Action,
     Event,
     FindZones,
@@ -32,18 +32,10 @@ from tests.build.decide import (
     ZoneFound,
     ZonesAnswered,
 )
-from tests.build.model import (
-    DOWN,
-    UP,
-    Endpoint,
-    Failure,
-    GuardSettings,
-    Monitor,
-    Report,
-    RRset,
-    RRsetKey,
-    ZoneReading,
-)
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.model.records import Failure, RRset, RRsetKey, ZoneReading
+from dnslb.model.settings import GuardSettings
 from tests.decide.world import World, balancer, settings
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

@@ -11,8 +11,9 @@ from typing import Protocol
 import pytest
 
 from dnslb.errors import FenceLost, MarkerChanged, ProviderConflict, ProviderRefusal
+from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.records import RRsetKey
 from dnslb.ports import Fence, Provider
-from tests.build.model import FencingToken, RRsetKey, Takeover
 from tests.conformance.provider import NAMES, TOKEN, WWW, ZONE, carry_out, plan_for, rrset
 
 NEXT = TOKEN._replace(term=2, nonce="next")

@@ -14,8 +14,9 @@ import pytest
 import trio
 
 from dnslb.errors import PlanRefused, ProviderConflict, ProviderError
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, RRset, RRsetKey, ZoneReading
 from dnslb.ports import Provider
-from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey, ZoneReading
 
 ZONE = "example.org"
 INNER_ZONE = "sub.example.org"

@@ -13,31 +13,25 @@ import pytest
 import trio
 
 from dnslb.errors import StoreError, StoreUncertain
-from dnslb.ports import StateStore
-from tests.build.model import (
-    Approval,
-    Approve,
+from dnslb.model.checkpoint import (
     Flaps,
     GuardMemory,
     Held,
-    Incident,
-    Known,
-    Override,
     Owned,
-    Pause,
     RecordDecisions,
     RecordFound,
     RecordIncidents,
     RecordWays,
-    RRsetKey,
-    SetOverrides,
-    SetPause,
     StateChange,
     StoredState,
-    Target,
-    Way,
     Window,
 )
+from dnslb.model.discovery import Target
+from dnslb.model.incident import Incident
+from dnslb.model.operator import Approval, Approve, Override, Pause, SetOverrides, SetPause
+from dnslb.model.records import RRsetKey
+from dnslb.model.visits import Known, Way
+from dnslb.ports import StateStore
 
 KEY = RRsetKey("www.example.org", "A")
 GUARD = GuardMemory(

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 import trio
 
-from tests.build.model import FencingToken, RRset, RRsetKey
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import RRset, RRsetKey
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import (
     ALIAS_TARGET,

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.model import RRset, RRsetKey
-from tests.build.net import FakeClock
-from tests.build.zonefile import ZoneFileProvider
+from dnslb.model.records import RRset, RRsetKey
+from dnslb.net.clock import FakeClock
+from dnslb.providers.zonefile.provider import ZoneFileProvider
 from tests.conformance.provider import ALIAS_TARGET, API, INNER_ZONE, NEW, WWW, ZONE, ProviderSuite
 
 TEXT = f"""\

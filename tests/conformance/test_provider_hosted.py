@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.build.model import FencingToken
+from dnslb.model.lease import FencingToken
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import ProviderSuite
 from tests.providers.hosted_stage import CLASSES, Host, HostedBench, host

@@ -13,9 +13,10 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.build.model import FencingToken, RRset, RRsetKey
-from tests.build.octodns import OctodnsProvider
-from tests.build.providers import marker
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import RRset, RRsetKey
+from dnslb.providers import marker
+from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import (
     ALIAS_TARGET,

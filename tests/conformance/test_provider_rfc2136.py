@@ -8,8 +8,8 @@ import dns.update
 import pytest
 import trio
 
-from tests.build.bind import Rfc2136Provider
-from tests.build.model import RRset, RRsetKey
+from dnslb.model.records import RRset, RRsetKey
+from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.conformance.fence import FencedProvider, FenceSuite
 from tests.conformance.provider import (
     ALIAS_TARGET,

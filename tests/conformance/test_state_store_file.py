@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.election.local import STATE_NAME, StateFileStore
+from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore
-from tests.build.election import STATE_NAME, StateFileStore
-from tests.build.net import FakeClock
 from tests.conformance.state_store import Published, StateStoreSuite, running
 
 

@@ -7,9 +7,9 @@ from contextlib import asynccontextmanager
 
 import pytest
 
+from dnslb.election.kubernetes.configmap import STATE
 from dnslb.errors import KubernetesTemporary
 from dnslb.ports import StateStore
-from tests.build.kubernetes import STATE
 from tests.conformance.state_store import Published, StateStoreSuite, running
 from tests.doubles.kubernetes_api.direct import Mishap
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS

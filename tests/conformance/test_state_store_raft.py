@@ -11,10 +11,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.election.raft.lease import LAN
 from dnslb.errors import NoLeader
+from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore
-from tests.build.net import FakeClock
-from tests.build.raft import LAN
 from tests.conformance.state_store import Published, StateStoreSuite, running
 from tests.election.raft.daemons import RaftCluster, RaftDaemon
 

@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import Any
 
 from dnslb.errors import CommandRefused
-from tests.build.ctl import COMMANDS
-from tests.build.model import ClusterCommand, ClusterReply, ClusterView, MemberView, Suffrage
+from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView, Suffrage
+from dnslbctl.raft_usage import COMMANDS
 from tests.doubles.operations import Shown
 
 _LOCAL = frozenset({"get_configuration", "snapshot", "stats"})

@@ -23,8 +23,12 @@ from textual.screen import Screen
 from textual.widgets import Input
 
 from dnslbctl.client import Client
-from tests.build.console import Connection, Console, FormScreen, app, rowlist
-from tests.build.ctl import Terminal
+from dnslbctl.console import app
+from dnslbctl.console.app import Console
+from dnslbctl.console.connection import Connection
+from dnslbctl.console.screens.form import FormScreen
+from dnslbctl.console.widgets import rowlist
+from dnslbctl.output import Terminal
 from tests.patience import PATIENCE_S
 
 TURNS = 25

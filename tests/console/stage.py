@@ -7,26 +7,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.control import InstanceInfo
-from tests.build.model import (
-    DOWN,
-    UNKNOWN,
-    UP,
-    Approval,
-    Attention,
-    ClusterView,
-    Endpoint,
-    EndpointView,
-    LogEntry,
-    MemberView,
-    Monitor,
-    OperatorState,
-    Override,
-    Pause,
-    RecentVotes,
-    RRsetKey,
-    Status,
-)
+from dnslb.control.views import InstanceInfo
+from dnslb.model.cluster import ClusterView, MemberView
+from dnslb.model.health import DOWN, UNKNOWN, UP
+from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.model.operator import Approval, OperatorState, Override, Pause
+from dnslb.model.recent_votes import RecentVotes
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import Attention, EndpointView, LogEntry, Status
 from tests.doubles.operations import ALONE, INFO, WALL, agent, change, ep, lb, picture
 
 AGENTS = ("fra-1", "fra-2", "ams-3")

@@ -16,8 +16,8 @@ from textual.widgets import Button, Input
 
 from dnslbctl import client as control_api
 from dnslbctl.client import Client, RemoteClient
-from tests.build.console import Connection
-from tests.build.ctl import Credentials
+from dnslbctl.console.connection import Connection
+from dnslbctl.tls import Credentials
 from tests.console.driving import Hands, driven
 from tests.console.test_orders import back, order, to_endpoint
 from tests.console.tmux import CONSOLE, Tmux

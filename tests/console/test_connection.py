@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from dnslb.errors import CommandRefused
+from dnslb.model.cluster import ClusterView
 from dnslbctl import client as control_api
 from dnslbctl.client import Broken, Client, NoLeader, Refused, Unreached
-from tests.build.console import Connection
-from tests.build.model import ClusterView
+from dnslbctl.console.connection import Connection
 from tests.console.wire import wire
 from tests.dnslbctl.daemon import running
 from tests.doubles.operations import entry, ep, lb, picture

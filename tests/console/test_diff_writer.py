@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.console import Painted
+from dnslbctl.console.diff_writer import Painted
 from tests.console.tmux import Tmux
 
 WIDTH, HEIGHT = 80, 24

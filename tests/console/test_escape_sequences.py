@@ -6,7 +6,7 @@ import pytest
 from textual.events import Key
 from textual.message import Message
 
-from tests.build.console import Pieces
+from dnslbctl.console.escape_sequences import Pieces
 from tests.patience import looks
 
 

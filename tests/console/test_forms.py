@@ -9,10 +9,12 @@ from pathlib import Path
 import pytest
 from textual.widgets import Button, Input
 
+from dnslb.model.operator import Command
 from dnslbctl.client import Client, Reply
-from tests.build.console import PREVIOUS, Connection, add, length_of
-from tests.build.ctl import Picture
-from tests.build.model import Command
+from dnslbctl.console.connection import Connection
+from dnslbctl.console.forms.base import length_of
+from dnslbctl.console.forms.membership import PREVIOUS, add
+from dnslbctl.viewmodel import Picture
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import RAFT
 from tests.console.test_orders import order, to_endpoint

@@ -7,9 +7,12 @@ from dataclasses import replace
 import pytest
 
 from dnslb.api.messages import Attention
-from tests.build.console import Rows, details, headline, overview
-from tests.build.control import snapshot_pieces
-from tests.build.ctl import Picture, Terminal
+from dnslb.control.watch import snapshot_pieces
+from dnslbctl.console import details, headline
+from dnslbctl.console.rows import Rows
+from dnslbctl.output import Terminal
+from dnslbctl.pages.overview import overview
+from dnslbctl.viewmodel import Picture
 from tests.console.stage import RAFT
 from tests.console.test_viewmodel import parsed
 from tests.control.test_watch import sight

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.console import DARK, LIGHT, Palette
-from tests.build.ctl import Terminal
+from dnslbctl.console.styles import DARK, LIGHT, Palette
+from dnslbctl.output import Terminal
 from tests.console.driving import Hands, drive
 from tests.console.stage import CROWD, DRAINED, of
 from tests.dnslbctl.daemon import Daemon

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.console import decide_together
-from tests.build.ctl import Picture
-from tests.build.model import Command, CommandReply, RRsetKey
+from dnslb.model.operator import Command, CommandReply
+from dnslb.model.records import RRsetKey
+from dnslbctl.console.forms.approvals import decide_together
+from dnslbctl.viewmodel import Picture
 from tests.console.driving import Hands, drive
 from tests.console.test_viewmodel import foretell, snapshot
 from tests.dnslbctl.daemon import Daemon

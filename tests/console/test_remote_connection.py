@@ -10,11 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.cli.authority import CertificateRequest
+from dnslb.net.tls import TlsFiles
+from dnslbctl import cli
 from dnslbctl.client import Failed, RemoteClient, Unreached
-from tests.build.cli import CertificateRequest
-from tests.build.console import Connection
-from tests.build.ctl import Credentials, Session, cli
-from tests.build.net import TlsFiles
+from dnslbctl.console.connection import Connection
+from dnslbctl.session import Session
+from dnslbctl.tls import Credentials
 from tests.console.driving import Hands, driven
 from tests.console.stage import CROWD, ENTRIES, RAFT
 from tests.console.test_orders import drain, order

@@ -9,10 +9,16 @@ from typing import Any
 
 import pytest
 
-from tests.build.console import REPAIR, Remedies, Rows, details
-from tests.build.control import snapshot_pieces, status_message
-from tests.build.ctl import Picture, Terminal
-from tests.build.model import Attention, ClusterView, Override
+from dnslb.control.views import status_message
+from dnslb.control.watch import snapshot_pieces
+from dnslb.model.cluster import ClusterView
+from dnslb.model.operator import Override
+from dnslb.model.status import Attention
+from dnslbctl.console import details
+from dnslbctl.console.remedy import Remedies
+from dnslbctl.console.rows import REPAIR, Rows
+from dnslbctl.output import Terminal
+from dnslbctl.viewmodel import Picture
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, DRAINED, RAFT, info
 from tests.console.test_viewmodel import parsed

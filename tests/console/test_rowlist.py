@@ -7,8 +7,8 @@ from dataclasses import replace
 from textual.events import MouseScrollDown, MouseScrollUp
 from textual.widgets import Input
 
-from tests.build.console import RowList
-from tests.build.model import LoadBalancerView
+from dnslb.model.status import LoadBalancerView
+from dnslbctl.console.widgets.rowlist import RowList
 from tests.console.driving import Hands, drive
 from tests.console.stage import CROWD, entry, of
 from tests.dnslbctl.daemon import Daemon

@@ -17,9 +17,13 @@ from textual.color import Color
 from textual.message import Message
 from textual.message_pump import MessagePump
 
-from tests.build.console import Rows, columns, headline
-from tests.build.ctl import Picture, Row, Terminal
-from tests.build.model import Attention, ClusterView, MemberView
+from dnslb.model.cluster import ClusterView, MemberView
+from dnslb.model.status import Attention
+from dnslbctl.console import headline
+from dnslbctl.console.columns import columns
+from dnslbctl.console.rows import Rows
+from dnslbctl.output import Terminal
+from dnslbctl.viewmodel import Picture, Row
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, LONG_IDS, PAUSED, RAFT
 from tests.console.wire import wire

@@ -6,10 +6,15 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.console import Rows, columns
-from tests.build.control import snapshot_pieces
-from tests.build.ctl import Picture, Terminal, sparkline
-from tests.build.model import DOWN, MINUTES, UP, RecentVotes, Status
+from dnslb.control.watch import snapshot_pieces
+from dnslb.model.health import DOWN, UP
+from dnslb.model.recent_votes import MINUTES, RecentVotes
+from dnslb.model.status import Status
+from dnslbctl import sparkline
+from dnslbctl.console.columns import columns
+from dnslbctl.console.rows import Rows
+from dnslbctl.output import Terminal
+from dnslbctl.viewmodel import Picture
 from tests.console.test_viewmodel import parsed
 from tests.control.test_watch import sight
 from tests.doubles.operations import WALL, change, ep, lb, picture

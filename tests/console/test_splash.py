@@ -9,7 +9,8 @@ from collections.abc import Iterator
 import pytest
 
 from dnslbctl.client import Client, Reply
-from tests.build.ctl import Opening, Terminal
+from dnslbctl.output import Terminal
+from dnslbctl.splash import Opening
 from tests.dnslbctl.daemon import Daemon
 from tests.patience import looks
 

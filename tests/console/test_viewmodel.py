@@ -8,21 +8,15 @@ from dataclasses import replace
 from typing import Any
 
 from dnslb.api.messages import WATCH_ROW
-from tests.build.console import choices, come_back, drain, drained, key_of
-from tests.build.control import EndpointIndex, Moment, delta_between, snapshot_pieces
-from tests.build.ctl import Picture, Row
-from tests.build.model import (
-    DOWN,
-    UNKNOWN,
-    UP,
-    Attention,
-    EndpointView,
-    LoadBalancerView,
-    OperatorState,
-    Override,
-    Status,
-    VerdictState,
-)
+from dnslb.control.watch import EndpointIndex, Moment, delta_between, snapshot_pieces
+from dnslb.model.health import DOWN, UNKNOWN, UP, VerdictState
+from dnslb.model.operator import OperatorState, Override
+from dnslb.model.status import Attention, EndpointView, LoadBalancerView, Status
+from dnslbctl.console.forms.active_overrides import drained
+from dnslbctl.console.forms.approvals import come_back
+from dnslbctl.console.forms.overrides import drain
+from dnslbctl.console.forms.preview import choices, key_of
+from dnslbctl.viewmodel import Picture, Row
 from tests.control.previews import preview
 from tests.control.test_watch import sight, turned
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture

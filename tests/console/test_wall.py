@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from dnslbctl.client import Client
-from tests.build.console import _KEYS, Connection
+from dnslbctl.console.app import _KEYS
+from dnslbctl.console.connection import Connection
 from tests.console.driving import Hands, drive, driven
 from tests.console.wire import wire
 from tests.dnslbctl.daemon import Daemon

@@ -6,8 +6,10 @@ from collections.abc import Mapping
 
 from dnslb.api import messages
 from dnslb.api.codec import encode
-from tests.build.control import Preview, change_message, concerned, to_orders
-from tests.build.model import Status
+from dnslb.control.preview import Preview, concerned
+from dnslb.control.requests import to_orders
+from dnslb.control.views import change_message
+from dnslb.model.status import Status
 from tests.doubles.operations import NOW
 
 

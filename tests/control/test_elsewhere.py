@@ -8,9 +8,10 @@ from collections.abc import Mapping
 import pytest
 import trio
 
+from dnslb.control.handlers import Handlers
+from dnslb.control.watch import Elsewhere
 from dnslb.errors import CommandRefused, NoLeader
-from tests.build.control import Elsewhere, Handlers
-from tests.build.net import Request
+from dnslb.net.http_messages import Request
 from tests.control.test_handlers import ME, STATUS, StillClock, body_of
 from tests.doubles.operations import INFO, Shown
 

@@ -13,18 +13,17 @@ from typing import Any
 import pytest
 import trio
 
+from dnslb.control.handlers import WATCHERS_MAX, Handlers
+from dnslb.control.views import RoundTrip
 from dnslb.errors import CommandRefused
-from tests.build.control import WATCHERS_MAX, Handlers, RoundTrip
-from tests.build.model import ClusterView, Command, CommandReply, Monitor, Now
-from tests.build.net import (
-    CertificateNames,
-    Clock,
-    FakeClock,
-    Peer,
-    Request,
-    Response,
-    UnixCredentials,
-)
+from dnslb.model.cluster import ClusterView
+from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import Monitor
+from dnslb.model.operator import Command, CommandReply
+from dnslb.net.clock import Clock, FakeClock
+from dnslb.net.http_messages import Request, Response
+from dnslb.net.listeners import Peer, UnixCredentials
+from dnslb.net.tls import CertificateNames
 from tests.doubles.operations import INFO, NOW, WALL, Shown, change, entry, ep, lb, picture
 
 STATUS = picture(

@@ -7,9 +7,11 @@ import json
 import pytest
 
 from dnslb.api.codec import Malformed
-from tests.build.control import RAFT_QUESTIONS, Denied, Permission, is_question
-from tests.build.ctl import COMMANDS
-from tests.build.net import CertificateNames, Peer, Request
+from dnslb.control.requests import RAFT_QUESTIONS, Denied, Permission, is_question
+from dnslb.net.http_messages import Request
+from dnslb.net.listeners import Peer
+from dnslb.net.tls import CertificateNames
+from dnslbctl.raft_usage import COMMANDS
 
 SOCKET = "/run/dnslb/here.sock"
 PORT = Permission(SOCKET)

@@ -11,9 +11,11 @@ from typing import Any
 import pytest
 
 from dnslb.api.codec import Malformed, encode
+from dnslb.control.requests import to_orders
 from dnslb.errors import InvalidValue
-from tests.build.control import to_orders
-from tests.build.model import Attention, OperatorState, Override, RRsetKey, Status
+from dnslb.model.operator import OperatorState, Override
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import Attention, Status
 from tests.control.previews import preview
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture
 

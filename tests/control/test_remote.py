@@ -9,14 +9,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.build.control import (
-    REMOTE_LIMITS,
-    WATCHERS_MAX,
-    ControlServer,
-    Permission,
-    make_remote_server,
-)
-from tests.build.net import FakeClock, HttpStats, Peer, SharedPort, bound_port, open_tcp, open_unix
+from dnslb.control.handlers import WATCHERS_MAX
+from dnslb.control.requests import Permission
+from dnslb.control.server import REMOTE_LIMITS, ControlServer, make_remote_server
+from dnslb.net.clock import FakeClock
+from dnslb.net.http_connection import HttpStats
+from dnslb.net.listeners import Peer, bound_port, open_tcp, open_unix
+from dnslb.net.shared_port import SharedPort
 from tests.doubles.operations import INFO, Shown, ep, lb, picture
 
 STATUS = picture(lb("www.example.org", ep("tcp://192.0.2.1:80")))

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.api.codec import REQUEST_BYTES_MAX, Malformed
-from tests.build.control import (
+from dnslb.control.requests import (
     TIMEOUT_DEFAULT_S,
     TIMEOUT_S_MAX,
     to_cluster_command,
@@ -17,7 +17,7 @@ from tests.build.control import (
     to_count,
     to_flag,
 )
-from tests.build.model import COMMAND_KINDS, Command
+from dnslb.model.operator import COMMAND_KINDS, Command
 
 
 def command(**fields: object) -> tuple[Command, float]:

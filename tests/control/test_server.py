@@ -15,8 +15,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.build.control import ControlServer
-from tests.build.net import FakeClock, Refusal, open_unix
+from dnslb.control.server import ControlServer
+from dnslb.net.clock import FakeClock
+from dnslb.net.http_connection import Refusal
+from dnslb.net.listeners import open_unix
 from tests.doubles.operations import INFO, Shown, ep, lb, picture
 from tests.patience import PATIENCE_S
 

@@ -7,19 +7,13 @@ from dataclasses import replace
 import pytest
 
 from dnslb.api.codec import decode
-from tests.build.control import Votes, endpoint_pieces, list_pieces, to_json, views
-from tests.build.model import (
-    DOWN,
-    UP,
-    Approval,
-    ClusterView,
-    Monitor,
-    MonitorList,
-    OperatorState,
-    Override,
-    Pause,
-    Status,
-)
+from dnslb.control import views
+from dnslb.control.views import Votes, endpoint_pieces, list_pieces, to_json
+from dnslb.model.cluster import ClusterView
+from dnslb.model.health import DOWN, UP
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.operator import Approval, OperatorState, Override, Pause
+from dnslb.model.status import Status
 from tests.doubles.operations import (
     ALONE,
     INFO,

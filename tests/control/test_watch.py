@@ -13,32 +13,22 @@ import trio
 from hypothesis import given, strategies as st
 
 from dnslb.api.messages import WATCH_ROW
-from tests.build.control import (
+from dnslb.control.views import Votes, status_message, watch_head, watch_row
+from dnslb.control.watch import (
     HEARTBEAT_S,
     LATE_S,
     PACE_S,
     EndpointIndex,
     LeaderChanges,
     Moment,
-    Votes,
     Watchers,
     delta_between,
     snapshot_pieces,
-    status_message,
-    watch_head,
-    watch_row,
 )
-from tests.build.model import (
-    DOWN,
-    UNKNOWN,
-    UP,
-    ClusterView,
-    EndpointView,
-    LoadBalancerView,
-    Status,
-    Verdict,
-)
-from tests.build.net import FakeClock
+from dnslb.model.cluster import ClusterView
+from dnslb.model.health import DOWN, UNKNOWN, UP, Verdict
+from dnslb.model.status import EndpointView, LoadBalancerView, Status
+from dnslb.net.clock import FakeClock
 from tests.doubles.operations import ALONE, INFO, NOW, Shown, change, entry, ep, lb, picture
 
 

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 
 from dnslb.api.codec import Malformed, from_time
-from tests.build.control import NotKept, parse_at, why_message, why_message_at
-from tests.build.model import Decision, OperatorState, Pause, RRsetKey
+from dnslb.control.why import NotKept, parse_at, why_message, why_message_at
+from dnslb.model.operator import OperatorState, Pause
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import Decision
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture
 
 CONTRACT = {"name", "published", "desired", "rule", "endpoints", "term", "plan_id", "sentence"}

@@ -12,8 +12,9 @@ import signal
 import sys
 from pathlib import Path
 
-from tests.build.cli import main_run as run
-from tests.build.raft import SqliteStore, WriteBatch
+from dnslb.cli.main import run
+from dnslb.election.raft.log import WriteBatch
+from dnslb.election.raft.store import SqliteStore
 
 STATEMENTS_MAX = 40
 

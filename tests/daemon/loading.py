@@ -8,7 +8,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from tests.build.config import Config, ConfigProblems, load_config
+from dnslb.config.config import Config
+from dnslb.config.findings import ConfigProblems
+from dnslb.config.load import load_config
 
 MINIMAL = ("-election", "singleton", "-instance-id", "one")
 

@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-from tests.build.model import (
-    Change,
-    FencingToken,
-    Lease,
-    MonitorList,
-    Plan,
-    Report,
-    RRset,
-    RRsetKey,
-)
+from dnslb.model.health import Report
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
 
 ZONE = "example.org"
 

@@ -12,28 +12,17 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.alert_log import (
-    BURST,
-    INFO_S,
-    STABLE_S,
-    AlertChange,
-    AlertChanges,
-    AlertLog,
-    AttentionList,
-    ChangeHistory,
-)
-from tests.build.daemon import EventLog, set_up_logging
-from tests.build.decide import Controller, SettingsChanged
-from tests.build.model import (
-    Attention,
-    ChangeView,
-    LogEntry,
-    Now,
-    RRsetKey,
-    Settings,
-    Severity,
-    ZoneView,
-)
+from dnslb.daemon.alert_changes import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
+from dnslb.daemon.alert_log import AlertLog
+from dnslb.daemon.logs import EventLog, set_up_logging
+from dnslb.decide.controller import Controller
+from dnslb.decide.events import SettingsChanged
+from dnslb.decide.people.attention_list import AttentionList
+from dnslb.decide.people.history import ChangeHistory
+from dnslb.model.instant import Now
+from dnslb.model.records import RRsetKey
+from dnslb.model.settings import Settings
+from dnslb.model.status import Attention, ChangeView, LogEntry, Severity, ZoneView
 from tests.doubles.operations import ep, lb
 
 WWW = "www.example.org"

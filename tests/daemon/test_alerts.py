@@ -4,10 +4,14 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.daemon import ActiveAlerts, StatusZoneNews
-from tests.build.decide import Controller, SettingsChanged, ZonesTouched
-from tests.build.model import Attention, Now, Settings, Status, ZoneView
-from tests.build.net import Watchable
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.zone_worker import StatusZoneNews
+from dnslb.decide.controller import Controller
+from dnslb.decide.events import SettingsChanged, ZonesTouched
+from dnslb.model.instant import Now
+from dnslb.model.settings import Settings
+from dnslb.model.status import Attention, Status, ZoneView
+from dnslb.net.watchable import Watchable
 
 
 def picture() -> Status:

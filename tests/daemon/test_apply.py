@@ -12,31 +12,19 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.cli import apply, plan
+from dnslb.cli.apply import advise, carry_out, check_id, net_changes, plan_id, why_different
+from dnslb.config.config import Config
+from dnslb.config.load import load_config
+from dnslb.control.server import ControlServer
+from dnslb.control.views import change_message
 from dnslb.errors import CommandRefused, DnslbError, LocalError
-from tests.build.cli import (
-    advise,
-    apply,
-    carry_out,
-    check_id,
-    net_changes,
-    plan,
-    plan_id,
-    why_different,
-)
-from tests.build.config import Config, load_config
-from tests.build.control import ControlServer, change_message
-from tests.build.model import (
-    Approval,
-    ChangeView,
-    ClusterView,
-    Command,
-    CommandReply,
-    OperatorState,
-    Pause,
-    RRsetKey,
-    Status,
-)
-from tests.build.net import FakeClock, open_unix
+from dnslb.model.cluster import ClusterView
+from dnslb.model.operator import Approval, Command, CommandReply, OperatorState, Pause
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import ChangeView, Status
+from dnslb.net.clock import FakeClock
+from dnslb.net.listeners import open_unix
 from tests.doubles.operations import INFO, WALL, Shown, change, ep, lb, picture
 from tests.patience import PATIENCE_S
 

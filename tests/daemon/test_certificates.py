@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from tests.build.daemon import ExpiringCertificates
-from tests.build.model import UP, Monitor, MonitorList, Report
+from dnslb.daemon.certificates import ExpiringCertificates
+from dnslb.model.health import UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
 
 MONITORS = MonitorList(tuple(Monitor("https", f"192.0.2.{i}", 443) for i in range(1, 6)))
 DAY_S = 86_400.0

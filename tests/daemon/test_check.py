@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.cli import check, endpoint_trial
+from dnslb.cli import check, endpoint_trial
 from tests.system.web_servers import WebServers
 
 Captured = pytest.CaptureFixture[str]

@@ -11,12 +11,16 @@ import msgspec
 import pytest
 import trustme
 
-from tests.build.cli import main_run as run
-from tests.build.cluster import compose, host_file, join, make
-from tests.build.config import load_config
-from tests.build.election import STATE_NAME, StateDirectory
-from tests.build.net import wall_s
-from tests.build.raft import Journal, SqliteStore, bootstrap_cluster
+from dnslb.cli.cluster import host_file, join, make
+from dnslb.cli.cluster.settings import compose
+from dnslb.cli.main import run
+from dnslb.config.load import load_config
+from dnslb.election.local import STATE_NAME
+from dnslb.election.raft.core import bootstrap_cluster
+from dnslb.election.raft.log import Journal
+from dnslb.election.raft.store import SqliteStore
+from dnslb.election.state_directory import StateDirectory
+from dnslb.net.clock import wall_s
 
 Captured = pytest.CaptureFixture[str]
 KEY = 'key "dnslb" {\n  algorithm hmac-sha256;\n  secret "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0";\n};\n'

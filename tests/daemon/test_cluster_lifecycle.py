@@ -11,8 +11,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from tests.build.cluster import host_file
-from tests.build.config import load_config
+from dnslb.cli.cluster import host_file
+from dnslb.config.load import load_config
 from tests.daemon.test_cluster_files import (
     KEY,
     Captured,

@@ -13,10 +13,12 @@ import pytest
 import trio
 
 from dnslb import __version__
+from dnslb.cli import main
+from dnslb.cli.main import VERBS, run
+from dnslb.cli.running import run_verb
+from dnslb.config.config import Config
+from dnslb.daemon import process
 from dnslb.errors import LocalError
-from tests.build.cli import VERBS, main, main_run as run, run_verb
-from tests.build.config import Config
-from tests.build.daemon import process
 
 ROOT = Path(__file__).resolve().parents[2]
 Captured = pytest.CaptureFixture[str]

@@ -20,8 +20,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.cli import main_run as run
-from tests.build.daemon import process
+from dnslb.cli.main import run
+from dnslb.daemon import process
 
 APPROVED = Path(__file__).with_name("approved")
 WRITES = os.environ.get("DNSLB_GOLDEN") == "write"

@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.daemon import is_settled, sentences
-from tests.build.decide import WRITTEN_SOON, Answer
-from tests.build.model import Command, ZoneView
+from dnslb.daemon.command_outcome import is_settled, sentences
+from dnslb.decide.events import Answer
+from dnslb.decide.write import WRITTEN_SOON
+from dnslb.model.operator import Command
+from dnslb.model.status import ZoneView
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture, row
 
 OLD = ZoneView("example.org", WALL - 60, None, False, 3, "it refused", None, failed_wall=WALL - 9)

@@ -7,17 +7,14 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.config.findings import PROBLEMS_MAX, ConfigProblems
+from dnslb.config.kinds import Address
+from dnslb.config.load import load_config
+from dnslb.config.tables import OctodnsTable, revealed
+from dnslb.config.values import Secret
 from dnslb.errors import ConfigError
-from tests.build.config import (
-    PROBLEMS_MAX,
-    Address,
-    ConfigProblems,
-    OctodnsTable,
-    Secret,
-    load_config,
-    revealed,
-)
-from tests.build.model import Capabilities, GuardSettings
+from dnslb.model.records import Capabilities
+from dnslb.model.settings import GuardSettings
 from tests.daemon.loading import MINIMAL, Loader
 
 MISTAKES = Path(__file__).with_name("mistakes")

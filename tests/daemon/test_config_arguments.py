@@ -6,19 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.config import (
-    FLAGS,
-    FLAGS_BY_KEY,
-    FLAGS_BY_NAME,
-    IN_A_POD,
-    Address,
-    Config,
-    ConfigProblems,
-    Findings,
-    Values,
-    gather,
-    load_config,
-)
+from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, Config
+from dnslb.config.findings import ConfigProblems, Findings
+from dnslb.config.given import Values
+from dnslb.config.kinds import Address
+from dnslb.config.layers import gather
+from dnslb.config.load import IN_A_POD, load_config
 from tests.daemon.loading import MINIMAL, Loader
 from tests.tidy import ROOT
 

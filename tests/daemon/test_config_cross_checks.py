@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.config import Address
+from dnslb.config.kinds import Address
 from tests.daemon.loading import MINIMAL, Loader
 
 

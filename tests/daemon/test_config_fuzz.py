@@ -8,18 +8,11 @@ from pathlib import Path
 
 from hypothesis import given, strategies as st
 
-from tests.build.config import (
-    FLAGS,
-    FLAGS_BY_KEY,
-    FLAGS_BY_NAME,
-    KEYS,
-    TABLES,
-    Config,
-    ConfigProblems,
-    Flag,
-    key_text,
-    load_config,
-)
+from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, Config
+from dnslb.config.findings import ConfigProblems, key_text
+from dnslb.config.keys import KEYS
+from dnslb.config.kinds import Flag
+from dnslb.config.load import load_config
 from tests.daemon.loading import MINIMAL
 
 SECRET = "hunter2secret"

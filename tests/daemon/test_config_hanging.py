@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.cli import check, config as convert
+from dnslb.config import checks
 from dnslb.errors import DnslbError
-from tests.build.cli import check, convert
-from tests.build.config import checks
-from tests.build.net import files
+from dnslb.net import files
 from tests.daemon.loading import Loader
 
 BIND = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\n'

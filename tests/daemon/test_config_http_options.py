@@ -7,8 +7,8 @@ import re
 import pytest
 import trustme
 
-from tests.build.config import HEADERS
-from tests.build.model import HttpOptions, Sourced
+from dnslb.config.http_options import HEADERS
+from dnslb.model.http_options import HttpOptions, Sourced
 from tests.daemon.loading import Loader
 from tests.daemon.test_config_reference import REFERENCE
 

@@ -6,28 +6,14 @@ from typing import Any
 
 import pytest
 
+from dnslb.config import loadbalancers
+from dnslb.config.findings import ConfigProblems, found
+from dnslb.config.keys import LB_KEYS, CheckKeys, HttpCheckKeys, RequestKeys
+from dnslb.config.load import load_config
 from dnslb.errors import InvalidValue
-from tests.build.config import (
-    LB_KEYS,
-    CheckKeys,
-    ConfigProblems,
-    HttpCheckKeys,
-    RequestKeys,
-    found,
-    load_config,
-    loadbalancers,
-)
-from tests.build.model import (
-    Endpoint,
-    LoadBalancer,
-    Monitor,
-    Policy,
-    Target,
-    questions,
-    to_visit,
-    unlearned,
-    with_found,
-)
+from dnslb.model.discovery import Target, with_found
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, Policy
+from dnslb.model.visits import questions, to_visit, unlearned
 from tests.daemon.loading import MINIMAL, Loader
 
 LB = '[lb."www.example.org"]\n'

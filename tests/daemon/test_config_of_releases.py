@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.decide import prints_of
+from dnslb.decide.state.precedent import prints_of
 from tests.daemon.loading import Loader
 
 GENERAL = """

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.daemon import change_of_providers, differences_needing_restart
-from tests.build.model import Capabilities
+from dnslb.daemon.reload import change_of_providers, differences_needing_restart
+from dnslb.model.records import Capabilities
 from tests.daemon.loading import Loader
 
 LBS = (

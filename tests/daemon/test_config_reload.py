@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.config import FLAGS
-from tests.build.daemon import differences_needing_restart
+from dnslb.config.config import FLAGS
+from dnslb.daemon.reload import differences_needing_restart
 from tests.daemon.loading import MINIMAL, Loader
 
 

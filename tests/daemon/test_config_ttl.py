@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.config import ConfigProblems, load_config
+from dnslb.config.findings import ConfigProblems
+from dnslb.config.load import load_config
 from tests.daemon.loading import MINIMAL
 
 NAMES = """

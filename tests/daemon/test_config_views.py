@@ -6,9 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.config.config import Config
+from dnslb.config.load import load_config
+from dnslb.config.target_file import parse_targets
 from dnslb.errors import InvalidValue
-from tests.build.config import Config, load_config, parse_targets
-from tests.build.model import Capabilities
+from dnslb.model.records import Capabilities
 from tests.daemon.loading import MINIMAL, Loader
 
 TABLE = '[provider.{0}]\ntype = "file"\nfile-dir = "{1}/{0}"\nzones = ["example.org"]\n'

@@ -15,16 +15,13 @@ import pytest
 import yaml
 from hypothesis import given, strategies as st
 
-from tests.build.cli import check, main_run as run
-from tests.build.config import (
-    Config,
-    ConfigProblems,
-    Conversion,
-    Problem,
-    convert,
-    load_config,
-    parse_yaml,
-)
+from dnslb.cli import check
+from dnslb.cli.main import run
+from dnslb.config.config import Config
+from dnslb.config.findings import ConfigProblems, Problem
+from dnslb.config.go_program import Conversion, convert
+from dnslb.config.load import load_config
+from dnslb.config.yaml_nodes import parse_yaml
 
 Captured = pytest.CaptureFixture[str]
 GOLDEN = Path(__file__).parent / "converted"

@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.cli import main_run as run
-from tests.build.config import FILE_BYTES_MAX, ConfigProblems, Problem, convert, parse_yaml
+from dnslb.cli.main import run
+from dnslb.config.findings import ConfigProblems, Problem
+from dnslb.config.go_program import convert
+from dnslb.config.yaml_nodes import FILE_BYTES_MAX, parse_yaml
 
 Captured = pytest.CaptureFixture[str]
 SECRET = "hunter2secret"

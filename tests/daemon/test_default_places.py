@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.config import default_control_socket, default_state_dir, load
+from dnslb.config import load
+from dnslb.config.load import default_control_socket, default_state_dir
 
 
 @pytest.fixture(autouse=True)

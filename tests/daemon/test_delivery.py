@@ -18,9 +18,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.config import NotifyConfig, Secret, read_secret, with_login
-from tests.build.daemon import Delivery, Message, WebReceiver, delivery, signature, to_content
-from tests.build.model import Attention, Incident, Sourced
+from dnslb.config.notify import NotifyConfig, with_login
+from dnslb.config.values import Secret, read_secret
+from dnslb.daemon import delivery
+from dnslb.daemon.delivery import Delivery, WebReceiver, signature, to_content
+from dnslb.daemon.incidents import Message
+from dnslb.model.http_options import Sourced
+from dnslb.model.incident import Incident
+from dnslb.model.status import Attention
 from tests.doubles.pki import Authority
 from tests.tidy import ROOT
 

@@ -6,7 +6,7 @@ import contextlib
 import threading
 from pathlib import Path
 
-from tests.build.demo import temporary_directory
+from dnslb.cli.demo.main import temporary_directory
 
 
 def write_on(journal: Path, ends: threading.Event) -> None:

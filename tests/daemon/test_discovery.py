@@ -9,18 +9,15 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.discovery import Discovery, TargetFile
 from dnslb.errors import InvalidValue
-from tests.build.daemon import ActiveAlerts, Discovery, TargetFile
-from tests.build.model import (
-    ANY_ADDRESS,
-    EndpointSource,
-    Found,
-    LoadBalancer,
-    Settings,
-    Status,
-    Target,
-)
-from tests.build.net import Answer, Clock, LookupFailed, Service
+from dnslb.model.discovery import Found, Target
+from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
+from dnslb.model.settings import Settings
+from dnslb.model.status import Status
+from dnslb.net.clock import Clock
+from dnslb.net.lookup import Answer, LookupFailed, Service
 from tests.decide.world import World, endpoint, settings
 
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::4"

@@ -10,10 +10,12 @@ from dataclasses import replace
 import trio
 from trio.testing import MockClock
 
-from tests.build.daemon import DOUBTS_MAX, Doubts
-from tests.build.decide import count_votes
-from tests.build.model import DOWN, UP, Monitor, MonitorList, Report
-from tests.build.prober import CheckResult, Prober
+from dnslb.daemon.sources import DOUBTS_MAX, Doubts
+from dnslb.decide.votes import count_votes
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.sources.prober.prober import Prober
+from dnslb.sources.prober.result import CheckResult
 from tests.sources.test_prober import HANGS, REFUSED, Scene, tcp
 
 AGENTS = ("a1", "a2", "a3")

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
+from dnslb.config.values import format_duration, parse_duration, parse_share
 from dnslb.errors import InvalidValue
-from tests.build.config import format_duration, parse_duration, parse_share
 
 
 @pytest.mark.parametrize(

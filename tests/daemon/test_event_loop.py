@@ -10,10 +10,10 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from tests.build.daemon import FOLLOWER_REST_S, CommitQueue, Mailbox, Reconciler
-from tests.build.decide import Action, Commit, Event, LeaseChanged, ReportArrived, Woke
-from tests.build.model import Now
-from tests.build.net import Clock
+from dnslb.daemon.event_loop import FOLLOWER_REST_S, CommitQueue, Mailbox, Reconciler
+from dnslb.decide.events import Action, Commit, Event, LeaseChanged, ReportArrived, Woke
+from dnslb.model.instant import Now
+from dnslb.net.clock import Clock
 from tests.daemon.pieces import lease, report
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.build.cli import Examination, Finding
-from tests.build.config import load_config
-from tests.build.daemon import make_publication
-from tests.build.net import Clock
+from dnslb.cli.examination import Examination, Finding
+from dnslb.config.load import load_config
+from dnslb.daemon.registry import make_publication
+from dnslb.net.clock import Clock
 
 
 async def test_a_zone_file_that_is_missing_is_named(tmp_path: Path) -> None:

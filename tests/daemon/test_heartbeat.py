@@ -8,9 +8,13 @@ from contextlib import asynccontextmanager
 import trio
 from trio.testing import MockClock
 
-from tests.build.config import NotifyConfig, Secret
-from tests.build.daemon import EVERY_S, LOOK_S, ActiveAlerts, Call, Heartbeat, Refused
-from tests.build.net import FakeClock, Watchable
+from dnslb.config.notify import NotifyConfig
+from dnslb.config.values import Secret
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.delivery import Refused
+from dnslb.daemon.heartbeat import EVERY_S, LOOK_S, Call, Heartbeat
+from dnslb.net.clock import FakeClock
+from dnslb.net.watchable import Watchable
 from tests.daemon.test_notifier import no_status
 
 HOUR_S = 3600.0

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from tests.build.daemon import (
+from dnslb.daemon.incidents import (
     BURST_S_MAX,
     CALM_S,
     GONE_S,
@@ -19,7 +19,9 @@ from tests.build.daemon import (
     Message,
     problems_in,
 )
-from tests.build.model import Attention, Incident, Now, Severity, Status
+from dnslb.model.incident import Incident
+from dnslb.model.instant import Now
+from dnslb.model.status import Attention, Severity, Status
 from tests.doubles.operations import picture, row as told_row
 
 DOWN, SILENT = ("all-down", "www"), ("agent-silent", "fra-1")

@@ -13,23 +13,18 @@ from typing import Any
 import pytest
 import trio
 
+from dnslb.cli.init import questions, survey
+from dnslb.cli.init.asking import Standing
+from dnslb.cli.init.composing import compose
+from dnslb.cli.init.machine import Machine
+from dnslb.cli.init.main import run
+from dnslb.cli.init.place import Place, at_service
+from dnslb.cli.init.services import SERVICES, service_of
+from dnslb.cli.init.survey import Site
+from dnslb.cli.init.visits import Visit
 from dnslb.errors import DnslbError
-from tests.build.init import (
-    SERVICES,
-    Machine,
-    Place,
-    Site,
-    Standing,
-    Visit,
-    at_service,
-    compose,
-    questions,
-    run,
-    service_of,
-    survey,
-)
-from tests.build.model import VisitsSeen as Seen, learn
-from tests.build.verify import Server
+from dnslb.model.visits import Seen, learn
+from dnslb.verify.exchange import Server
 
 A, B = "192.0.2.1", "192.0.2.2"
 BIND = {"provider": "bind", "bind-server": "127.0.0.1", "bind-key-file": "/etc/bind/k"}

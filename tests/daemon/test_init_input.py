@@ -10,16 +10,13 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, given, settings, strategies as st
 
+from dnslb.cli.init.clauses import knot_zones, nsd_zones
+from dnslb.cli.init.kept import KeptZone
+from dnslb.cli.init.machine import look_around
+from dnslb.cli.init.named_conf import named_zones
+from dnslb.cli.init.powerdns import read_powerdns
+from dnslb.config.target_file import parse_targets
 from dnslb.errors import DnslbError, InvalidValue
-from tests.build.config import parse_targets
-from tests.build.init import (
-    KeptZone,
-    knot_zones,
-    look_around,
-    named_zones,
-    nsd_zones,
-    read_powerdns,
-)
 from tests.daemon.test_init_places import KEY, SECRET, Write, proc, process, write
 
 __all__ = ["proc", "write"]

@@ -9,17 +9,13 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.cli.init import kept as kept_module
+from dnslb.cli.init.clauses import knot_zones, nsd_zones
+from dnslb.cli.init.kept import KeptZone, NotReadable
+from dnslb.cli.init.machine import look_around
+from dnslb.cli.init.named_conf import named_zones
+from dnslb.cli.init.powerdns import read_powerdns
 from dnslb.errors import DnslbError
-from tests.build.init import (
-    KeptZone,
-    NotReadable,
-    kept as kept_module,
-    knot_zones,
-    look_around,
-    named_zones,
-    nsd_zones,
-    read_powerdns,
-)
 
 SECRET = "bm9ib2R5IG1heSBzZWUgdGhpcw=="
 KEY = f'key "dnslb-key." {{ algorithm hmac-sha256; secret "{SECRET}"; }};\n'

@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.init import Machine, find_place, read_powerdns
+from dnslb.cli.init.machine import Machine
+from dnslb.cli.init.place import find_place
+from dnslb.cli.init.powerdns import read_powerdns
 from tests.system.pdns import Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.cli import check_run as run
-from tests.build.config import ConfigProblems
-from tests.build.daemon import differences_needing_restart
+from dnslb.cli.check import run
+from dnslb.config.findings import ConfigProblems
+from dnslb.daemon.reload import differences_needing_restart
 from tests.daemon.loading import Loader
 
 SECRET = "c2VjcmV0LW9mLXRoaXJ0eS10d28tY2hhcmFjdGVycw=="

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 import trio
 
+from dnslb.daemon.markers import KnownMarkers
 from dnslb.errors import FenceLost, ProviderRefusal, ProviderTemporary, StoreError
-from tests.build.daemon import KnownMarkers
-from tests.build.model import NOBODYS_EPOCH, FencingToken, Takeover
+from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
 
 OURS = FencingToken("owner", 100, 3, "n1")
 

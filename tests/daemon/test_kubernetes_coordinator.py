@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.daemon.kubernetes_coordinator import KubernetesCoordinator
+from dnslb.election.surroundings import Surroundings
 from dnslb.errors import CommandRefused, ConfigError
-from tests.build.daemon import KubernetesCoordinator
-from tests.build.election import Surroundings
-from tests.build.metrics import Counters
-from tests.build.model import Command, CommandReply
-from tests.build.net import FakeClock
+from dnslb.metrics.families import Counters
+from dnslb.model.operator import Command, CommandReply
+from dnslb.net.clock import FakeClock
 from tests.daemon.loading import Loader
 from tests.election.kubernetes_stage import Board, Workers
 from tests.election.kubernetes_steps import foreign

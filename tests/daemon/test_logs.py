@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.config import Secret
-from tests.build.daemon import LINE_LENGTH_MAX, set_up_logging
+from dnslb.config.values import Secret
+from dnslb.daemon.logs import LINE_LENGTH_MAX, set_up_logging
 
 log = logging.getLogger("dnslb.tests")
 

@@ -6,8 +6,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.daemon import Mailbox, MailboxFull
-from tests.build.decide import (
+from dnslb.daemon.event_loop import Mailbox, MailboxFull
+from dnslb.decide.events import (
     CommandGiven,
     Event,
     LeaseChanged,
@@ -16,7 +16,7 @@ from tests.build.decide import (
     Woke,
     ZoneFound,
 )
-from tests.build.model import Command
+from dnslb.model.operator import Command
 from tests.daemon.pieces import lease, report
 
 

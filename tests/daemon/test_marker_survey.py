@@ -8,9 +8,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.daemon.markers import SURVEY_S_MAX, newest_epoch
+from dnslb.daemon.publication import Publication
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from tests.build.daemon import SURVEY_S_MAX, Publication, newest_epoch
-from tests.build.model import FencingToken, Takeover
+from dnslb.model.lease import FencingToken, Takeover
 from tests.doubles.zone_provider import ScriptedProvider
 
 NAMES = [f"{name}.{zone}" for zone in ("a.example", "b.example", "c.example") for name in "xyz"]

@@ -9,19 +9,13 @@ from dataclasses import dataclass
 import trio
 from trio.testing import MockClock
 
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.monitor_list import CONTESTED, FAILED, SEND_S_MAX, MonitorListWorker
+from dnslb.daemon.zone_worker import MARGIN_S, WriteGate
+from dnslb.decide.events import KeepMonitorList
 from dnslb.errors import SourceError
-from tests.build.daemon import (
-    CONTESTED,
-    MARGIN_S,
-    MONITOR_LIST_FAILED as FAILED,
-    MONITOR_LIST_SEND_S_MAX as SEND_S_MAX,
-    ActiveAlerts,
-    MonitorListWorker,
-    WriteGate,
-)
-from tests.build.decide import KeepMonitorList
-from tests.build.model import Monitor, MonitorList
-from tests.build.net import FakeClock
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import FakeClock
 from tests.daemon.pieces import lease
 from tests.doubles.monitor_list import MemoryListStore
 

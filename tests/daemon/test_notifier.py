@@ -10,23 +10,21 @@ from types import SimpleNamespace
 import trio
 from trio.testing import MockClock
 
+from dnslb.config.notify import NotifyConfig
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.coordinator import Coordinator
+from dnslb.daemon.delivery import Refused
+from dnslb.daemon.incidents import CALM_S, GONE_S, START_S, Message
+from dnslb.daemon.notifier import FAILED, Deliver, Notifier
+from dnslb.decide.controller import Controller
+from dnslb.decide.events import SettingsChanged
 from dnslb.errors import StoreError
-from tests.build.config import NotifyConfig
-from tests.build.daemon import (
-    CALM_S,
-    GONE_S,
-    NOTIFIER_FAILED as FAILED,
-    START_S,
-    ActiveAlerts,
-    Coordinator,
-    Deliver,
-    Message,
-    Notifier,
-    Refused,
-)
-from tests.build.decide import Controller, SettingsChanged
-from tests.build.model import Now, Settings, StateChange, Status, StoredState
-from tests.build.net import FakeClock, Watchable
+from dnslb.model.checkpoint import StateChange, StoredState
+from dnslb.model.instant import Now
+from dnslb.model.settings import Settings
+from dnslb.model.status import Status
+from dnslb.net.clock import FakeClock
+from dnslb.net.watchable import Watchable
 
 CONFIG = NotifyConfig(command=("notify",))
 DOWN, NO_LEADER = ("all-down", "www"), ("no-leader", "n1")

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from tests.build.daemon import Observations
-from tests.build.decide import PublicationChecked
-from tests.build.metrics import Counters
-from tests.build.model import Expected, RecordsSeen as Seen, RRsetKey, Sighting
+from dnslb.daemon.alerts import Observations
+from dnslb.decide.events import PublicationChecked
+from dnslb.metrics.families import Counters
+from dnslb.model.records import Expected, RRsetKey, Seen, Sighting
 
 
 def test_the_way_from_applied_to_published_is_timed_change_by_change() -> None:

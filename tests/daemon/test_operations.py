@@ -5,10 +5,12 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from tests.build.daemon import CHECK_S_MAX, DaemonOperations, EventLog
-from tests.build.decide import Answer, CommandGiven, Event
-from tests.build.model import Command
-from tests.build.net import Clock, Watchable
+from dnslb.daemon.logs import EventLog
+from dnslb.daemon.operations import CHECK_S_MAX, DaemonOperations
+from dnslb.decide.events import Answer, CommandGiven, Event
+from dnslb.model.operator import Command
+from dnslb.net.clock import Clock
+from dnslb.net.watchable import Watchable
 from tests.doubles.operations import ep, lb, picture
 
 DRAIN = Command("drain", ("192.0.2.1",), "kim", "new disk")

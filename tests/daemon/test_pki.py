@@ -13,16 +13,12 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.cli.authority import Authority, CertificateRequest, Files, make_authority
+from dnslb.cli.main import run
+from dnslb.cli.pki import HELP
 from dnslb.errors import DnslbError
-from tests.build.cli import (
-    HELP,
-    Authority,
-    CertificateRequest,
-    Files,
-    main_run as run,
-    make_authority,
-)
-from tests.build.net import CertificateNames, TlsFiles, client_context, server_context, wall_s
+from dnslb.net.clock import wall_s
+from dnslb.net.tls import CertificateNames, TlsFiles, client_context, server_context
 from tests.net.certificates import encrypt_key
 from tests.net.handshake import HOST, meet
 from tests.patience import PATIENCE_S

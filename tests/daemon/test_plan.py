@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.cli import is_settled
-from tests.build.model import Status
+from dnslb.cli.plan import is_settled
+from dnslb.model.status import Status
 from tests.doubles.operations import ep, lb, picture
 
 

@@ -14,23 +14,17 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.cli import Authority, CertificateRequest, Role, make_authority
-from tests.build.config import Address, RaftConfig, TlsPaths
-from tests.build.control import Handlers
-from tests.build.daemon import ActiveAlerts, RaftListener
-from tests.build.metrics import Counters
-from tests.build.net import (
-    FakeClock,
-    ListenError,
-    Peer,
-    Request,
-    TlsError,
-    TlsFiles,
-    client_context,
-    handshake_sentence,
-    open_tcp,
-    wall_s,
-)
+from dnslb.cli.authority import Authority, CertificateRequest, Role, make_authority
+from dnslb.config.config import RaftConfig, TlsPaths
+from dnslb.config.kinds import Address
+from dnslb.control.handlers import Handlers
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.listeners import RaftListener
+from dnslb.metrics.families import Counters
+from dnslb.net.clock import FakeClock, wall_s
+from dnslb.net.http_messages import Request
+from dnslb.net.listeners import ListenError, Peer, open_tcp
+from dnslb.net.tls import TlsError, TlsFiles, client_context, handshake_sentence
 from tests.doubles.operations import INFO, Shown, picture
 
 MAGIC = b"\x00dnslb\x00\x01"

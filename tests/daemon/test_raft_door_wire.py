@@ -11,23 +11,16 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.cli.authority import make_authority
+from dnslb.config.config import TlsPaths
+from dnslb.daemon.listeners import RaftListener
+from dnslb.election.raft import transport
+from dnslb.election.raft.handshake import MAGIC, Hello, greeting_frame
+from dnslb.election.raft.messages import RequestVote, StaleTerm
+from dnslb.election.raft.transport import GREETINGS_EACH_MAX, Transport, dial_tcp
 from dnslb.errors import CommandRefused
-from tests.build.cli import make_authority
-from tests.build.config import TlsPaths
-from tests.build.daemon import RaftListener
-from tests.build.metrics import Counters
-from tests.build.net import wall_s
-from tests.build.raft import (
-    GREETINGS_EACH_MAX,
-    MAGIC,
-    Hello,
-    RequestVote,
-    StaleTerm,
-    Transport,
-    dial_tcp,
-    greeting_frame,
-    transport,
-)
+from dnslb.metrics.families import Counters
+from dnslb.net.clock import wall_s
 from tests.daemon.test_raft_door import GET, House, ask, config, dial, paths
 from tests.election.raft.network import Driver, identity
 from tests.patience import PATIENCE_S

@@ -10,7 +10,7 @@ import subprocess
 import pytest
 import trustme
 
-from tests.build.config import read_targets
+from dnslb.config.target_file import read_targets
 from tests.daemon.loading import Loader
 from tests.tidy import ROOT
 

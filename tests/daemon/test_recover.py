@@ -14,21 +14,20 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.cli import main_run as run
-from tests.build.election import StateDirectory
-from tests.build.net import wall_s
-from tests.build.raft import (
-    DATABASE_NAME,
+from dnslb.cli.main import run
+from dnslb.election.raft.log import (
     Configuration,
     Entry,
     Journal,
     Member,
-    SqliteStore,
     StoredMember,
     WriteBatch,
     bootstrap_entry,
     regular_command,
 )
+from dnslb.election.raft.store import DATABASE_NAME, SqliteStore
+from dnslb.election.state_directory import StateDirectory
+from dnslb.net.clock import wall_s
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.usefixtures("bare_environment")

@@ -7,10 +7,12 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.daemon import registry
+from dnslb.daemon.publication import Publication
+from dnslb.election.raft.log import Journal
+from dnslb.election.raft.store import SqliteStore
 from dnslb.errors import ProviderError, ProviderTemporary
-from tests.build.daemon import Publication, registry
-from tests.build.model import FencingToken, Takeover
-from tests.build.raft import Journal, SqliteStore
+from dnslb.model.lease import FencingToken, Takeover
 from tests.daemon.test_recover import BOTH, Verb, bare_environment, raft_dir, verb
 from tests.doubles.memory_provider import MemoryProvider
 

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from tests.build.daemon import Publication, registry
-from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey
-from tests.build.net import Clock
+from dnslb.daemon import registry
+from dnslb.daemon.publication import Publication
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.net.clock import Clock
 from tests.daemon.loading import MINIMAL, Loader
 
 KEY = 'key "k" { algorithm hmac-sha256; secret "c2VjcmV0"; };'

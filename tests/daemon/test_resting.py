@@ -7,8 +7,8 @@ from dataclasses import replace
 import trio
 import trio.testing
 
-from tests.build.daemon import CUT_OFF_S_MAX, WRITE_S_MAX, WriteDrain, finish_writes
-from tests.build.model import Plan
+from dnslb.daemon.zone_worker import CUT_OFF_S_MAX, WRITE_S_MAX, WriteDrain, finish_writes
+from dnslb.model.records import Plan
 from tests.daemon.pieces import lease, plan
 from tests.daemon.worker_bench import Bench, bench
 from tests.doubles.zone_provider import ScriptedProvider

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.config.values import SECRET_BYTES_MAX, Secret, read_secret
+from dnslb.daemon.logs import file_of, set_up_logging
 from dnslb.errors import InvalidValue
-from tests.build.config import SECRET_BYTES_MAX, Secret, read_secret
-from tests.build.daemon import file_of, set_up_logging
 
 HUNTER = "hunter2-very-secret"
 

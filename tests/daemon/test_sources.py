@@ -10,10 +10,13 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.daemon import Sources, registry
-from tests.build.metrics import Counters
-from tests.build.model import Endpoint, LoadBalancer, Monitor, OperatorState, Override, Settings
-from tests.build.net import Clock
+from dnslb.daemon import registry
+from dnslb.daemon.sources import Sources
+from dnslb.metrics.families import Counters
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
+from dnslb.model.operator import OperatorState, Override
+from dnslb.model.settings import Settings
+from dnslb.net.clock import Clock
 from tests.daemon.loading import Loader
 
 ALONE = Settings(agents=("m2",))

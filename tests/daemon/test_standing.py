@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.daemon import StandingRecords
-from tests.build.decide import Event, ZonesTouched
-from tests.build.model import RRsetKey
-from tests.build.net import Watchable
+from dnslb.daemon.standing import StandingRecords
+from dnslb.decide.events import Event, ZonesTouched
+from dnslb.model.records import RRsetKey
+from dnslb.net.watchable import Watchable
 from tests.doubles.operations import ANSWERED, ep, lb, picture
 
 WWW = lb("www.example.org", ep("tcp://192.0.2.1:80"))

@@ -12,8 +12,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.daemon import reload as reloading, sentence
-from tests.build.net import Notifier
+from dnslb.daemon import reload as reloading
+from dnslb.daemon.reload import sentence
+from dnslb.net.sdnotify import Notifier
 from tests.doubles.operations import ep, lb, picture, row
 
 CALM = picture(lb("a.example.org", ep("tcp://192.0.2.1:80")), attention=())

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.cli.main import run as main_run
+from dnslb.config.target_file import ListedTarget, parse_targets, read_targets
 from dnslb.errors import InvalidValue
-from tests.build.cli import main_run
-from tests.build.config import ListedTarget, parse_targets, read_targets
-from tests.build.model import Target
+from dnslb.model.discovery import Target
 
 PLAIN = ListedTarget("", Target("10.1.0.2", 8081, "tcp"))
 

@@ -6,7 +6,8 @@ import tomllib
 
 from hypothesis import given, strategies as st
 
-from tests.build.config import KeyPath, locate
+from dnslb.config.findings import KeyPath
+from dnslb.config.toml import locate
 
 DOCUMENT = '''\
 # a = 0 is a comment

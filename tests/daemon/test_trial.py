@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.cli import check_run as run
-from tests.build.kubernetes import client as client_module
+from dnslb.cli.check import run
+from dnslb.election.kubernetes import client as client_module
 from tests.daemon.loading import MINIMAL
 from tests.net.certificates import Authority
 

@@ -8,9 +8,11 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.daemon.publication import Publication
+from dnslb.daemon.views import SeparateZones, with_views
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from tests.build.daemon import Publication, SeparateZones, with_views
-from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey, Takeover
+from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from tests.daemon.test_known_markers import OURS, Marker
 from tests.doubles.memory_provider import MemoryProvider
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.daemon import VotingAgents
-from tests.build.model import MonitorList, Report
+from dnslb.daemon.raft_coordinator import VotingAgents
+from dnslb.model.health import Report
+from dnslb.model.loadbalancer import MonitorList
 
 REPORT = Report("b", MonitorList(), b"", 0.0, 0.0)
 

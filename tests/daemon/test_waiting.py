@@ -7,17 +7,11 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.daemon import since_wall, why_in_vain, why_too_late
-from tests.build.decide import DONE_MAX, Answer
-from tests.build.model import (
-    ChangeView,
-    Command,
-    EndpointView,
-    OperatorState,
-    Override,
-    Pause,
-    Status,
-)
+from dnslb.daemon.waiting import since_wall, why_in_vain, why_too_late
+from dnslb.decide.events import Answer
+from dnslb.decide.people.history import DONE_MAX
+from dnslb.model.operator import Command, OperatorState, Override, Pause
+from dnslb.model.status import ChangeView, EndpointView, Status
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"

@@ -9,6 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.daemon.zone_worker import MARGIN_S, PREPARE_S_MAX, READ_S_MAX, SEND_S_MAX, Turns
+from dnslb.decide.events import ReadZone, WriteEnded, ZoneRead
 from dnslb.errors import (
     FenceLost,
     OutcomeUnknown,
@@ -17,15 +19,9 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from tests.build.daemon import (
-    MARGIN_S,
-    PREPARE_S_MAX,
-    READ_S_MAX,
-    ZONE_WORKER_SEND_S_MAX as SEND_S_MAX,
-    Turns,
-)
-from tests.build.decide import ReadZone, WriteEnded, ZoneRead
-from tests.build.model import Capabilities, Failure, Lease, Pause, Plan, Receipt, TakeBack
+from dnslb.model.lease import Lease
+from dnslb.model.operator import Pause
+from dnslb.model.records import Capabilities, Failure, Plan, Receipt, TakeBack
 from tests.daemon.pieces import ZONE, change, lease, plan
 from tests.daemon.worker_bench import OTHERS, Bench, bench
 from tests.doubles.zone_provider import ScriptedProvider

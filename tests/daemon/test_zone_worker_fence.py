@@ -6,6 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.decide.events import FenceTaken, MarkerRead, ReadMarker, ReadZone, ZoneRead
 from dnslb.errors import (
     FenceLost,
     OutcomeUnknown,
@@ -13,8 +14,8 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from tests.build.decide import FenceTaken, MarkerRead, ReadMarker, ReadZone, ZoneRead
-from tests.build.model import Failure, Pause
+from dnslb.model.operator import Pause
+from dnslb.model.records import Failure
 from tests.daemon.pieces import ZONE, lease
 from tests.daemon.worker_bench import bench
 

@@ -9,10 +9,11 @@ from typing import Any
 
 import trio
 
-from tests.build.daemon import WorkerContext, WriteGate, ZoneWorker
-from tests.build.decide import Event, WriteEnded
-from tests.build.model import Failure, Pause, Receipt
-from tests.build.net import FakeClock
+from dnslb.daemon.zone_worker import WorkerContext, WriteGate, ZoneWorker
+from dnslb.decide.events import Event, WriteEnded
+from dnslb.model.operator import Pause
+from dnslb.model.records import Failure, Receipt
+from dnslb.net.clock import FakeClock
 from tests.daemon.pieces import ZONE, lease
 from tests.doubles.zone_provider import ScriptedFence, ScriptedProvider
 

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import dataclass, field
 
-from dnslb.errors import FenceLost
-from tests.build.decide import (
+from dnslb.decide.controller import Controller
+from dnslb.decide.events import (
     Action,
     Answer,
     Apply,
@@ -19,7 +19,6 @@ from tests.build.decide import (
     Commit,
     CommitFailed,
     Committed,
-    Controller,
     Event,
     FenceTaken,
     FindZones,
@@ -36,32 +35,28 @@ from tests.build.decide import (
     ZoneFound,
     ZoneRead,
 )
-from tests.build.model import (
-    UNKNOWN,
+from dnslb.errors import FenceLost
+from dnslb.model.checkpoint import StoredState
+from dnslb.model.health import UNKNOWN, Report
+from dnslb.model.instant import Now
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.names import longest_zone
+from dnslb.model.operator import Command, CommandKind
+from dnslb.model.records import (
     Capabilities,
-    Command,
-    CommandKind,
     Failure,
-    FencingToken,
-    GuardSettings,
-    Lease,
-    LoadBalancer,
-    Now,
     Plan,
-    ProviderSettings,
     ReadOutcome,
     Receipt,
-    Report,
     RRset,
     RRsetKey,
-    Settings,
-    Status,
-    StoredState,
     WriteOutcome,
     ZoneReading,
-    longest_zone,
 )
-from tests.build.providers import marker
+from dnslb.model.settings import GuardSettings, ProviderSettings, Settings
+from dnslb.model.status import Status
+from dnslb.providers import marker
 from tests.decide.world import balancer, endpoint
 
 ZONES = ("example.org", "example.net")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.build.model import Monitor
+from dnslb.model.loadbalancer import Monitor
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import SettingsChanged
-from tests.build.model import Monitor
+from dnslb.decide.events import SettingsChanged
+from dnslb.model.loadbalancer import Monitor
 from tests.decide.world import World, balancer, settings
 
 ANCHORS = ("192.0.2.201", "192.0.2.202")

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import SettingsChanged, with_causes
-from tests.build.model import ZoneView
+from dnslb.decide.events import SettingsChanged
+from dnslb.decide.people.causes import with_causes
+from dnslb.model.status import ZoneView
 from tests.decide.world import World, balancer, settings
 from tests.doubles.operations import row
 

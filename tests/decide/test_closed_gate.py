@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import LoopStalled
+from dnslb.decide.events import LoopStalled
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

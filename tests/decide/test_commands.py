@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import SettingsChanged, Woke
+from dnslb.decide.events import SettingsChanged, Woke
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"

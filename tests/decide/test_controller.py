@@ -9,8 +9,8 @@ from types import FrameType
 
 import pytest
 
-from tests.build.decide import LeaseChanged, LoopStalled, SettingsChanged, Woke, ZonesTouched
-from tests.build.model import Failure
+from dnslb.decide.events import LeaseChanged, LoopStalled, SettingsChanged, Woke, ZonesTouched
+from dnslb.model.records import Failure
 from tests.decide.world import World, balancer, settings
 from tests.tidy import ROOT
 

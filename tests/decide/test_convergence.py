@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import SettingsChanged, WriteEnded, ZonesTouched
-from tests.build.election import Saved, from_bytes, to_bytes
-from tests.build.model import Plan, Receipt, RRset, RRsetKey, Settings, WriteOutcome
+from dnslb.decide.events import SettingsChanged, WriteEnded, ZonesTouched
+from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.model.records import Plan, Receipt, RRset, RRsetKey, WriteOutcome
+from dnslb.model.settings import Settings
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

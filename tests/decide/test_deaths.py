@@ -6,8 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import LASTS_S_MAX, TOGETHER_S, SettingsChanged
-from tests.build.model import Attention, LoadBalancer
+from dnslb.decide.events import SettingsChanged
+from dnslb.decide.people.outages import LASTS_S_MAX, TOGETHER_S
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.status import Attention
 from tests.decide.world import World, balancer, settings
 
 WWW, API = "www.example.org", "api.example.org"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from itertools import product
 
-from tests.build.decide import Candidate, Desired, decide
-from tests.build.model import Policy
+from dnslb.decide.desired import Candidate, Desired, decide
+from dnslb.model.loadbalancer import Policy
 
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 

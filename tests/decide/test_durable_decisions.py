@@ -7,8 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import CommandGiven, LeaseChanged, SettingsChanged, StateLoaded
-from tests.build.model import Command, CommandKind, RRsetKey, Settings
+from dnslb.decide.events import CommandGiven, LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.model.operator import Command, CommandKind
+from dnslb.model.records import RRsetKey
+from dnslb.model.settings import Settings
 from tests.decide.test_release import OLD, released
 from tests.decide.world import World, balancer, settings
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import StateLoaded
-from tests.build.model import Override
+from dnslb.decide.events import StateLoaded
+from dnslb.model.operator import Override
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

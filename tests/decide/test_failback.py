@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import LeaseChanged, SettingsChanged
-from tests.build.model import Endpoint
+from dnslb.decide.events import LeaseChanged, SettingsChanged
+from dnslb.model.loadbalancer import Endpoint
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.control import why_message
-from tests.build.decide import EndpointsFound, LeaseChanged, SettingsChanged, StateLoaded
-from tests.build.model import (
+from dnslb.control.why import why_message
+from dnslb.decide.events import EndpointsFound, LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.model.discovery import Target, with_found
+from dnslb.model.loadbalancer import (
     ANY_ADDRESS,
     Endpoint,
     EndpointSource,
     LoadBalancer,
     Monitor,
     Policy,
-    Target,
-    with_found,
 )
 from tests.decide.world import World, balancer, endpoint, settings
 

@@ -7,8 +7,11 @@ from fractions import Fraction
 
 import pytest
 
-from tests.build.decide import Guard, SettingsChanged, Withdrawal
-from tests.build.model import GuardSettings, Now, RRsetKey
+from dnslb.decide.events import SettingsChanged
+from dnslb.decide.guard import Guard, Withdrawal
+from dnslb.model.instant import Now
+from dnslb.model.records import RRsetKey
+from dnslb.model.settings import GuardSettings
 from tests.decide.world import World, balancer, settings
 
 Held = dict[RRsetKey, frozenset[str]]

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import LoopStalled, SettingsChanged
-from tests.build.model import Failure
+from dnslb.decide.events import LoopStalled, SettingsChanged
+from dnslb.model.records import Failure
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"

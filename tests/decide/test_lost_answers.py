@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import LeaseChanged
-from tests.build.model import RRsetKey
+from dnslb.decide.events import LeaseChanged
+from dnslb.model.records import RRsetKey
 from tests.decide.world import World, balancer, settings
 
 WWW, ZONE = "www.example.org", "example.org"

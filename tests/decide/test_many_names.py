@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import replace
 
-from tests.build.decide import (
-    DONE_MAX,
+from dnslb.decide.events import (
     CommandGiven,
     Event,
     PublishStatus,
@@ -14,7 +13,11 @@ from tests.build.decide import (
     SettingsChanged,
     Woke,
 )
-from tests.build.model import DOWN, UP, Command, GuardSettings, Report, RRsetKey
+from dnslb.decide.people.history import DONE_MAX
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.operator import Command
+from dnslb.model.records import RRsetKey
+from dnslb.model.settings import GuardSettings
 from tests.decide.test_quarantine import Picky
 from tests.decide.world import World, balancer, settings
 

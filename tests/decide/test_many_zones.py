@@ -6,7 +6,7 @@ from collections import deque
 
 import pytest
 
-from tests.build.decide import (
+from dnslb.decide.events import (
     Apply,
     Event,
     LoopStalled,
@@ -15,7 +15,10 @@ from tests.build.decide import (
     Woke,
     ZonesAnswered,
 )
-from tests.build.model import DOWN, UP, GuardSettings, RecordDecisions, Report, Sighting
+from dnslb.model.checkpoint import RecordDecisions
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.records import Sighting
+from dnslb.model.settings import GuardSettings
 from tests.decide.world import World, balancer, endpoint, settings
 
 SHARED = "192.0.2.1"

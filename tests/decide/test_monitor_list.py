@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.decide import Action, KeepMonitorList, LeaseChanged, SettingsChanged
-from tests.build.model import Settings
+from dnslb.decide.events import Action, KeepMonitorList, LeaseChanged, SettingsChanged
+from dnslb.model.settings import Settings
 from tests.decide.world import World, balancer, settings
 
 ONE = balancer("www.example.org", "192.0.2.1", "192.0.2.2")

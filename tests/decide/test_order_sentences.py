@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.build.decide import messages
-from tests.build.model import Override
+from dnslb.decide.people import messages
+from dnslb.model.operator import Override
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import LeaseChanged, SettingsChanged
-from tests.build.model import CommandKind, Status
+from dnslb.decide.events import LeaseChanged, SettingsChanged
+from dnslb.model.operator import CommandKind
+from dnslb.model.status import Status
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, API = "www.example.org", "api.example.org"

@@ -6,8 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import LeaseChanged, ZonesTouched, earlier_than, messages
-from tests.build.model import EARLIER_MAX, Failure, Owned, RRsetKey
+from dnslb.decide.compare import earlier_than
+from dnslb.decide.events import LeaseChanged, ZonesTouched
+from dnslb.decide.people import messages
+from dnslb.model.checkpoint import EARLIER_MAX, Owned
+from dnslb.model.records import Failure, RRsetKey
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

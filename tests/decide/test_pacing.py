@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 
-from tests.build.decide import WriteEnded, ZonesTouched
-from tests.build.model import CallLimits, Capabilities, Failure, Plan, RateLimit, ZoneReading
+from dnslb.decide.events import WriteEnded, ZonesTouched
+from dnslb.model.rate_limit import CallLimits, RateLimit
+from dnslb.model.records import Capabilities, Failure, Plan, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"

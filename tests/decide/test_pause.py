@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import Zone
+from dnslb.decide.zones.zone import Zone
 from tests.decide.world import World, balancer, settings
 
 

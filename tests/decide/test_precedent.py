@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import CommandGiven, LeaseChanged, MembersCompared, SettingsChanged
-from tests.build.model import Command, LoadBalancer, Precedent, PutInForce
+from dnslb.decide.events import CommandGiven, LeaseChanged, MembersCompared, SettingsChanged
+from dnslb.model.checkpoint import Precedent, PutInForce
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.operator import Command
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from tests.build.decide import Guard, prints_of
-from tests.build.election import state_codec
-from tests.build.model import PutInForce, RecordDecisions
-from tests.build.raft import state
+from dnslb.decide.guard import Guard
+from dnslb.decide.state.precedent import prints_of
+from dnslb.election import state_codec
+from dnslb.election.raft import state
+from dnslb.model.checkpoint import PutInForce, RecordDecisions
 from tests.decide.test_precedent import FOREIGN, WWW, A, B, C, D, at, heir, lb, ruled
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import prints_of
-from tests.build.model import LoadBalancer
+from dnslb.decide.state.precedent import prints_of
+from dnslb.model.loadbalancer import LoadBalancer
 from tests.decide.world import World, balancer, endpoint, settings
 
 DB = "db-read.example.org"

@@ -12,8 +12,9 @@ from dataclasses import replace
 import pytest
 from hypothesis import HealthCheck, given, settings as bounds, strategies as st
 
-from tests.build.decide import count_votes
-from tests.build.model import DOWN, UNKNOWN, UP, Failure, Plan, RRsetKey
+from dnslb.decide.votes import count_votes
+from dnslb.model.health import DOWN, UNKNOWN, UP
+from dnslb.model.records import Failure, Plan, RRsetKey
 from tests.decide.world import World, balancer, settings
 
 NAME = "www.example.org"

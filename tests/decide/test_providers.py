@@ -6,15 +6,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import replace
 
-from tests.build.decide import (
-    Action,
-    Event,
-    FindZones,
-    ReadMarker,
-    ReadZone,
-    SettingsChanged,
-)
-from tests.build.model import PLACE_OF_ALL, Capabilities, ProviderSettings, RRsetKey, StoredState
+from dnslb.decide.events import Action, Event, FindZones, ReadMarker, ReadZone, SettingsChanged
+from dnslb.model.checkpoint import StoredState
+from dnslb.model.naming import PLACE_OF_ALL
+from dnslb.model.records import Capabilities, RRsetKey
+from dnslb.model.settings import ProviderSettings
 from tests.decide.world import World, balancer, settings
 
 WWW, CORP = "www.example.org", "db.corp.example"

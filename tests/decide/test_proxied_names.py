@@ -6,9 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import ZonesTouched
-from tests.build.election import Saved, from_bytes, to_bytes
-from tests.build.model import Failure, LoadBalancer, ZoneReading
+from dnslb.decide.events import ZonesTouched
+from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.records import Failure, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"

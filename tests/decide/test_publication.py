@@ -4,25 +4,18 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.decide import (
+from dnslb.decide.events import (
     LeaseChanged,
     PublicationChecked,
     SettingsChanged,
     Verify,
     Woke,
     ZonesAnswered,
-    messages,
 )
-from tests.build.model import (
-    ChangeView,
-    Expected,
-    GuardSettings,
-    Lag,
-    RecordsSeen as Seen,
-    RRset,
-    RRsetKey,
-    Sighting,
-)
+from dnslb.decide.people import messages
+from dnslb.model.records import Expected, Lag, RRset, RRsetKey, Seen, Sighting
+from dnslb.model.settings import GuardSettings
+from dnslb.model.status import ChangeView
 from tests.decide.world import World, balancer, endpoint, settings
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"

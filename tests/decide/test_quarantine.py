@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import SettingsChanged, WriteEnded
-from tests.build.model import Failure, Plan, WriteOutcome
+from dnslb.decide.events import SettingsChanged, WriteEnded
+from dnslb.model.records import Failure, Plan, WriteOutcome
 from tests.decide.world import World, balancer, settings
 
 NAMES = [f"w{i}.example.org" for i in range(5)]

@@ -6,18 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import LeaseChanged, SettingsChanged, WriteEnded
-from tests.build.model import (
-    Blocker,
-    CallLimits,
-    Capabilities,
-    Failure,
-    Plan,
-    RateLimit,
-    RRsetKey,
-    WriteOutcome,
-    ZoneReading,
-)
+from dnslb.decide.events import LeaseChanged, SettingsChanged, WriteEnded
+from dnslb.model.rate_limit import CallLimits, RateLimit
+from dnslb.model.readiness import Blocker
+from dnslb.model.records import Capabilities, Failure, Plan, RRsetKey, WriteOutcome, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 NAMES = [f"w{i:02}.example.org" for i in range(20)]

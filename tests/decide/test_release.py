@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.build.decide import SettingsChanged
-from tests.build.model import LoadBalancer
+from dnslb.decide.events import SettingsChanged
+from dnslb.model.loadbalancer import LoadBalancer
 from tests.decide.world import World, balancer, settings
 
 WWW, OLD = "www.example.org", "old.example.org"

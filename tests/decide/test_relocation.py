@@ -6,16 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import LeaseChanged, SettingsChanged
-from tests.build.model import (
-    NOBODYS_EPOCH,
-    PLACE_OF_ALL,
-    Capabilities,
-    Failure,
-    FencingToken,
-    RRsetKey,
-    StoredState,
-)
+from dnslb.decide.events import LeaseChanged, SettingsChanged
+from dnslb.model.checkpoint import StoredState
+from dnslb.model.lease import NOBODYS_EPOCH, FencingToken
+from dnslb.model.naming import PLACE_OF_ALL
+from dnslb.model.records import Capabilities, Failure, RRsetKey
 from tests.decide.world import World, balancer, settings
 
 NAME, OTHER, GONE = "www.example.org", "www.example.net", "old.example.org"

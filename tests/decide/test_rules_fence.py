@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from tests.build.decide import (
+from dnslb.decide.events import (
     Action,
     Event,
     FenceTaken,
@@ -16,7 +16,9 @@ from tests.build.decide import (
     TakeFence,
     ZonesTouched,
 )
-from tests.build.model import Capabilities, Failure, FencingToken, ProviderSettings, ZoneReading
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Capabilities, Failure, ZoneReading
+from dnslb.model.settings import ProviderSettings
 from tests.decide.test_rules import NAME, THREE, started
 from tests.decide.world import World, balancer, settings
 

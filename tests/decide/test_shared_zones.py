@@ -8,8 +8,10 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import LeaseChanged, SettingsChanged, StateLoaded
-from tests.build.model import PLACE_OF_ALL, Capabilities, ProviderSettings, Settings
+from dnslb.decide.events import LeaseChanged, SettingsChanged, StateLoaded
+from dnslb.model.naming import PLACE_OF_ALL
+from dnslb.model.records import Capabilities
+from dnslb.model.settings import ProviderSettings, Settings
 from tests.decide.test_found_endpoints import find, following
 from tests.decide.world import World, balancer, endpoint, settings
 

@@ -6,8 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.build.decide import SettingsChanged, Woke
-from tests.build.model import Endpoint, GuardSettings, LoadBalancer
+from dnslb.decide.events import SettingsChanged, Woke
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.settings import GuardSettings
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, API, SHOP = "www.example.org", "api.example.org", "shop.example.org"

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
-from tests.build.decide import LeaseChanged, Store
-from tests.build.model import GuardSettings, Now, Owned, RRsetKey, StoredState
+from dnslb.decide.events import LeaseChanged
+from dnslb.decide.state.store import Store
+from dnslb.model.checkpoint import Owned, StoredState
+from dnslb.model.instant import Now
+from dnslb.model.records import RRsetKey
+from dnslb.model.settings import GuardSettings
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

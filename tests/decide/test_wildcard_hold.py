@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.decide import ZonesTouched
-from tests.build.model import Failure, LoadBalancer, RRsetKey, ZoneReading, find_wildcards
+from dnslb.decide.events import ZonesTouched
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.records import Failure, RRsetKey, ZoneReading
+from dnslb.model.wildcards import find_wildcards
 from tests.decide.world import World, balancer, settings
 
 ZONE, SHOP = "example.org", "shop.example.org"

@@ -4,14 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.decide import (
-    BACKOFF_S_MAX,
-    REFUSED_S_MAX,
-    LeaseChanged,
-    SettingsChanged,
-    backoff_s,
-)
-from tests.build.model import Failure, FailureKind, ZoneReading
+from dnslb.decide.events import LeaseChanged, SettingsChanged
+from dnslb.decide.zones.quarantine import BACKOFF_S_MAX, REFUSED_S_MAX, backoff_s
+from dnslb.model.records import Failure, FailureKind, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

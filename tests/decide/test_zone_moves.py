@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from tests.build.decide import WriteEnded
-from tests.build.model import Capabilities, Failure, Plan, RRsetKey, WriteOutcome, ZoneReading
+from dnslb.decide.events import WriteEnded
+from dnslb.model.records import Capabilities, Failure, Plan, RRsetKey, WriteOutcome, ZoneReading
 from tests.decide.world import World, balancer, settings
 
 ORG, SUB = "example.org", "sub.example.org"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from tests.build.decide import (
+from dnslb.decide.events import (
     Action,
     Event,
     FindZones,
@@ -15,7 +15,7 @@ from tests.build.decide import (
     ZoneRead,
     ZonesTouched,
 )
-from tests.build.model import Failure, ReadOutcome
+from dnslb.model.records import Failure, ReadOutcome
 from tests.decide.world import World, balancer, settings
 
 COUNT = 100

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from tests.build.decide import ReportArrived
-from tests.build.model import DOWN, UP, LoadBalancer, Monitor, Policy, Report, to_visit, unlearned
+from dnslb.decide.events import ReportArrived
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import LoadBalancer, Monitor, Policy
+from dnslb.model.visits import to_visit, unlearned
 from tests.decide.world import World
 
 WWW = "www.example.org"

@@ -8,20 +8,12 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Mapping
 
-from tests.build.decide import LeaseChanged, LoopStalled
-from tests.build.model import (
-    DOWN,
-    UNKNOWN,
-    UP,
-    Change,
-    CommandKind,
-    Failure,
-    FailureKind,
-    LoadBalancer,
-    Plan,
-    RRsetKey,
-    longest_zone,
-)
+from dnslb.decide.events import LeaseChanged, LoopStalled
+from dnslb.model.health import DOWN, UNKNOWN, UP
+from dnslb.model.loadbalancer import LoadBalancer
+from dnslb.model.names import longest_zone
+from dnslb.model.operator import CommandKind
+from dnslb.model.records import Change, Failure, FailureKind, Plan, RRsetKey
 from tests.decide.slow_world import AGENTS, FOREIGN, ZONES, SlowWorld
 
 WORDS = (UP, UP, UP, DOWN, DOWN, UNKNOWN)

@@ -10,9 +10,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, replace
 from functools import cache
 
-from dnslb.errors import FenceLost, MarkerChanged, ProviderError, ProviderRefusal
-from tests.build.ctl import Usage, parse
-from tests.build.decide import (
+from dnslb.decide.controller import Controller
+from dnslb.decide.events import (
     Action,
     Answer,
     Apply,
@@ -20,7 +19,6 @@ from tests.build.decide import (
     Commit,
     CommitFailed,
     Committed,
-    Controller,
     Event,
     FenceTaken,
     FindZones,
@@ -42,39 +40,30 @@ from tests.build.decide import (
     ZoneFound,
     ZoneRead,
 )
-from tests.build.model import (
-    DOWN,
-    UNKNOWN,
-    UP,
-    Command,
-    CommandKind,
-    Endpoint,
+from dnslb.errors import FenceLost, MarkerChanged, ProviderError, ProviderRefusal
+from dnslb.model.checkpoint import PutInForce, StoredState
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.instant import Now
+from dnslb.model.lease import FencingToken, Lease, Takeover
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, Policy
+from dnslb.model.names import longest_zone
+from dnslb.model.operator import Command, CommandKind
+from dnslb.model.records import (
     Expected,
     Failure,
     FailureKind,
-    FencingToken,
-    Lease,
-    LoadBalancer,
-    Monitor,
-    Now,
     Plan,
-    Policy,
-    ProviderSettings,
-    PutInForce,
     ReadOutcome,
     Receipt,
-    Report,
     RRset,
     RRsetKey,
-    Settings,
-    Status,
-    StoredState,
-    Takeover,
     WriteOutcome,
     ZoneReading,
-    longest_zone,
 )
-from tests.build.providers import marker
+from dnslb.model.settings import ProviderSettings, Settings
+from dnslb.model.status import Status
+from dnslb.providers import marker
+from dnslbctl.cli import Usage, parse
 
 _KINDS: dict[type[ProviderError], FailureKind] = {
     MarkerChanged: "unmarked",

@@ -12,7 +12,8 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.build.raft import Configuration, Journal, Member, SqliteStore, bootstrap_entry
+from dnslb.election.raft.log import Configuration, Journal, Member, bootstrap_entry
+from dnslb.election.raft.store import SqliteStore
 from tests.deploy.admission import define_prometheus_kinds
 from tests.deploy.cluster import Cluster
 from tests.deploy.conftest import Seal

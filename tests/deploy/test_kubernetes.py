@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.build.config import load_config
-from tests.build.daemon import EXIT_S_MAX
+from dnslb.config.load import load_config
+from dnslb.daemon.process import EXIT_S_MAX
 from tests.deploy.admission import assert_accepted, dry_run
 from tests.deploy.manifests import (
     KUBERNETES,

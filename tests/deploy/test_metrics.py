@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.build.ctl import VERBS
+from dnslbctl.cli import VERBS
 from tests.patience import PATIENCE_S
 from tests.system.stage import Stage
 from tests.tidy import ROOT

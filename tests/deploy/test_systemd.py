@@ -118,7 +118,7 @@ def test_each_unit_stays_within_what_the_daemon_promises() -> None:
 
 
 def test_every_drop_in_names_flags_and_credentials_that_exist() -> None:
-    from tests.build.config import FLAGS
+    from dnslb.config.config import FLAGS
 
     variables = {flag.name.upper().replace("-", "_") for flag in FLAGS} | {"PYTHONFAULTHANDLER"}
     guide = GUIDE.read_text()

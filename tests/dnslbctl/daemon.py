@@ -14,16 +14,12 @@ from typing import Any
 
 import trio
 
-from tests.build.control import (
-    ControlServer,
-    InstanceInfo,
-    RoundTrip,
-    StatusOf,
-    unanswered,
-    unmeasured,
-)
-from tests.build.model import Now, Status
-from tests.build.net import Clock, open_unix
+from dnslb.control.server import ControlServer
+from dnslb.control.views import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
+from dnslb.model.instant import Now
+from dnslb.model.status import Status
+from dnslb.net.clock import Clock
+from dnslb.net.listeners import open_unix
 from tests.doubles.operations import INFO, NOW, Shown
 from tests.patience import PATIENCE_S
 

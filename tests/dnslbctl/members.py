@@ -15,20 +15,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.build.cli import Authority, CertificateRequest, make_authority
-from tests.build.control import ControlServer, Permission, make_remote_server
-from tests.build.ctl import main, raftadmin
-from tests.build.net import (
-    Peer,
-    Refusal,
-    SharedPort,
-    TlsFiles,
-    bound_port,
-    open_tcp,
-    open_unix,
-    server_context,
-    wall_s,
-)
+from dnslb.cli.authority import Authority, CertificateRequest, make_authority
+from dnslb.control.requests import Permission
+from dnslb.control.server import ControlServer, make_remote_server
+from dnslb.net.clock import wall_s
+from dnslb.net.http_connection import Refusal
+from dnslb.net.listeners import Peer, bound_port, open_tcp, open_unix
+from dnslb.net.shared_port import SharedPort
+from dnslb.net.tls import TlsFiles, server_context
+from dnslbctl.__main__ import main, raftadmin
 from tests.dnslbctl.daemon import StillClock
 from tests.doubles.operations import INFO, Shown, picture
 from tests.patience import PATIENCE_S

@@ -9,18 +9,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from dnslb.api import messages
-from tests.build.control import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
-from tests.build.model import (
-    ClusterView,
+from dnslb.control.views import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
+from dnslb.model.cluster import ClusterView, MemberView
+from dnslb.model.operator import OperatorState, Override, Pause
+from dnslb.model.records import Lag, RRsetKey
+from dnslb.model.status import (
     Decision,
     EndpointView,
-    Lag,
     LogEntry,
-    MemberView,
-    OperatorState,
-    Override,
-    Pause,
-    RRsetKey,
     SiteCounts,
     SiteView,
     Status,

@@ -7,7 +7,8 @@ import shlex
 import pytest
 from hypothesis import given, strategies as st
 
-from tests.build.ctl import Usage, cli, commands, duration_s, manual, parse
+from dnslbctl import cli, commands, manual
+from dnslbctl.cli import Usage, duration_s, parse
 
 CONTRACT = [
     *("status --check", "members", "endpoints", "changes --all", "events -f", "overrides"),

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from dnslbctl.__main__ import main
 from dnslbctl.client import Broken, Client, NoLeader, Refused, Unreached
-from tests.build.ctl import main
 from tests.patience import PATIENCE_S
 
 HEAD = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z\r\n"

@@ -15,8 +15,9 @@ from pathlib import Path
 
 import pytest
 
+from dnslbctl import cli
 from dnslbctl.client import Client, Reply
-from tests.build.ctl import SHELLS, cli, fitting, known, script, split_line
+from dnslbctl.completion import SHELLS, fitting, known, script, split_line
 from tests.dnslbctl.daemon import Daemon, running
 from tests.dnslbctl.test_program import environ
 from tests.doubles.operations import change, ep, lb, picture

@@ -14,8 +14,8 @@ from typing import NamedTuple
 import pytest
 
 from dnslb.api import messages
-from tests.build.control import Told
-from tests.build.ctl import main
+from dnslb.control.past import Told
+from dnslbctl.__main__ import main
 from tests.dnslbctl.daemon import Daemon
 from tests.dnslbctl.scenes import SCENES
 from tests.doubles.operations import Shown

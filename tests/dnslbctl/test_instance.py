@@ -11,17 +11,17 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.config.load import socket_directories
+from dnslb.model.cluster import ClusterView
+from dnslbctl import instance as instance_module
 from dnslbctl.client import Ambiguous, Unreached
-from tests.build.config import socket_directories
-from tests.build.ctl import (
+from dnslbctl.instance import (
     choose_instance,
     find_instance,
     find_process,
     find_sockets,
-    instance as instance_module,
     search_directories,
 )
-from tests.build.model import ClusterView
 from tests.dnslbctl.daemon import running
 from tests.doubles.operations import ALONE, INFO, picture
 

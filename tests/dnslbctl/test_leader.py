@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
+from dnslb.model.cluster import ClusterReply, ClusterView
 from dnslbctl import client
-from tests.build.model import ClusterReply, ClusterView
 from tests.dnslbctl.members import Member, Tried, running
 from tests.doubles.operations import Shown, ep, lb, picture
 from tests.patience import PATIENCE_S

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.api.text import without_joiners
-from tests.build.ctl import (
+from dnslbctl.output import (
     Terminal,
     addresses,
     cells_wide,

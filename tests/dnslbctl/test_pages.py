@@ -9,29 +9,20 @@ from typing import Any
 import pytest
 
 from dnslb.api.codec import to_time
-from tests.build.control import endpoint_pieces, views, why_message
-from tests.build.ctl import (
-    Terminal,
-    changes_page,
-    check_page,
-    endpoints_page,
-    members_page,
-    orders_page,
-    plain,
-    published,
-    status_page,
-    summary_word,
-    why_page,
-)
-from tests.build.model import (
-    NO_PROVIDER,
-    ClusterView,
-    OperatorState,
-    Pause,
-    RRsetKey,
-    Status,
-    ZoneView,
-)
+from dnslb.control import views
+from dnslb.control.views import endpoint_pieces
+from dnslb.control.why import why_message
+from dnslb.model.cluster import ClusterView
+from dnslb.model.operator import OperatorState, Pause
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import NO_PROVIDER, Status, ZoneView
+from dnslbctl.output import Terminal, plain
+from dnslbctl.pages.changes import changes_page
+from dnslbctl.pages.endpoints import endpoints_page
+from dnslbctl.pages.members import members_page
+from dnslbctl.pages.orders import orders_page
+from dnslbctl.pages.status import check_page, published, status_page, summary_word
+from dnslbctl.pages.why import why_page
 from tests.dnslbctl.scenes import TROUBLE
 from tests.doubles.operations import (
     ALONE,

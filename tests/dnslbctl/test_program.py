@@ -19,8 +19,12 @@ from typing import Any
 import pytest
 
 from dnslb.errors import CommandRefused, NoLeader
-from tests.build.ctl import DNSLBCTL, RAFTADMIN, RaftUsage, Session, check_words, cli, main
-from tests.build.model import ClusterView, Command, CommandReply
+from dnslb.model.cluster import ClusterView
+from dnslb.model.operator import Command, CommandReply
+from dnslbctl import cli
+from dnslbctl.__main__ import main
+from dnslbctl.raft_usage import DNSLBCTL, RAFTADMIN, RaftUsage, check_words
+from dnslbctl.session import Session
 from tests.dnslbctl.daemon import Daemon, running
 from tests.doubles.operations import WALL, change, entry, ep, lb, picture, row
 from tests.patience import PATIENCE_S, looks

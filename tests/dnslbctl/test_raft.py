@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.ctl import COMMANDS, commands, main
-from tests.build.model import ClusterReply, ClusterView, MemberView
+from dnslb.model.cluster import ClusterReply, ClusterView, MemberView
+from dnslbctl import commands
+from dnslbctl.__main__ import main
+from dnslbctl.raft_usage import COMMANDS
 from tests.dnslbctl.daemon import running
 from tests.doubles.operations import ep, lb, picture
 

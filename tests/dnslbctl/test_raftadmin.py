@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
+from dnslb.cli.authority import CertificateRequest
 from dnslb.errors import CommandRefused, NoLeader
-from tests.build.cli import CertificateRequest
-from tests.build.ctl import quoted, to_snake
-from tests.build.model import ClusterReply
-from tests.build.net import TlsFiles
+from dnslb.model.cluster import ClusterReply
+from dnslb.net.tls import TlsFiles
+from dnslbctl.raftadmin import quoted, to_snake
 from tests.dnslbctl.members import Member, Pki, Tried, options, running
 from tests.doubles.operations import Shown, picture
 from tests.patience import PATIENCE_S

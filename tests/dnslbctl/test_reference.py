@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 
 from dnslb.api import messages
-from tests.build.control import Handlers
-from tests.build.ctl import COMMANDS, cli
-from tests.build.model import COMMAND_KINDS
-from tests.build.net import FakeClock
+from dnslb.control.handlers import Handlers
+from dnslb.model.operator import COMMAND_KINDS
+from dnslb.net.clock import FakeClock
+from dnslbctl import cli
+from dnslbctl.raft_usage import COMMANDS
 from tests.doubles.operations import INFO, Shown, picture
 
 REFERENCE = Path(__file__).resolve().parents[2] / "docs" / "reference"

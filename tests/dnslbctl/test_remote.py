@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.cli.authority import CertificateRequest, Role
+from dnslb.model.cluster import ClusterReply
+from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.client import split_address
-from tests.build.cli import CertificateRequest, Role
-from tests.build.ctl import split_members
-from tests.build.model import ClusterReply
-from tests.build.net import TlsFiles, server_context
+from dnslbctl.session import split_members
 from tests.dnslbctl.members import Member, Pki, Tried, options, running
 from tests.doubles.operations import Shown, ep, lb, picture
 from tests.net.certificates import encrypt_key

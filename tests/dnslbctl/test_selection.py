@@ -8,9 +8,13 @@ from typing import Any
 
 import pytest
 
-from tests.build.control import endpoint_pieces
-from tests.build.ctl import Picture, Refused, chosen, is_endpoint, name_meant, ordered
-from tests.build.model import Override, Status
+from dnslb.control.views import endpoint_pieces
+from dnslb.model.operator import Override
+from dnslb.model.status import Status
+from dnslbctl.errors import Refused
+from dnslbctl.name_matching import is_endpoint, name_meant
+from dnslbctl.selection import chosen, ordered
+from dnslbctl.viewmodel import Picture
 from tests.console.test_viewmodel import snapshot
 from tests.doubles.operations import NOW, WALL, ep, lb, picture
 

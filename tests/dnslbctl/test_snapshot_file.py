@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.election.state_codec import Saved, to_bytes
+from dnslb.model.checkpoint import StoredState
+from dnslb.model.operator import Pause, SetPause
+from dnslbctl import snapshot_file
 from dnslbctl.client import Failed
-from tests.build.ctl import snapshot_file
-from tests.build.election import Saved, to_bytes
-from tests.build.model import Pause, SetPause, StoredState
 
 EMPTY = to_bytes(Saved()).decode()
 PAUSED = to_bytes(Saved(StoredState().apply(SetPause(Pause("", "why", "kim", 1.0))))).decode()

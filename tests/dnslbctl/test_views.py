@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.ctl import Call, Session, endpoints, main
+from dnslbctl.__main__ import main
+from dnslbctl.cli import Call
+from dnslbctl.session import Session
+from dnslbctl.views import endpoints
 from tests.dnslbctl.daemon import running
 from tests.doubles.operations import ep, lb, picture
 

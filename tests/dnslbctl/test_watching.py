@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.ctl import main, streams, watching
-from tests.build.model import Status
-from tests.build.net import Watchable
+from dnslb.model.status import Status
+from dnslb.net.watchable import Watchable
+from dnslbctl import streams, watching
+from dnslbctl.__main__ import main
 from tests.dnslbctl.daemon import Daemon, running
 from tests.dnslbctl.test_program import Screen
 from tests.doubles.operations import entry, ep, lb, picture

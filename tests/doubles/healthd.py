@@ -11,17 +11,10 @@ from typing import Any
 
 import trio
 
-from tests.build.net import (
-    TEXT,
-    HttpServer,
-    Request,
-    Response,
-    TlsFiles,
-    TlsListener,
-    bound_port,
-    open_tcp,
-    server_context,
-)
+from dnslb.net.http_messages import TEXT, Request, Response
+from dnslb.net.http_server import HttpServer
+from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.tls import TlsFiles, TlsListener, server_context
 
 KEYS = ["IP", "Port", "Healthy", "Message", "DidChange"]
 TYPES = [str, int, bool, str, bool]

@@ -15,18 +15,10 @@ from typing import Literal, get_args
 import trio
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderError, ProviderRefusal
-from tests.build.model import (
-    Capabilities,
-    FencingToken,
-    Plan,
-    Receipt,
-    RRset,
-    RRsetKey,
-    Takeover,
-    ZoneReading,
-    longest_zone,
-)
-from tests.build.providers import marker
+from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.names import longest_zone
+from dnslb.model.records import Capabilities, Plan, Receipt, RRset, RRsetKey, ZoneReading
+from dnslb.providers import marker
 
 Call = Literal["find_zone", "read", "prepare", "send", "fence"]
 WRITES_KEPT_MAX = 10_000

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 import trio
 
 from dnslb.errors import SourceError
-from tests.build.model import MonitorList
-from tests.build.net import Watchable
+from dnslb.model.loadbalancer import MonitorList
+from dnslb.net.watchable import Watchable
 
 
 @dataclass

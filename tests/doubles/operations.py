@@ -9,42 +9,28 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from dnslb.control.views import InstanceInfo
 from dnslb.errors import CommandRefused
-from tests.build.control import InstanceInfo
-from tests.build.model import (
-    DOWN,
-    UNKNOWN,
-    UP,
+from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report, Verdict, VerdictState
+from dnslb.model.instant import Now
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
+from dnslb.model.operator import Command, CommandReply, OperatorState
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import (
     AgentView,
     Attention,
     ChangeView,
-    ClusterCommand,
-    ClusterReply,
-    ClusterView,
-    Command,
-    CommandReply,
     Decision,
-    Endpoint,
     EndpointView,
-    FencingToken,
-    Lease,
-    LoadBalancer,
     LoadBalancerState,
     LoadBalancerView,
     LogEntry,
-    MemberView,
-    Monitor,
-    MonitorList,
-    Now,
-    OperatorState,
-    Report,
-    RRsetKey,
     Status,
-    Verdict,
-    VerdictState,
     ZoneView,
 )
-from tests.build.net import Watchable
+from dnslb.net.watchable import Watchable
 
 WALL = 1_767_225_600.0  # 2026-01-01T00:00:00Z
 NOW = Now(mono=1000.0, boot=2000.0, wall=WALL)

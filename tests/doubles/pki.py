@@ -7,7 +7,7 @@ from pathlib import Path
 
 import trustme
 
-from tests.build.net import TlsFiles
+from dnslb.net.tls import TlsFiles
 
 
 class Authority:

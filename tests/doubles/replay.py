@@ -14,9 +14,10 @@ from pathlib import Path
 import trio
 
 from dnslb.errors import ConfigError, InvalidValue
+from dnslb.model.health import UNKNOWN, VOTE_WORDS, Report, bounded_message
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import Clock
 from dnslb.ports import Deliver, Watched
-from tests.build.model import UNKNOWN, VOTE_WORDS, Monitor, MonitorList, Report, bounded_message
-from tests.build.net import Clock
 
 BYTES_MAX = 64_000_000
 ENTRIES_MAX = 100_000

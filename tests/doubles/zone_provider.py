@@ -12,7 +12,8 @@ from dataclasses import dataclass, field
 import trio
 
 from dnslb.errors import ProviderError
-from tests.build.model import Capabilities, FencingToken, Plan, Receipt, Takeover, ZoneReading
+from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.records import Capabilities, Plan, Receipt, ZoneReading
 
 
 @dataclass

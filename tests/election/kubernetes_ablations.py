@@ -7,16 +7,16 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tests.build.kubernetes import (
+from dnslb.election.kubernetes.codec import KubernetesObject
+from dnslb.election.kubernetes.lease import (
     Holding,
     Jitter,
-    KubernetesObject,
     LeaseContest,
     LeaseRecord,
     Timing,
     WriteLease,
 )
-from tests.build.model import Now
+from dnslb.model.instant import Now
 
 
 class CountsFromAnswer(LeaseContest):

@@ -11,7 +11,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
-from tests.build.kubernetes import KubernetesObject, LeaseRecord, from_spec, micro_time, to_spec
+from dnslb.election.kubernetes.codec import KubernetesObject
+from dnslb.election.kubernetes.lease import LeaseRecord, from_spec, micro_time, to_spec
 from tests.election.kubernetes_town import Conflict, House
 
 

@@ -7,9 +7,10 @@ from dataclasses import dataclass, field
 
 import trio
 
-from tests.build.kubernetes import KubernetesStateStore
-from tests.build.model import FencingToken, Lease, Severity
-from tests.build.net import FakeClock
+from dnslb.election.kubernetes.state import KubernetesStateStore
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.status import Severity
+from dnslb.net.clock import FakeClock
 from tests.doubles.kubernetes_api.direct import DirectObjects
 from tests.doubles.kubernetes_api.kinds import LEASES, Refused
 from tests.doubles.kubernetes_api.objects import Objects

@@ -7,7 +7,7 @@ from contextlib import aclosing, asynccontextmanager
 
 import trio
 
-from tests.build.kubernetes import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient, connector
 from tests.patience import PATIENCE_S
 from tests.system.kube_namespace import Namespace, Object
 

@@ -8,18 +8,12 @@ from contextlib import asynccontextmanager
 
 import trio
 
+from dnslb.election.kubernetes.codec import Kind, KubernetesObjects
+from dnslb.election.kubernetes.elector import ElectorContext, KubernetesElector, LeaseIdentity
+from dnslb.election.kubernetes.lease import LeaseContest, Timing
 from dnslb.errors import StoreError
-from tests.build.kubernetes import (
-    ElectorContext,
-    Kind,
-    KubernetesElector,
-    KubernetesObjects,
-    LeaseContest,
-    LeaseIdentity,
-    Timing,
-)
-from tests.build.model import FencingToken, Lease
-from tests.build.net import Clock, FakeClock
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.net.clock import Clock, FakeClock
 from tests.election.kubernetes_twin import Door, MemoryServer
 
 TIMING = Timing(15, 10.0, 2.0)

@@ -2,17 +2,9 @@
 
 from __future__ import annotations
 
-from tests.build.kubernetes import (
-    JsonValue,
-    Kind,
-    KubernetesObject,
-    LeaseContest,
-    Timing,
-    Wait,
-    WriteLease,
-    micro_time,
-)
-from tests.build.model import Now
+from dnslb.election.kubernetes.codec import JsonValue, Kind, KubernetesObject
+from dnslb.election.kubernetes.lease import LeaseContest, Timing, Wait, WriteLease, micro_time
+from dnslb.model.instant import Now
 
 TIMING = Timing(15, 10.0, 2.0)
 WALL = 1_767_225_600.0

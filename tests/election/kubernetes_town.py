@@ -15,17 +15,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial
 
-from tests.build.kubernetes import (
-    Kind,
-    KubernetesObject,
-    LeaseContest,
-    Payload,
-    ReadLease,
-    Timing,
-    Wait,
-    WriteLease,
-)
-from tests.build.model import Now
+from dnslb.election.kubernetes.codec import Kind, KubernetesObject, Payload
+from dnslb.election.kubernetes.lease import LeaseContest, ReadLease, Timing, Wait, WriteLease
+from dnslb.model.instant import Now
 
 WALL_JUMP_S = 1.0
 SHORT = Timing(15, 10.0, 2.0)

@@ -11,8 +11,8 @@ from typing import Literal
 
 import trio
 
+from dnslb.election.kubernetes.codec import Changes, JsonValue, Kind, KubernetesObject, Payload
 from dnslb.errors import KubernetesConflict, KubernetesTemporary, KubernetesUnknown
-from tests.build.kubernetes import Changes, JsonValue, Kind, KubernetesObject, Payload
 
 Fate = Literal["done", "hangs", "refused", "unknown", "lost"]
 """``lost``: carried out, and the answer never comes. ``unknown``: carried out, the line breaks."""

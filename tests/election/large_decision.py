@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import random
 
-from tests.build.model import Flaps, GuardMemory, Member, Owned, RecordDecisions, RRsetKey, Window
+from dnslb.model.checkpoint import Flaps, GuardMemory, Member, Owned, RecordDecisions, Window
+from dnslb.model.records import RRsetKey
 
 SHARED = "192.0.2.1"
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tests.build.election import PAUSE_S_MAX, PAUSE_S_MIN, Resignations, was_clock_set
-from tests.build.model import Now
+from dnslb.election.giving_up import PAUSE_S_MAX, PAUSE_S_MIN, Resignations, was_clock_set
+from dnslb.model.instant import Now
 
 
 def test_pauses_double_up_to_a_limit_and_begin_anew_after_a_long_calm() -> None:

@@ -9,6 +9,10 @@ import trio
 import trio.lowlevel
 from trio.testing import MockClock
 
+from dnslb.election.kubernetes.advice import next_step
+from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.state import NOTICE
 from dnslb.errors import (
     DnslbError,
     KubernetesError,
@@ -19,7 +23,6 @@ from dnslb.errors import (
     KubernetesUnknown,
     StoreError,
 )
-from tests.build.kubernetes import NOTICE, Kind, KubernetesClient, connector, next_step
 from tests.conformance.state_store import Published
 from tests.doubles.kubernetes_api.direct import Mishap
 from tests.doubles.kubernetes_api.serving import serving

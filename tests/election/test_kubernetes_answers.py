@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.election.kubernetes import client as kubernetes_client, threads
+from dnslb.election.kubernetes.codec import Kind
 from dnslb.errors import KubernetesError, KubernetesUnknown
-from tests.build.kubernetes import Kind, client as kubernetes_client, threads
-from tests.build.net import Backoff
+from dnslb.net.clock import Backoff
 from tests.doubles.kubernetes_api.kinds import LEASES
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, idle, serving

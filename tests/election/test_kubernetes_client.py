@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.codec import Kind, KubernetesObject, Payload
 from dnslb.errors import (
     KubernetesConflict,
     KubernetesError,
@@ -18,7 +20,6 @@ from dnslb.errors import (
     KubernetesThrottled,
     KubernetesUnknown,
 )
-from tests.build.kubernetes import Kind, KubernetesClient, KubernetesObject, Payload, connector
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import serving
 from tests.doubles.kubernetes_api.terms import Fault

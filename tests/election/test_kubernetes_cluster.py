@@ -6,9 +6,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.election.kubernetes.cluster import KubernetesCluster, name_of
+from dnslb.election.kubernetes.codec import Kind
 from dnslb.errors import CommandRefused
-from tests.build.kubernetes import Kind, KubernetesCluster, name_of
-from tests.build.model import ClusterCommand
+from dnslb.model.cluster import ClusterCommand
 from tests.election.kubernetes_stage import Member, wait_holder
 from tests.election.kubernetes_twin import MemoryServer
 

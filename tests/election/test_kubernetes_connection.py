@@ -12,9 +12,11 @@ from types import SimpleNamespace
 import pytest
 import trio
 
+from dnslb.election.kubernetes.client import CALLS_MAX, KubernetesClient, connector
+from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.threads import CancellableCall
 from dnslb.errors import ConfigError, KubernetesRefusal, KubernetesTemporary, KubernetesUnknown
-from tests.build.kubernetes import CALLS_MAX, CancellableCall, Kind, KubernetesClient, connector
-from tests.build.net import boot_s
+from dnslb.net.clock import boot_s
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE, USER, Place
 from tests.doubles.kubernetes_api.serving import World, idle, serving
 from tests.doubles.kubernetes_api.terms import Fault
@@ -28,7 +30,7 @@ SECRET = "c2VjcmV0-very-secret"
 def connect(*where: Path | None) -> object:
     """To load the package of Kubernetes takes as long as a dozen of these tests: only the process
     that runs them does it."""
-    from tests.build.kubernetes import Connection
+    from dnslb.election.kubernetes.api_server import Connection
 
     return Connection(*where)
 

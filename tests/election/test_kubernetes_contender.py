@@ -13,8 +13,9 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from tests.build.kubernetes import KubernetesClient, Timing, connector
-from tests.build.net import Clock
+from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.lease import Timing
+from dnslb.net.clock import Clock
 from tests.election.kubernetes_stage import Member
 from tests.election.kubernetes_twin import MemoryServer
 from tests.system.kube_namespace import Namespace

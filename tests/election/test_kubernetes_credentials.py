@@ -9,8 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.election.kubernetes.advice import captured_root_log
+from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.codec import Kind
 from dnslb.errors import ConfigError, KubernetesRefusal
-from tests.build.kubernetes import Kind, KubernetesClient, captured_root_log, connector
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, serving
 

@@ -8,9 +8,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.election.kubernetes.codec import Kind
 from dnslb.errors import KubernetesRefusal, KubernetesThrottled
-from tests.build.kubernetes import Kind
-from tests.build.model import FencingToken
+from dnslb.model.lease import FencingToken
 from tests.election.kubernetes_stage import EPOCH, Member, holding, running, spec, wait_holder
 from tests.election.kubernetes_twin import Fate, MemoryServer
 

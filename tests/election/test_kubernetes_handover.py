@@ -3,8 +3,8 @@
 import pytest
 import trio
 
+from dnslb.election.kubernetes.lease import LeaseContest, Wait, micro_time
 from dnslb.errors import CommandRefused
-from tests.build.kubernetes import LeaseContest, Wait, micro_time
 from tests.election.kubernetes_stage import holding, wait_holder
 from tests.election.kubernetes_steps import (
     TIMING,

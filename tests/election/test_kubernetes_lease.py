@@ -6,8 +6,9 @@ import math
 
 import pytest
 
+from dnslb.election.kubernetes.codec import JsonValue, Kind, KubernetesObject
+from dnslb.election.kubernetes.lease import ReadLease, Wait, micro_time
 from dnslb.errors import InvalidValue
-from tests.build.kubernetes import JsonValue, Kind, KubernetesObject, ReadLease, Wait, micro_time
 from tests.election.kubernetes_steps import (
     WALL,
     answered,

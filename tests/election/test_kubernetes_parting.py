@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from tests.build.kubernetes import ReadLease, Wait, from_spec, micro_time
+from dnslb.election.kubernetes.lease import ReadLease, Wait, from_spec, micro_time
 from tests.election.kubernetes_steps import (
     WALL,
     answered,

@@ -5,16 +5,12 @@ from __future__ import annotations
 import pytest
 import trio
 
+from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.lease import Timing, from_spec
+from dnslb.election.kubernetes.state import KubernetesStateStore
 from dnslb.errors import KubernetesConflict, KubernetesRefusal
-from tests.build.kubernetes import (
-    Kind,
-    KubernetesClient,
-    KubernetesStateStore,
-    Timing,
-    connector,
-    from_spec,
-)
-from tests.build.net import Clock
+from dnslb.net.clock import Clock
 from tests.conformance.state_store import CHANGES, applied, running
 from tests.election.kubernetes_ground import Ground, Holder
 from tests.election.kubernetes_stage import Member, wait_holder

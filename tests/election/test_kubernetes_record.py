@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.election.kubernetes.codec import JsonValue
+from dnslb.election.kubernetes.lease import LeaseRecord, from_spec, micro_time, to_spec
 from dnslb.errors import InvalidValue
-from tests.build.kubernetes import JsonValue, LeaseRecord, from_spec, micro_time, to_spec
 
 # As client-go's LeaseLock writes them: held, and after its release.
 GO_HELD: dict[str, JsonValue] = {

@@ -9,18 +9,15 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
+from dnslb.election.kubernetes.advice import next_step
+from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.configmap import STATE
+from dnslb.election.kubernetes.state import NOTICE, KubernetesStateStore
 from dnslb.errors import KubernetesRefusal, StoreError
-from tests.build.kubernetes import (
-    NOTICE,
-    STATE,
-    Kind,
-    KubernetesClient,
-    KubernetesStateStore,
-    connector,
-    next_step,
-)
-from tests.build.model import FencingToken, Lease, StoredState
-from tests.build.net import Clock
+from dnslb.model.checkpoint import StoredState
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.net.clock import Clock
 from tests.conformance.state_store import DRAIN, PAUSE, Published, applied, running
 from tests.election.kubernetes_ground import Alerts
 from tests.patience import PATIENCE_S, looks

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from tests.build.kubernetes import LeaseContest
+from dnslb.election.kubernetes.lease import LeaseContest
 from tests.election import kubernetes_ablations as ablations
 from tests.election.kubernetes_town import LONG, SHORT, Plan, Town
 

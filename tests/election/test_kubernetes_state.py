@@ -9,6 +9,19 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.election.kubernetes.codec import Kind, KubernetesObject
+from dnslb.election.kubernetes.configmap import (
+    ADDITIONS,
+    CLAIM,
+    PACKED,
+    STATE,
+    STATE_BYTES_MAX,
+    ClaimedState,
+    from_object,
+    to_data,
+)
+from dnslb.election.kubernetes.state import NOTICE
+from dnslb.election.state_codec import Saved
 from dnslb.errors import (
     KubernetesConflict,
     KubernetesNonsense,
@@ -18,21 +31,8 @@ from dnslb.errors import (
     StoreError,
     StoreUncertain,
 )
-from tests.build.election import Saved
-from tests.build.kubernetes import (
-    ADDITIONS,
-    CLAIM,
-    NOTICE,
-    PACKED,
-    STATE,
-    STATE_BYTES_MAX,
-    ClaimedState,
-    Kind,
-    KubernetesObject,
-    from_object,
-    to_data,
-)
-from tests.build.model import Flaps, GuardMemory, Owned, RecordDecisions, RRsetKey, StoredState
+from dnslb.model.checkpoint import Flaps, GuardMemory, Owned, RecordDecisions, StoredState
+from dnslb.model.records import RRsetKey
 from tests.conformance.state_store import (
     APPROVAL,
     DECISIONS,

@@ -6,8 +6,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.state import NOTICE
 from dnslb.errors import KubernetesRefusal, KubernetesTemporary
-from tests.build.kubernetes import NOTICE, Kind
 from tests.conformance.state_store import DRAIN, PAUSE, applied, running
 from tests.doubles.kubernetes_api.direct import Mishap
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS

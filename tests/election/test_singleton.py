@@ -9,17 +9,12 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.election.local import RUNS_MAX, SingletonElector, SlotFile, StateFileStore
+from dnslb.election.raft.store import SqliteStore
+from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import LocalError
-from tests.build.election import (
-    RUNS_MAX,
-    SingletonElector,
-    SlotFile,
-    StateDirectory,
-    StateFileStore,
-)
-from tests.build.model import Lease, is_earlier_run
-from tests.build.net import FakeClock
-from tests.build.raft import SqliteStore
+from dnslb.model.lease import Lease, is_earlier_run
+from dnslb.net.clock import FakeClock
 
 
 class Leases(list[Lease | None]):

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.election import SlotFile, local, newest_slot
+from dnslb.election import local
+from dnslb.election.local import SlotFile, newest_slot
 
 OLD, NEW = b"old " * 300, b"the new one " * 150
 

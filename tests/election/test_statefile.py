@@ -10,26 +10,23 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.election import local
+from dnslb.election.local import RunStart, StateFileStore
+from dnslb.election.state_codec import Saved, to_bytes
 from dnslb.errors import StoreError
-from tests.build.election import RunStart, Saved, StateFileStore, local, to_bytes
-from tests.build.model import (
-    Approval,
-    Approve,
+from dnslb.model.checkpoint import (
     Flaps,
     GuardMemory,
     Held,
-    Override,
     Owned,
-    Pause,
     RecordDecisions,
-    RRsetKey,
-    SetOverrides,
-    SetPause,
     StateChange,
     StoredState,
     Window,
 )
-from tests.build.net import FakeClock
+from dnslb.model.operator import Approval, Approve, Override, Pause, SetOverrides, SetPause
+from dnslb.model.records import RRsetKey
+from dnslb.net.clock import FakeClock
 from tests.election.large_decision import all_withdrawn
 
 KEY = RRsetKey("www.example.org", "A")

@@ -9,10 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.election.local import StateFileStore
+from dnslb.election.state_directory import StateDirectory
+from dnslb.election.store_watch import StoreWatch
 from dnslb.errors import CommandRefused, LocalError, StoreError
-from tests.build.election import StateDirectory, StateFileStore, StoreWatch
-from tests.build.model import Pause, SetPause
-from tests.build.net import FakeClock
+from dnslb.model.operator import Pause, SetPause
+from dnslb.net.clock import FakeClock
 from tests.election.raft.daemons import RaftDaemon
 
 

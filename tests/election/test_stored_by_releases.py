@@ -13,19 +13,18 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.election.kubernetes.codec import Kind, KubernetesObject
+from dnslb.election.kubernetes.configmap import ADDITIONS, STATE, from_object, to_data
+from dnslb.election.local import StateFileStore
+from dnslb.election.raft.log import COMMAND
+from dnslb.election.raft.state import DecisionMachine
+from dnslb.election.raft.store import SqliteStore
+from dnslb.election.state_codec import Saved, from_bytes, to_bytes
 from dnslb.errors import StoreError
-from tests.build.election import Saved, StateFileStore, from_bytes, to_bytes
-from tests.build.kubernetes import ADDITIONS, STATE, Kind, KubernetesObject, from_object, to_data
-from tests.build.model import (
-    PLACE_OF_ALL,
-    GuardMemory,
-    Owned,
-    RecordDecisions,
-    RRsetKey,
-    StoredState,
-)
-from tests.build.net import FakeClock
-from tests.build.raft import COMMAND, DecisionMachine, SqliteStore
+from dnslb.model.checkpoint import GuardMemory, Owned, RecordDecisions, StoredState
+from dnslb.model.naming import PLACE_OF_ALL
+from dnslb.model.records import RRsetKey
+from dnslb.net.clock import FakeClock
 
 STORED = Path(__file__).parent / "stored"
 RELEASES = ("release-0.1.0", "release-0.2.0")

@@ -5,17 +5,17 @@ from __future__ import annotations
 import random
 from pathlib import Path
 
-from tests.build.decide import (
-    Action,
-    Committed,
-    Controller,
-    Event,
-    LeaseChanged,
-    LoopStalled,
-    StateLoaded,
-)
-from tests.build.journal import FORMAT, Began, JournalFiles, Transcript, logged, to_bytes
-from tests.build.model import Failure, GuardMemory, LogEntry, Now, Settings, Status
+from dnslb.decide.controller import Controller
+from dnslb.decide.events import Action, Committed, Event, LeaseChanged, LoopStalled, StateLoaded
+from dnslb.journal.files import JournalFiles
+from dnslb.journal.lines import FORMAT, Began, to_bytes
+from dnslb.journal.outputs import logged
+from dnslb.journal.transcript import Transcript
+from dnslb.model.checkpoint import GuardMemory
+from dnslb.model.instant import Now
+from dnslb.model.records import Failure
+from dnslb.model.settings import Settings
+from dnslb.model.status import LogEntry, Status
 from tests.decide.world import World
 
 DAY_S = 86400.0

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.journal import noticing, writing
-from tests.build.model import ChangeView, Monitor, RRsetKey
+from dnslb.journal.delays import noticing, writing
+from dnslb.model.loadbalancer import Monitor
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import ChangeView
 
 
 def monitor(url: str = "http://192.0.2.1:80", **options) -> Monitor:

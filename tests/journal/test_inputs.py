@@ -7,38 +7,33 @@ from typing import get_args
 
 import pytest
 
-from tests.build.decide import events
-from tests.build.journal import EventReader, EventWriter, from_bytes, to_bytes
-from tests.build.model import (
-    DOWN,
-    UP,
-    Blocker,
+from dnslb.decide import events
+from dnslb.journal.inputs import EventReader, EventWriter
+from dnslb.journal.lines import from_bytes, to_bytes
+from dnslb.model.checkpoint import GuardMemory, Owned, RecordDecisions, StoredState
+from dnslb.model.discovery import Target
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.instant import Now
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.operator import Command
+from dnslb.model.readiness import Blocker
+from dnslb.model.records import (
     Change,
-    Command,
     Expected,
     Failure,
-    FencingToken,
-    GuardMemory,
     Lag,
-    Lease,
-    Now,
-    Owned,
     Plan,
     ReadOutcome,
     Receipt,
-    RecordDecisions,
-    RecordsSeen as Seen,
-    Report,
     RRset,
     RRsetKey,
+    Seen,
     Serials,
     Sighting,
-    StoredState,
-    Target,
-    Wildcard,
     WriteOutcome,
     ZoneReading,
 )
+from dnslb.model.wildcards import Wildcard
 from tests.decide.world import balancer, settings
 
 NOW = Now(1.5, 2.5, 3.25)

@@ -12,19 +12,15 @@ import trio
 
 from dnslb.api import messages
 from dnslb.api.codec import to_time
-from tests.build.control import (
-    KnownChanges,
-    PastAnswers,
-    Recollection,
-    available,
-    change_message,
-    combined,
-    merged_changes,
-    merged_events,
-)
-from tests.build.decide import LeaseChanged, StateLoaded
-from tests.build.journal import Past
-from tests.build.model import ChangeView, LogEntry, MemberAnswers, RRsetKey
+from dnslb.control.availability import available, combined
+from dnslb.control.merging import KnownChanges, Recollection, merged_changes, merged_events
+from dnslb.control.past import PastAnswers
+from dnslb.control.views import change_message
+from dnslb.decide.events import LeaseChanged, StateLoaded
+from dnslb.journal.past import Past
+from dnslb.model.cluster import MemberAnswers
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import ChangeView, LogEntry
 from tests.decide.world import World, balancer, settings
 from tests.doubles import operations
 from tests.journal.recorded import record

@@ -13,9 +13,11 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from dnslb.errors import NotKept
-from tests.build.control import PastAnswers, available, change_message, why_message
-from tests.build.decide import (
+from dnslb.control.availability import available
+from dnslb.control.past import PastAnswers
+from dnslb.control.views import change_message
+from dnslb.control.why import why_message
+from dnslb.decide.events import (
     EndpointsFound,
     LeaseChanged,
     PublicationChecked,
@@ -23,26 +25,19 @@ from tests.build.decide import (
     StateLoaded,
     ZonesAnswered,
 )
-from tests.build.journal import JournalFiles, Past, files as files_module, files_in, records
-from tests.build.model import (
-    ANY_ADDRESS,
-    Availability,
-    Endpoint,
-    EndpointSource,
-    Failure,
-    HttpOptions,
-    Lag,
-    LoadBalancer,
-    LogEntry,
-    MemberAnswers,
-    Monitor,
-    Owned,
-    RRsetKey,
-    Sighting,
-    Sourced,
-    StoredState,
-    Target,
-)
+from dnslb.errors import NotKept
+from dnslb.journal import files as files_module
+from dnslb.journal.files import JournalFiles, files_in
+from dnslb.journal.past import Past
+from dnslb.journal.reading import records
+from dnslb.model.availability import Availability
+from dnslb.model.checkpoint import Owned, StoredState
+from dnslb.model.cluster import MemberAnswers
+from dnslb.model.discovery import Target
+from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Monitor
+from dnslb.model.records import Failure, Lag, RRsetKey, Sighting
+from dnslb.model.status import LogEntry
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import record
 

@@ -7,11 +7,16 @@ import os
 import pytest
 import trio
 
+from dnslb.decide.events import SettingsChanged
 from dnslb.errors import NotKept
-from tests.build.decide import SettingsChanged
-from tests.build.journal import JournalFiles, Past, Recorder, all_files, files_in, recorder
-from tests.build.model import LogEntry, Now
-from tests.build.net import Clock
+from dnslb.journal import recorder
+from dnslb.journal.files import JournalFiles, files_in
+from dnslb.journal.past import Past
+from dnslb.journal.reading import all_files
+from dnslb.journal.recorder import Recorder
+from dnslb.model.instant import Now
+from dnslb.model.status import LogEntry
+from dnslb.net.clock import Clock
 from tests.decide.world import balancer, settings
 from tests.patience import PATIENCE_S
 from tests.providers.board import Board

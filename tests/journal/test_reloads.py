@@ -7,10 +7,14 @@ from itertools import permutations
 
 import pytest
 
-from tests.build.control import why_message
-from tests.build.decide import EndpointsFound, SettingsChanged
-from tests.build.journal import Past, imagine, replay, retell
-from tests.build.model import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Monitor, Target
+from dnslb.control.why import why_message
+from dnslb.decide.events import EndpointsFound, SettingsChanged
+from dnslb.journal.outage import imagine
+from dnslb.journal.past import Past
+from dnslb.journal.replay import replay
+from dnslb.journal.retelling import retell
+from dnslb.model.discovery import Target
+from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Monitor
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import record
 

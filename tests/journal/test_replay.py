@@ -9,9 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.cli import replay as command
 from dnslb.errors import DnslbError
-from tests.build.cli import replay as command
-from tests.build.journal import Decided, LeftOut, files_in, replay
+from dnslb.journal.files import files_in
+from dnslb.journal.replay import Decided, LeftOut, replay
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import live_through, record, restarted
 

@@ -7,8 +7,12 @@ import random
 import pytest
 
 from dnslb.errors import NotKept
-from tests.build.journal import Compared, Made, Past, compare, retell
-from tests.build.model import Change, ChangeView, RRset, RRsetKey
+from dnslb.journal.comparison import Compared, compare
+from dnslb.journal.past import Past
+from dnslb.journal.retelling import retell
+from dnslb.journal.simulation import Made
+from dnslb.model.records import Change, RRset, RRsetKey
+from dnslb.model.status import ChangeView
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import Pair, record
 

@@ -7,15 +7,12 @@ import logging
 
 import pytest
 
+from dnslb.cli import plan, replay, simulate
+from dnslb.decide.controller import Controller
 from dnslb.errors import DnslbError
-from tests.build.cli import plan, replay, simulate
-from tests.build.decide import Controller
-from tests.build.journal import (
-    DIRECTORY,
-    Past,
-    outage as outage_module,
-    simulation as simulation_module,
-)
+from dnslb.journal import outage as outage_module, simulation as simulation_module
+from dnslb.journal.files import DIRECTORY
+from dnslb.journal.past import Past
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import have_trouble, record
 

@@ -8,9 +8,10 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from tests.build.daemon import Observations
-from tests.build.metrics import ENDPOINTS_MAX, Counters, EndpointTally, families
-from tests.build.model import LoadBalancerView
+from dnslb.daemon.alerts import Observations
+from dnslb.metrics.endpoints import ENDPOINTS_MAX, EndpointTally
+from dnslb.metrics.families import Counters, families
+from dnslb.model.status import LoadBalancerView
 from tests.doubles.operations import ALONE, NOW, change, ep, lb, picture
 from tests.metrics.test_families import BUILD, samples_of
 

@@ -9,27 +9,22 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.build.metrics import (
+from dnslb.metrics.endpoints import EndpointTally
+from dnslb.metrics.exposition import Histogram
+from dnslb.metrics.families import (
     SYNC_MS_BOUNDS,
     BuildInfo,
     Checks,
     Counters,
-    EndpointTally,
-    Histogram,
     by_label,
     families,
     total,
 )
-from tests.build.model import (
-    ClusterView,
-    FencingToken,
-    Lag,
-    Lease,
-    OperatorState,
-    Pause,
-    Status,
-    ZoneView,
-)
+from dnslb.model.cluster import ClusterView
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.operator import OperatorState, Pause
+from dnslb.model.records import Lag
+from dnslb.model.status import Status, ZoneView
 from tests.doubles.operations import ALONE, NOW, WALL, change, ep, lb, picture, row
 
 BUILD = BuildInfo("0.1.0", "singleton", "file", "here", NOW.later(-60))

@@ -9,9 +9,14 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.metrics import CONTENT_TYPE, LIMITS, BuildInfo, Counters, make_handler
-from tests.build.model import Lease
-from tests.build.net import FakeClock, Handler, HttpError, HttpServer, Request, bound_port, open_tcp
+from dnslb.metrics.exposition import CONTENT_TYPE
+from dnslb.metrics.families import BuildInfo, Counters
+from dnslb.metrics.server import LIMITS, make_handler
+from dnslb.model.lease import Lease
+from dnslb.net.clock import FakeClock
+from dnslb.net.http_messages import Handler, HttpError, Request
+from dnslb.net.http_server import HttpServer
+from dnslb.net.listeners import bound_port, open_tcp
 from tests.doubles.operations import ALONE, NOW, Shown, ep, lb, picture
 
 STATUS = picture(lb("a.example.org", ep("tcp://192.0.2.1:80")))

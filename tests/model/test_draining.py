@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.model import rest_of
+from dnslb.model.draining import rest_of
 
 
 @pytest.mark.parametrize(

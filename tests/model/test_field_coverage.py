@@ -12,21 +12,19 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.build.config import ENDPOINT_KEYS, LB_KEYS
-from tests.build.model import (
+from dnslb.config.keys import ENDPOINT_KEYS, LB_KEYS
+from dnslb.model.discovery import Target, with_found
+from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.loadbalancer import (
     ANY_ADDRESS,
     Endpoint,
     EndpointSource,
-    HttpOptions,
     LoadBalancer,
     Monitor,
     MonitorList,
     Policy,
-    Sourced,
-    Target,
-    with_found,
 )
-from tests.build.receiver import WireMonitors, read_monitors
+from dnslb.sources.receiver.codec import WireMonitors, read_monitors
 from tests.tidy import ROOT
 
 HOST = "192.0.2.1"

@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.build.config import ENDPOINT_KEYS, GUARD_KEYS, KEYS
-from tests.build.model import fingerprint
+from dnslb.config.keys import ENDPOINT_KEYS, GUARD_KEYS, KEYS
+from dnslb.model.fingerprint import fingerprint
 from tests.model.release_digests.compute import HERE, compute
 from tests.tidy import ROOT
 

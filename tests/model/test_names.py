@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from dnslb.errors import InvalidValue
-from tests.build.model import to_name
+from dnslb.model.names import to_name
 
 
 @pytest.mark.parametrize(

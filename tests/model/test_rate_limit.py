@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from tests.build.model import CallLimits, Cost, RateLimit, RoutineBudget
+from dnslb.model.rate_limit import CallLimits, Cost, RateLimit, RoutineBudget
 
 CLOUDFLARE = CallLimits((RateLimit(1200, 300.0),))
 

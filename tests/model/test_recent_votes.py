@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from tests.build.model import DOWN, MINUTES, UNKNOWN, UP, Monitor, MonitorList, RecentVotes
+from dnslb.model.health import DOWN, UNKNOWN, UP
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.recent_votes import MINUTES, RecentVotes
 
 HOUR = 1_767_225_600.0  # a full one
 FIRST, SECOND, THIRD = (Monitor.from_url(f"tcp://192.0.2.{i}:80") for i in (1, 2, 3))

@@ -6,7 +6,7 @@ from itertools import permutations
 
 import pytest
 
-from tests.build.model import renewed
+from dnslb.model.status import renewed
 from tests.doubles.operations import ep, lb
 
 ENDPOINT = ep("tcp://192.0.2.1:80")

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.model import (
+from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.visits import (
     HAS_SITE,
     LIVING,
     NO_SITE,
     PAGE,
-    Endpoint,
-    HttpOptions,
     Known,
-    LoadBalancer,
-    Sourced,
-    VisitsSeen as Seen,
+    Seen,
     Way,
     endpoints_of,
     is_common,

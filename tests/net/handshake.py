@@ -7,7 +7,8 @@ import ssl
 import trio
 import trio.testing
 
-from tests.build.net import Peer, handshake_sentence, hung_up_sentence, read_peer
+from dnslb.net.listeners import Peer, read_peer
+from dnslb.net.tls import handshake_sentence, hung_up_sentence
 
 HOST = "dns-a.example.org"
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
-from tests.build.net import Backoff
+from dnslb.net.clock import Backoff
 
 
 def test_doubles_up_to_the_maximum() -> None:

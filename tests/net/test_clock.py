@@ -9,8 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from tests.build.model import Now
-from tests.build.net import Clock, FakeClock, StallWatch, boot_s, mono_s, wall_jump_s
+from dnslb.model.instant import Now
+from dnslb.net.clock import Clock, FakeClock, StallWatch, boot_s, mono_s, wall_jump_s
 from tests.patience import PATIENCE_S
 
 

@@ -18,8 +18,7 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
-from tests.build.bind import Prerequisite, TsigKey, Update
-from tests.build.dns import (
+from dnslb.net.dns_wire import (
     CHAOS,
     IN,
     BadMessage,
@@ -33,6 +32,8 @@ from tests.build.dns import (
     read,
     sign,
 )
+from dnslb.providers.bind.messages import Prerequisite, Update
+from dnslb.providers.bind.server import TsigKey
 from tests.system.named import ADMIN, KEY, Named, NamedZone, StartNamed, dns_key, named
 
 __all__ = ["named"]

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.net import files, in_time, read_file
+from dnslb.net import files
+from dnslb.net.files import in_time, read_file
 
 
 @pytest.fixture(autouse=True)

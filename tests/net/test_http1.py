@@ -7,7 +7,8 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from tests.build.net import Peer, Refusal
+from dnslb.net.http_connection import Refusal
+from dnslb.net.listeners import Peer
 from tests.net.visitors import (
     GET,
     GET_CLOSE,

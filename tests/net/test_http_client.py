@@ -12,21 +12,15 @@ from collections.abc import Awaitable, Callable
 import pytest
 import trio
 
+from dnslb.agent.upstream import Upstream
+from dnslb.daemon.delivery import WebReceiver
 from dnslb.errors import ProviderTemporary, SourceError
-from tests.build.agent import Upstream
-from tests.build.autodns import AutoDnsHttp, Call, CallBudget, Urgency
-from tests.build.daemon import WebReceiver
-from tests.build.etcd import EtcdHttp
-from tests.build.net import (
-    HttpAnswer,
-    HttpClient,
-    HttpFailure,
-    TlsFiles,
-    TooLarge,
-    TooSlow,
-    bound_port,
-    open_tcp,
-)
+from dnslb.net.http_client import HttpAnswer, HttpClient, HttpFailure, TooLarge, TooSlow
+from dnslb.net.listeners import bound_port, open_tcp
+from dnslb.net.tls import TlsFiles
+from dnslb.providers.autodns.budget import CallBudget, Urgency
+from dnslb.providers.autodns.http import AutoDnsHttp, Call
+from dnslb.sources.etcd.client import EtcdHttp
 from tests.patience import PATIENCE_S
 
 

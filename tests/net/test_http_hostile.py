@@ -11,7 +11,8 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from tests.build.net import Peer, Refusal
+from dnslb.net.http_connection import Refusal
+from dnslb.net.listeners import Peer
 from tests.net.visitors import SMALL, GoodClient, House, assert_prompt, connect, read_all
 
 POST = b"POST /echo HTTP/1.1\r\nHost: x\r\n"

@@ -6,7 +6,14 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from tests.build.net import HttpError, Request, Response, Routes, reason_phrase, split_target
+from dnslb.net.http_messages import (
+    HttpError,
+    Request,
+    Response,
+    Routes,
+    reason_phrase,
+    split_target,
+)
 
 
 @pytest.mark.parametrize(

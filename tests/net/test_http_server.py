@@ -7,7 +7,10 @@ import trio
 import trio.testing
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from tests.build.net import HttpServer, Limits, Peer, Refusal, Request, Response, UnixCredentials
+from dnslb.net.http_connection import Limits, Refusal
+from dnslb.net.http_messages import Request, Response
+from dnslb.net.http_server import HttpServer
+from dnslb.net.listeners import Peer, UnixCredentials
 from tests.net.visitors import GET, SMALL, GoodClient, House, assert_prompt, connect, read_all
 
 STUCK = b"GET /stuck HTTP/1.1\r\nHost: x\r\n\r\n"

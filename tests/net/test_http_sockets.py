@@ -17,17 +17,9 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from tests.build.net import (
-    Refusal,
-    ReloadingContext,
-    TlsFiles,
-    TlsListener,
-    bound_port,
-    client_context,
-    open_tcp,
-    open_unix,
-    server_context,
-)
+from dnslb.net.http_connection import Refusal
+from dnslb.net.listeners import bound_port, open_tcp, open_unix
+from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, client_context, server_context
 from tests.net.certificates import Authority
 from tests.net.visitors import GET_CLOSE, SMALL, GoodClient, House, connect, read_all
 

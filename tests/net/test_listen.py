@@ -13,11 +13,11 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from tests.build.net import (
+from dnslb.net import listeners
+from dnslb.net.listeners import (
     ListenError,
     bound_port,
     join_address,
-    listeners,
     open_tcp,
     open_unix,
     read_peer,

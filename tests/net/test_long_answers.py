@@ -10,16 +10,11 @@ from collections.abc import Awaitable, Callable
 import pytest
 import trio
 
-from tests.build.net import (
-    Answer,
-    Clock,
-    Lookup,
-    LookupFailed,
-    ResolvConf,
-    SystemResolver,
-    dns_client,
-    resolver as resolver_module,
-)
+from dnslb.net import dns_client, resolver as resolver_module
+from dnslb.net.clock import Clock
+from dnslb.net.lookup import Answer, Lookup, LookupFailed
+from dnslb.net.resolv_conf import ResolvConf
+from dnslb.net.resolver import SystemResolver
 from tests.patience import PATIENCE_S
 from tests.verify.hostile import Hostile
 

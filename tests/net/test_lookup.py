@@ -7,7 +7,8 @@ import random
 import pytest
 from trio.testing import MockClock
 
-from tests.build.net import RECORDS_MAX, Answer, Clock, Lookup, LookupFailed
+from dnslb.net.clock import Clock
+from dnslb.net.lookup import RECORDS_MAX, Answer, Lookup, LookupFailed
 
 ALL = tuple(f"192.0.2.{i}" for i in range(1, 101))
 A, B, C = ALL[:3]

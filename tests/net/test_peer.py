@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.net import CertificateNames, Peer, UnixCredentials
+from dnslb.net.listeners import Peer, UnixCredentials
+from dnslb.net.tls import CertificateNames
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 import trio.testing
 
-from tests.build.net import ConnectionSlots
+from dnslb.net.listeners import ConnectionSlots
 
 
 class Guests:

@@ -15,7 +15,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.net import STATUS_CHARACTERS_MAX, Notifier
+from dnslb.net.sdnotify import STATUS_CHARACTERS_MAX, Notifier
 
 HANGS = """
 import time

@@ -14,18 +14,10 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from tests.build.net import (
-    Peer,
-    PortLimits,
-    Refusal,
-    SharedPort,
-    TlsFiles,
-    bound_port,
-    client_context,
-    handshake_sentence,
-    open_tcp,
-    server_context,
-)
+from dnslb.net.http_connection import Refusal
+from dnslb.net.listeners import Peer, bound_port, open_tcp
+from dnslb.net.shared_port import PortLimits, SharedPort
+from dnslb.net.tls import TlsFiles, client_context, handshake_sentence, server_context
 from tests.net.certificates import Authority
 from tests.net.handshake import HOST
 from tests.net.test_tls import PAST

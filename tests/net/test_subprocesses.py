@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.build.net import run_command, without_secrets
+from dnslb.net.subprocesses import run_command, without_secrets
 
 
 async def test_a_command_gets_its_input_and_tells_its_last_words() -> None:

@@ -14,18 +14,18 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.ctl import Credentials
-from tests.build.net import (
+from dnslb.net import tls
+from dnslb.net.listeners import Peer
+from dnslb.net.tls import (
     CertificateNames,
-    Peer,
     ReloadingContext,
     TlsError,
     TlsFiles,
     client_context,
     handshake_sentence,
     server_context,
-    tls,
 )
+from dnslbctl.tls import Credentials
 from tests.net.certificates import Authority, encrypt_key
 from tests.net.handshake import HOST, meet
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.net import TlsError, read_own
+from dnslb.net.tls import TlsError, read_own
 from tests.net.certificates import Authority
 from tests.net.handshake import HOST
 from tests.net.test_tls import PAST

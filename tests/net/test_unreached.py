@@ -7,7 +7,7 @@ import socket
 import pytest
 import trio
 
-from tests.build.net import unreached_sentence
+from dnslb.net.dial_errors import unreached_sentence
 
 
 async def test_where_nobody_listens_the_systems_reason_is_told_and_once() -> None:

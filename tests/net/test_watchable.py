@@ -5,8 +5,8 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock, assert_checkpoints, wait_all_tasks_blocked
 
+from dnslb.net.watchable import Watchable, wait_first
 from dnslb.ports import Watched
-from tests.build.net import Watchable, wait_first
 
 
 async def test_a_waiter_gets_the_newest_value() -> None:

@@ -10,7 +10,10 @@ import h11
 import trio
 import trio.testing
 
-from tests.build.net import HttpError, HttpServer, Limits, Peer, Refusal, Request, Response
+from dnslb.net.http_connection import Limits, Refusal
+from dnslb.net.http_messages import HttpError, Request, Response
+from dnslb.net.http_server import HttpServer
+from dnslb.net.listeners import Peer
 
 MemoryStream: TypeAlias = (
     "trio.StapledStream[trio.testing.MemorySendStream, trio.testing.MemoryReceiveStream]"

@@ -12,9 +12,11 @@ from typing import Any, Generic, TypeVar
 
 import pytest
 
-from tests.build.model import Capabilities, FencingToken, RRset, RRsetKey, ZoneReading
-from tests.build.octodns import ProviderClass
-from tests.build.providers import ServiceProvider, marker
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Capabilities, RRset, RRsetKey, ZoneReading
+from dnslb.providers import marker
+from dnslb.providers.octodns.messages import ProviderClass
+from dnslb.providers.service import ServiceProvider
 from tests.conformance.provider import (
     ALIAS,
     ALIAS_TARGET,

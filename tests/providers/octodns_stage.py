@@ -11,26 +11,18 @@ from typing import Any
 import trio
 
 from dnslb.errors import DnslbError
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Capabilities, Change, Plan, Receipt, RRset, RRsetKey
 from dnslb.ports import PreparedWrite
-from tests.build.model import Capabilities, Change, FencingToken, Plan, Receipt, RRset, RRsetKey
-from tests.build.octodns import (
-    Answer,
-    ForeignCodeFailed,
-    OctodnsProvider,
-    OctodnsService,
-    OctodnsSession,
-    Pass,
-    ProviderClass,
-    SecretScrubber,
-    Task,
-    Worker,
-    WorkerPool,
-    WriteBehaviour,
-    messages,
-    to_error,
-    to_failed,
-)
-from tests.build.providers import Edit, Record, ServiceFence, ServiceProvider, View
+from dnslb.providers.octodns import messages
+from dnslb.providers.octodns.foreign import ForeignCodeFailed, SecretScrubber, to_failed
+from dnslb.providers.octodns.messages import Answer, ProviderClass, Task
+from dnslb.providers.octodns.process import Worker, WorkerPool, to_error
+from dnslb.providers.octodns.provider import OctodnsProvider, OctodnsService, OctodnsSession
+from dnslb.providers.octodns.worker import Pass
+from dnslb.providers.octodns.write_behaviour import WriteBehaviour
+from dnslb.providers.service import ServiceFence, ServiceProvider
+from dnslb.providers.view import Edit, Record, View
 from tests.doubles.octodns_shelf import NAME, Zone, change_zone, read_zone
 
 ZONE = "example.org"

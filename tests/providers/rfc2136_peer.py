@@ -18,7 +18,8 @@ import dns.tsig
 import trio
 from trio.testing import memory_stream_pair
 
-from tests.build.bind import Server, ServerLink, TsigKey
+from dnslb.providers.bind.connections import ServerLink
+from dnslb.providers.bind.server import Server, TsigKey
 from tests.system.named import dns_key
 
 HOST, PORT = "ns.test", 53

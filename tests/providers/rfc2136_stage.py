@@ -8,10 +8,13 @@ from contextlib import asynccontextmanager
 import dns.update
 import trio
 
+from dnslb.model.instant import Now
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, Receipt, RRset, RRsetKey, ZoneReading
+from dnslb.net.clock import Clock
 from dnslb.ports import Fence
-from tests.build.bind import Rfc2136Provider, TsigKey
-from tests.build.model import Change, FencingToken, Now, Plan, Receipt, RRset, RRsetKey, ZoneReading
-from tests.build.net import Clock
+from dnslb.providers.bind.provider import Rfc2136Provider
+from dnslb.providers.bind.server import TsigKey
 from tests.system.named import KEY, Named
 
 ZONE, WWW, API = "example.org", "www.example.org", "api.example.org"

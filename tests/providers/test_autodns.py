@@ -18,9 +18,9 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from tests.build.autodns import AutoDnsProvider
-from tests.build.model import RRsetKey
-from tests.build.providers import marker
+from dnslb.model.records import RRsetKey
+from dnslb.providers import marker
+from dnslb.providers.autodns.provider import AutoDnsProvider
 from tests.doubles.autodns.server import Seen
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns_stage import API, TOKEN, WWW, ZONE, Stage, a, marker_record

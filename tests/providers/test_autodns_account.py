@@ -8,9 +8,9 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal
-from tests.build.autodns import FIRST_LOOK_S, LOOK_AGAIN_S, LOOK_EVERY_S
-from tests.build.model import Severity
-from tests.build.net import FakeClock
+from dnslb.model.status import Severity
+from dnslb.net.clock import FakeClock
+from dnslb.providers.autodns.account import FIRST_LOOK_S, LOOK_AGAIN_S, LOOK_EVERY_S
 from tests.doubles.autodns.server import PASSWORD
 from tests.providers.autodns_stage import WWW, ZONE, Stage
 

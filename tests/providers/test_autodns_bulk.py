@@ -21,8 +21,9 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from tests.build.autodns import AutoDnsProvider
-from tests.build.model import Change, FencingToken, Plan, Receipt, RRsetKey
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, Receipt, RRsetKey
+from dnslb.providers.autodns.provider import AutoDnsProvider
 from tests.doubles.autodns.server import HTML, Seen
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns_stage import TOKEN, Stage, a, marker_record

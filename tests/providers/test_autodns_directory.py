@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from tests.build.providers import HIT_S_MAX, MISS_S_MAX
+from dnslb.providers.service import HIT_S_MAX, MISS_S_MAX
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns_stage import TOKEN, WWW, ZONE, Stage, a, marker_record
 

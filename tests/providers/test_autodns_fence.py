@@ -13,9 +13,9 @@ from dnslb.errors import (
     ProviderError,
     ProviderRefusal,
 )
+from dnslb.model.lease import FencingToken, Takeover
 from dnslb.ports import Fence
-from tests.build.model import FencingToken, Takeover
-from tests.build.providers import marker
+from dnslb.providers import marker
 from tests.doubles.autodns.server import Seen
 from tests.doubles.autodns.zones import record
 from tests.providers.autodns_stage import TOKEN, WWW, ZONE, Stage, a, marker_record

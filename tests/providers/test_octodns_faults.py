@@ -15,17 +15,10 @@ from dnslb.errors import (
     ProviderConflict,
     ProviderTemporary,
 )
-from tests.build.net import FakeClock
-from tests.build.octodns import (
-    Change,
-    Changed,
-    PlanChange,
-    Planned,
-    Task,
-    Worker,
-    process,
-    provider,
-)
+from dnslb.net.clock import FakeClock
+from dnslb.providers.octodns import process, provider
+from dnslb.providers.octodns.messages import Change, Changed, PlanChange, Planned, Task
+from dnslb.providers.octodns.process import Worker
 from tests.patience import PATIENCE_S
 from tests.providers.octodns_stage import (
     BEFORE,

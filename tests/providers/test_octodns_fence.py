@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import FenceLost, InvalidValue, OutcomeUnknown, ProviderRefusal
-from tests.build.model import FencingToken
-from tests.build.octodns import OctodnsProvider
+from dnslb.model.lease import FencingToken
+from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.providers.octodns_stage import AFTER, BEFORE, SECRET, TOKEN, ZONE, Stage, change, plan
 
 pytestmark = pytest.mark.usefixtures("loaded_workers")

@@ -11,14 +11,10 @@ from typing import Any
 import pytest
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from tests.build.octodns import (
-    PACKAGED_PLACE,
-    ForeignCodeFailed,
-    ListZones,
-    Pass,
-    ProviderClass,
-    foreign,
-)
+from dnslb.providers.octodns import foreign
+from dnslb.providers.octodns.foreign import PACKAGED_PLACE, ForeignCodeFailed
+from dnslb.providers.octodns.messages import ListZones, ProviderClass
+from dnslb.providers.octodns.worker import Pass
 from tests.doubles.octodns_shelf import NAME
 from tests.providers.octodns_stage import WWW, Stage
 

@@ -7,8 +7,10 @@ from typing import Any
 import pytest
 
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
-from tests.build.model import Change, FencingToken, Plan, RRsetKey
-from tests.build.octodns import load_class, with_defaults
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, RRsetKey
+from dnslb.providers.octodns.adapters.selection import with_defaults
+from dnslb.providers.octodns.foreign import load_class
 from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, rrset
 from tests.doubles.hosted import cloudflare, hetzner, route53
 from tests.doubles.hosted.api import Fault, HostedApi, Reply

@@ -8,13 +8,12 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from tests.build.octodns import (
+from dnslb.providers.octodns.foreign import load_class, writer_of
+from dnslb.providers.octodns.write_behaviour import (
     KNOWN,
     WRITE_BEHAVIOURS,
     WriteBehaviour,
     check_write_behaviour,
-    load_class,
-    writer_of,
 )
 
 DOCUMENT = Path(__file__).parents[2] / "docs" / "octodns.md"

@@ -17,18 +17,11 @@ from dnslb.errors import (
     ProviderError,
     ProviderTemporary,
 )
-from tests.build.octodns import (
-    PROCESSES_MAX,
-    Job,
-    ListZones,
-    OctodnsProvider,
-    ProviderClass,
-    SecretScrubber,
-    Worker,
-    WorkerPool,
-    Zones,
-    process,
-)
+from dnslb.providers.octodns import process
+from dnslb.providers.octodns.foreign import SecretScrubber
+from dnslb.providers.octodns.messages import ListZones, ProviderClass, Zones
+from dnslb.providers.octodns.process import PROCESSES_MAX, Job, Worker, WorkerPool
+from dnslb.providers.octodns.provider import OctodnsProvider
 from tests.patience import PATIENCE_S
 from tests.providers.octodns_stage import (
     AFTER,

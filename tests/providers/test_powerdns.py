@@ -16,10 +16,12 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey
-from tests.build.net import SecretFile
-from tests.build.powerdns import PowerDns, PowerDnsProvider
-from tests.build.providers import HIDDEN, marker
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.net.files import SecretFile
+from dnslb.providers import marker
+from dnslb.providers.powerdns import PowerDns, PowerDnsProvider
+from dnslb.providers.secrets import HIDDEN
 from tests.system.pdns import KEY, Pdns, pdns, pdns_server, rrset
 
 __all__ = ["pdns", "pdns_server"]

@@ -18,10 +18,14 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
+from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.records import RRsetKey
 from dnslb.ports import Fence
-from tests.build.bind import Rfc2136Fence, Rfc2136Provider, Update, ZoneReader
-from tests.build.model import FencingToken, RRsetKey, Takeover
-from tests.build.providers import marker
+from dnslb.providers import marker
+from dnslb.providers.bind.fence import Rfc2136Fence
+from dnslb.providers.bind.messages import Update
+from dnslb.providers.bind.provider import Rfc2136Provider
+from dnslb.providers.bind.reading import ZoneReader
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import (
     API,

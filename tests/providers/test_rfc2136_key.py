@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ConfigError
-from tests.build.bind import FILE_BYTES_MAX, TsigKey, load_key, parse_key
+from dnslb.providers.bind.server import FILE_BYTES_MAX, TsigKey, load_key, parse_key
 
 SECRET = base64.b64encode(b"nobody may see this").decode()
 WRITTEN = f"""key "dnslb-key." {{

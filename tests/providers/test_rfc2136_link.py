@@ -10,18 +10,17 @@ import trio
 import trio.testing
 
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
-from tests.build.bind import (
+from dnslb.net.dns_wire import query
+from dnslb.providers.bind.connections import (
     ANSWER_S_MAX,
     CONNECT_S_MAX,
     IDLE_S_MAX,
     LIVELY_S,
     UPDATE_S_MAX,
-    Server,
     ServerLink,
-    TsigKey,
-    Update,
 )
-from tests.build.dns import query
+from dnslb.providers.bind.messages import Update
+from dnslb.providers.bind.server import Server, TsigKey
 from tests.providers.rfc2136_peer import (
     HOST,
     PORT,

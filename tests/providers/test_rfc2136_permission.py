@@ -10,7 +10,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal
-from tests.build.bind import Rfc2136Provider
+from dnslb.providers.bind.provider import Rfc2136Provider
 from tests.providers.rfc2136_peer import HOST, PORT, Peer, response
 from tests.system.named import KEY, NamedZone, StartNamed
 

@@ -15,8 +15,10 @@ import pytest
 import trio
 
 from dnslb.errors import FenceLost, ProviderRefusal
-from tests.build.bind import PreparedUpdate, Rfc2136Provider, connections
-from tests.build.model import FencingToken, Plan, RRset, RRsetKey, Takeover, ZoneReading
+from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.records import Plan, RRset, RRsetKey, ZoneReading
+from dnslb.providers.bind import connections
+from dnslb.providers.bind.provider import PreparedUpdate, Rfc2136Provider
 from tests.providers.rfc2136_stage import ZONE, a, change, fence_of, plan, provider_on, records
 from tests.system.named import Named, NamedZone, StartNamed
 

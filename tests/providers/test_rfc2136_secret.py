@@ -11,14 +11,10 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderError
-from tests.build.bind import (
-    Rfc2136Provider,
-    Server,
-    ServerLink,
-    TsigKey,
-    parse_key,
-)
-from tests.build.dns import query, sign
+from dnslb.net.dns_wire import query, sign
+from dnslb.providers.bind.connections import ServerLink
+from dnslb.providers.bind.provider import Rfc2136Provider
+from dnslb.providers.bind.server import Server, TsigKey, parse_key
 from tests.providers.rfc2136_peer import Behave, Peer, close, keep_silent, say
 from tests.providers.rfc2136_stage import NEXT, TOKEN, WWW, ZONE, a, fence_of, provider_on, write
 from tests.system.named import KEY, NamedZone, StartNamed

@@ -18,20 +18,17 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from tests.build.bind import (
+from dnslb.model.records import RRsetKey
+from dnslb.net.dns_wire import BadMessage, Request, name_wire, query, sign
+from dnslb.providers.bind import provider as rfc2136
+from dnslb.providers.bind.connections import ServerLink
+from dnslb.providers.bind.provider import (
     TRANSFER_AGAIN_S,
     TRANSFER_BYTES_A_NAME,
     TRANSFER_NAMES_MIN,
-    Observed,
-    Server,
-    ServerLink,
-    TransferReader,
-    TsigKey,
-    provider as rfc2136,
-    transfer,
 )
-from tests.build.dns import BadMessage, Request, name_wire, query, sign
-from tests.build.model import RRsetKey
+from dnslb.providers.bind.reading import Observed, TransferReader, transfer
+from dnslb.providers.bind.server import Server, TsigKey
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import WWW, ZONE, ShiftedClock, change, provider_on
 from tests.system.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed, dns_key

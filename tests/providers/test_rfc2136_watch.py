@@ -14,22 +14,22 @@ import trio
 import trio.testing
 from hypothesis import given, strategies as st
 
-from tests.build.bind import (
+from dnslb.model.lease import Takeover
+from dnslb.model.records import RRsetKey
+from dnslb.net.clock import Backoff, Clock
+from dnslb.net.dns_wire import name_wire
+from dnslb.providers.bind import watch as watch_module
+from dnslb.providers.bind.connections import UPDATES_MAX, ServerLink
+from dnslb.providers.bind.provider import Rfc2136Provider
+from dnslb.providers.bind.server import Server
+from dnslb.providers.bind.watch import (
     PAUSE_S_MAX,
     ROUND_S,
-    UPDATES_MAX,
     Glance,
-    Rfc2136Provider,
-    Server,
-    ServerLink,
     WatchedZone,
     ZoneWatch,
     glance_at,
-    watch as watch_module,
 )
-from tests.build.dns import name_wire
-from tests.build.model import RRsetKey, Takeover
-from tests.build.net import Backoff, Clock
 from tests.providers.rfc2136_stage import (
     API,
     TOKEN,

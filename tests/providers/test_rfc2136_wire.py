@@ -13,16 +13,15 @@ import dns.update
 import pytest
 from hypothesis import given, strategies as st
 
-from tests.build.bind import (
-    ALGORITHMS,
+from dnslb.net.dns_wire import query, sign
+from dnslb.providers.bind.messages import (
     MessageTooLarge,
     Prerequisite,
-    TsigKey,
     Update,
     address_rdata,
     text_rdata,
 )
-from tests.build.dns import query, sign
+from dnslb.providers.bind.server import ALGORITHMS, TsigKey
 from tests.system.named import dns_key
 
 ZONE = "example.org"

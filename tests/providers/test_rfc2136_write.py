@@ -15,9 +15,10 @@ import trio
 import trio.testing
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
-from tests.build.bind import BATCH_MAX, UPDATES_MAX, PreparedUpdate, Rfc2136Provider
-from tests.build.dns import query
-from tests.build.model import Change, Plan, RRset, RRsetKey
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.net.dns_wire import query
+from dnslb.providers.bind.connections import UPDATES_MAX
+from dnslb.providers.bind.provider import BATCH_MAX, PreparedUpdate, Rfc2136Provider
 from tests.patience import PATIENCE_S
 from tests.providers.rfc2136_peer import Behave, Peer, answer, close, keep_silent, only
 from tests.providers.rfc2136_stage import (

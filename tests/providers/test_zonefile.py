@@ -24,16 +24,16 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey
-from tests.build.net import Clock, FakeClock
-from tests.build.zonefile import (
-    FULL_CHECK_BYTES_MAX,
-    IgnoredFiles,
-    ZoneFileProvider,
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.net.clock import Clock, FakeClock
+from dnslb.providers.zonefile import (
     disk as disk_module,
     provider as provider_module,
     reload as reload_module,
 )
+from dnslb.providers.zonefile.provider import FULL_CHECK_BYTES_MAX, ZoneFileProvider
+from dnslb.providers.zonefile.versions import IgnoredFiles
 from tests.providers.board import Board
 
 # ruff: noqa: ASYNC240 -- a test may block its own loop for a small file

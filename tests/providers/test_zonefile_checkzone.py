@@ -11,19 +11,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey, ServerSerial
-from tests.build.net import FakeClock
-from tests.build.zonefile import (
-    KIND,
-    ROWS_MAX,
-    Ask,
-    Server,
-    ZoneCheck,
-    ZoneFileProvider,
-    checkzone as checkzone_module,
-    crowded_rrsets,
-    faults_of,
-)
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, RRset, RRsetKey, ServerSerial
+from dnslb.net.clock import FakeClock
+from dnslb.providers.zonefile import checkzone as checkzone_module
+from dnslb.providers.zonefile.access import Server
+from dnslb.providers.zonefile.checkzone import KIND, ROWS_MAX, ZoneCheck
+from dnslb.providers.zonefile.faults import crowded_rrsets, faults_of
+from dnslb.providers.zonefile.provider import ZoneFileProvider
+from dnslb.providers.zonefile.served import Ask
 from tests.patience import PATIENCE_S
 from tests.providers.board import Board
 

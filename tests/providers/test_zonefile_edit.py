@@ -10,8 +10,9 @@ from textwrap import dedent
 import pytest
 
 from dnslb.errors import ProviderConflict, ProviderRefusal
-from tests.build.model import Change, Plan, RRset, RRsetKey
-from tests.build.zonefile import ZoneText, locate, parse, raised_serial, revise, rrsets_of
+from dnslb.model.records import Change, Plan, RRset, RRsetKey
+from dnslb.providers.zonefile.edit import locate, raised_serial, revise, rrsets_of
+from dnslb.providers.zonefile.text import ZoneText, parse
 
 ZONE = "example.org"
 CHECKZONE = shutil.which("named-checkzone", path="/usr/bin:/usr/sbin:/usr/local/sbin")

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from tests.build.model import RRsetKey, ZoneReading
-from tests.build.zonefile import ZoneFileProvider
+from dnslb.model.records import RRsetKey, ZoneReading
+from dnslb.providers.zonefile.provider import ZoneFileProvider
 from tests.conformance.provider import API, WWW, ZONE, carry_out, plan_for, rrset
 
 # ruff: noqa: ASYNC240 -- a test may block its own loop for a small file

@@ -9,15 +9,12 @@ import trio
 import trio.lowlevel
 import trio.testing
 
-from tests.build.model import Change, FencingToken, Plan, RRset, RRsetKey, ServerSerial, TakeBack
-from tests.build.net import Clock
-from tests.build.zonefile import (
-    LoadedWatch,
-    RefusalRows,
-    ServedCheck,
-    ZoneFileProvider,
-    served as served_module,
-)
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import Change, Plan, RRset, RRsetKey, ServerSerial, TakeBack
+from dnslb.net.clock import Clock
+from dnslb.providers.zonefile import served as served_module
+from dnslb.providers.zonefile.provider import ZoneFileProvider
+from dnslb.providers.zonefile.served import LoadedWatch, RefusalRows, ServedCheck
 from tests.providers.board import Board
 
 ZONE = "example.org"

@@ -11,7 +11,7 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.zonefile import DirectorySync
+from dnslb.providers.zonefile.disk import DirectorySync
 
 
 class SlowDisk:

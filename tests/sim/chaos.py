@@ -7,9 +7,11 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
+from dnslb.election.raft.core import Effects, RaftMember
+from dnslb.election.raft.lease import LAN, WAN
+from dnslb.election.raft.log import Configuration, Journal, regular_command
 from dnslb.errors import CommandRefused
-from tests.build.model import Now
-from tests.build.raft import LAN, WAN, Configuration, Effects, Journal, RaftMember, regular_command
+from dnslb.model.instant import Now
 from tests.election.raft.memory_store import MemoryStore
 from tests.sim.cluster import Cluster
 from tests.sim.oracle import Broken

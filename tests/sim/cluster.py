@@ -15,25 +15,13 @@ import random
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from dnslb.election.raft.core import Effects, RaftMember, Settings
+from dnslb.election.raft.handshake import Identity, why_refused
+from dnslb.election.raft.lease import DRIFT, LAN, Timings
+from dnslb.election.raft.log import AcceptedRun, Configuration, Journal, Member, bootstrap_entry
+from dnslb.election.raft.messages import from_bytes, to_bytes
 from dnslb.errors import StoreError
-from tests.build.model import Now
-from tests.build.raft import (
-    DRIFT,
-    LAN,
-    AcceptedRun,
-    Configuration,
-    Effects,
-    Identity,
-    Journal,
-    Member,
-    RaftMember,
-    Settings,
-    Timings,
-    bootstrap_entry,
-    messages_from_bytes as from_bytes,
-    messages_to_bytes as to_bytes,
-    why_refused,
-)
+from dnslb.model.instant import Now
 from tests.election.raft.memory_store import MemoryStore, PowerLost
 from tests.sim.oracle import Oracle
 

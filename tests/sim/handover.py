@@ -10,22 +10,22 @@ from types import SimpleNamespace
 
 import trio
 
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.handover.context import HandoverContext
+from dnslb.daemon.handover.leader import Handover
+from dnslb.daemon.publication import Publication
+from dnslb.decide.events import WriteEnded, ZoneRead
 from dnslb.errors import CommandRefused, ProviderError, ProviderRefusal, ProviderTemporary
-from tests.build.daemon import ActiveAlerts, Handover, HandoverContext, Publication
-from tests.build.decide import WriteEnded, ZoneRead
-from tests.build.model import (
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
+from dnslb.model.records import (
     Capabilities,
-    Endpoint,
     Failure,
-    LoadBalancer,
-    Monitor,
-    ProviderSettings,
     ReadOutcome,
     Receipt,
-    Settings,
     WriteOutcome,
     ZoneReading,
 )
+from dnslb.model.settings import ProviderSettings, Settings
 
 OK, DOWN, HANGS, DENIED, THROTTLED = "ok", "down", "hangs", "denied", "throttled"
 ENDPOINTS = (Endpoint(Monitor("tcp", "192.0.2.1", 80), "192.0.2.1"),)

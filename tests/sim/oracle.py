@@ -8,12 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from tests.build.raft import (
+from dnslb.election.raft.core import Effects, RaftMember
+from dnslb.election.raft.log import Entry
+from dnslb.election.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
-    Effects,
-    Entry,
-    RaftMember,
     RequestVote,
     RequestVoteReply,
 )

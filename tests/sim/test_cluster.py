@@ -12,7 +12,8 @@ from functools import partial
 
 import pytest
 
-from tests.build.raft import BrokenLog, Journal, RaftMember
+from dnslb.election.raft.core import RaftMember
+from dnslb.election.raft.log import BrokenLog, Journal
 from tests.sim import ablations
 from tests.sim.chaos import Chaos, Plan
 from tests.sim.oracle import Broken

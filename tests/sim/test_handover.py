@@ -8,8 +8,9 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.election import HandoverPolicy, ProbeRequest, ProbeTarget
-from tests.build.model import CallLimits, RateLimit
+from dnslb.election.handover import HandoverPolicy
+from dnslb.model.handover import ProbeRequest, ProbeTarget
+from dnslb.model.rate_limit import CallLimits, RateLimit
 from tests.sim.handover import DENIED, DOWN, HANGS, OK, THROTTLED, Member, World
 
 FAULT_AT = 20.0

@@ -6,8 +6,11 @@ from collections.abc import Collection
 
 import trio
 
-from tests.build.model import Monitor
-from tests.build.prober import Checker, CheckResult, Trust, http
+from dnslb.model.loadbalancer import Monitor
+from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.checks import http
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.result import CheckResult
 from tests.patience import PATIENCE_S
 
 

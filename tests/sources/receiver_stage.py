@@ -13,10 +13,14 @@ import httpx
 import trio
 import trio.testing
 
-from tests.build.daemon import ActiveAlerts
-from tests.build.model import Monitor, MonitorList, Report
-from tests.build.net import Clock, Limits, Refusal, TlsFiles, Watchable, client_context
-from tests.build.receiver import LIMITS, HealthdReceiver
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.model.health import Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import Clock
+from dnslb.net.http_connection import Limits, Refusal
+from dnslb.net.tls import TlsFiles, client_context
+from dnslb.net.watchable import Watchable
+from dnslb.sources.receiver.receiver import LIMITS, HealthdReceiver
 from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S
 

@@ -6,8 +6,8 @@ import json
 
 from hypothesis import strategies as st
 
-from tests.build.model import Monitor, MonitorList
-from tests.build.receiver import Matched, WireMonitors
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.sources.receiver.codec import Matched, WireMonitors
 
 HTTP = Monitor("http", "10.0.0.1", 80)
 TCP = Monitor("tcp", "10.0.0.1", 80)

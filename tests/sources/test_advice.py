@@ -10,9 +10,15 @@ import pytest
 import trio
 import trustme
 
-from tests.build.model import DOWN, HttpOptions, Monitor, MonitorList, Report, Sourced
-from tests.build.net import TlsFiles, Watchable
-from tests.build.prober import NOT_HTTP, Prober, Trust, http, http_diagnosis
+from dnslb.model.health import DOWN, Report
+from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.tls import TlsFiles
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.checks import http, http_diagnosis
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.http_codec import NOT_HTTP
+from dnslb.sources.prober.prober import Prober
 from tests.patience import PATIENCE_S
 from tests.sources import endpoints
 

@@ -12,16 +12,11 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.errors import LocalError
-from tests.build.model import Monitor
-from tests.build.prober import (
-    NOTHING_ASKED,
-    CheckContext,
-    Checker,
-    CheckResult,
-    RunningCheck,
-    Trust,
-    check_once,
-)
+from dnslb.model.loadbalancer import Monitor
+from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, RunningCheck
 from tests.patience import PATIENCE_S
 from tests.sources import endpoints
 

@@ -10,9 +10,11 @@ import pytest
 import trio
 
 from dnslb.errors import InvalidValue
-from tests.build.model import Endpoint, Monitor
-from tests.build.prober import CheckContext, Trust, check_once, exec_check
-from tests.build.receiver import read_monitors
+from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.sources.prober.checks import exec as exec_check
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.receiver.codec import read_monitors
 from tests.sources import both_ways
 from tests.sources.statuses import HTTP, wire
 

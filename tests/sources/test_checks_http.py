@@ -9,8 +9,9 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
-from tests.build.model import Monitor
-from tests.build.prober import CheckResult, first_target, server_name
+from dnslb.model.loadbalancer import Monitor
+from dnslb.sources.prober.checks.http import first_target, server_name
+from dnslb.sources.prober.result import CheckResult
 from tests.sources import both_ways, endpoints
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

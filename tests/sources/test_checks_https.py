@@ -9,9 +9,11 @@ import pytest
 import trio
 import trustme
 
-from tests.build.model import Monitor
-from tests.build.net import TlsFiles
-from tests.build.prober import CheckFailed, CheckResult, Trust, http
+from dnslb.model.loadbalancer import Monitor
+from dnslb.net.tls import TlsFiles
+from dnslb.sources.prober.checks import http
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.result import CheckFailed, CheckResult
 from tests.sources import endpoints
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

@@ -7,8 +7,11 @@ from dataclasses import replace
 import pytest
 import trustme
 
-from tests.build.model import NO_SITE, HttpOptions, Monitor, Sourced, questions, to_visit
-from tests.build.prober import Trust, http
+from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.loadbalancer import Monitor
+from dnslb.model.visits import NO_SITE, questions, to_visit
+from dnslb.sources.prober.checks import http
+from dnslb.sources.prober.checks.http import Trust
 from tests.sources import both_ways, endpoints
 
 OK = b"HTTP/1.1 200 OK\r\n"

@@ -10,9 +10,12 @@ import pytest
 import trio
 import trustme
 
-from tests.build.model import Endpoint, HttpOptions, LoadBalancer, Method, Monitor, MonitorList
-from tests.build.net import TlsFiles
-from tests.build.prober import CheckResult, Trust, http
+from dnslb.model.http_options import HttpOptions, Method
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
+from dnslb.net.tls import TlsFiles
+from dnslb.sources.prober.checks import http
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.result import CheckResult
 from tests.sources import both_ways, endpoints
 
 AUTHORITY = trustme.CA()

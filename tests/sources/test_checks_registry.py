@@ -7,9 +7,12 @@ from dataclasses import replace
 import pytest
 import trio
 
-from tests.build.cli import endpoint_trial
-from tests.build.model import Endpoint, LoadBalancer, Monitor
-from tests.build.prober import CHECK_TYPES, CheckContext, Checker, CheckResult, Trust
+from dnslb.cli import endpoint_trial
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
+from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
+from dnslb.sources.prober.result import CheckResult
 from tests.sources import both_ways, endpoints
 
 FAILURE = CheckResult(False, "SERVFAIL")

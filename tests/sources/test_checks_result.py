@@ -6,8 +6,8 @@ import errno
 
 import pytest
 
-from tests.build.model import MESSAGE_LENGTH_MAX
-from tests.build.prober import failed_at_once, failed_later, not_checked, timed_out
+from dnslb.model.health import MESSAGE_LENGTH_MAX
+from dnslb.sources.prober.result import failed_at_once, failed_later, not_checked, timed_out
 
 
 @pytest.mark.parametrize(

@@ -13,8 +13,9 @@ from collections.abc import Iterator
 import pytest
 import trio
 
-from tests.build.model import Monitor
-from tests.build.prober import CheckFailed, tcp
+from dnslb.model.loadbalancer import Monitor
+from dnslb.sources.prober.checks import tcp
+from dnslb.sources.prober.result import CheckFailed
 from tests.sources import endpoints
 
 LOOPBACK = "127.0.0.1"

@@ -13,22 +13,15 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
+from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.errors import SourceError
-from tests.build.daemon import ActiveAlerts
-from tests.build.etcd import (
-    LEFT_OUT,
-    NOBODY,
-    AnswerTooLarge,
-    EtcdHttp,
-    EtcdV2,
-    EtcdV3,
-    Held,
-    Listing,
-    Login,
-    Reading,
-    source,
-)
-from tests.build.net import FakeClock, HttpAnswer
+from dnslb.net.clock import FakeClock
+from dnslb.net.http_client import HttpAnswer
+from dnslb.sources.etcd import source
+from dnslb.sources.etcd.apis import EtcdV2, EtcdV3
+from dnslb.sources.etcd.client import NOBODY, AnswerTooLarge, EtcdHttp, Login
+from dnslb.sources.etcd.codec import Held, Reading
+from dnslb.sources.etcd.source import LEFT_OUT, Listing
 from tests.sources.statuses import HTTP, READY
 from tests.sources.test_etcd_codec import LOGIN_HELPS
 from tests.sources.test_etcd_listing import OURS, listing

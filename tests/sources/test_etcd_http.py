@@ -9,8 +9,9 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.errors import SourceError
-from tests.build.etcd import AnswerTooLarge, EtcdHttp, client
-from tests.build.net import TlsFiles
+from dnslb.net.tls import TlsFiles
+from dnslb.sources.etcd import client
+from dnslb.sources.etcd.client import AnswerTooLarge, EtcdHttp
 from tests.patience import PATIENCE_S
 
 SECRET = {"Authorization": "Basic c2VjcmV0"}

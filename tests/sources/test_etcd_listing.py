@@ -5,10 +5,11 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock
 
-from tests.build.daemon import ActiveAlerts
-from tests.build.etcd import POSITION_SETTLES_S, Held, Listing
-from tests.build.model import Monitor, MonitorList
-from tests.build.net import FakeClock
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import FakeClock
+from dnslb.sources.etcd.codec import Held
+from dnslb.sources.etcd.source import POSITION_SETTLES_S, Listing
 
 
 def listing(*urls: str) -> MonitorList:

@@ -11,15 +11,19 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.model import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP
-from tests.build.net import Clock, ListenError, TlsError
-from tests.build.receiver import (
+from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP
+from dnslb.net.clock import Clock
+from dnslb.net.listeners import ListenError
+from dnslb.net.tls import TlsError
+from dnslb.sources.receiver.codec import (
     BODY_BYTES_MAX,
     DOUBTS_HEADER,
     DOUBTS_MAX,
     DOUBTS_TYPE,
-    LIMITS,
     MONITORS_TYPE,
+)
+from dnslb.sources.receiver.receiver import (
+    LIMITS,
     POSITION_SETTLES_S,
     POSTS_BURST,
     POSTS_PER_S,

@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import SourceError
-from tests.build.model import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP, Monitor
-from tests.build.receiver import CONTRADICTION, UNPRINTABLE, Matched
+from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP
+from dnslb.model.loadbalancer import Monitor
+from dnslb.sources.receiver.codec import CONTRADICTION, UNPRINTABLE, Matched
 from tests.sources.statuses import (
     BLANK,
     BODIES,

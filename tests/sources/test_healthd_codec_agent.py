@@ -8,17 +8,10 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import SourceError
-from tests.build.model import (
-    DOWN,
-    MESSAGE_LENGTH_MAX,
-    UNKNOWN,
-    UP,
-    HttpOptions,
-    Monitor,
-    MonitorList,
-    Sourced,
-)
-from tests.build.receiver import (
+from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP
+from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.sources.receiver.codec import (
     STATUSES_BYTES_MAX,
     Announced,
     WireMonitors,

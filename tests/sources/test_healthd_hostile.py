@@ -9,9 +9,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.model import UP
-from tests.build.net import Refusal, client_context
-from tests.build.receiver import LIMITS
+from dnslb.model.health import UP
+from dnslb.net.http_connection import Refusal
+from dnslb.net.tls import client_context
+from dnslb.sources.receiver.receiver import LIMITS
 from tests.sources.receiver_stage import HTTP, Stage, running, status
 
 HARSH = replace(LIMITS, handshake_s=0.2, header_s=0.2, body_s=0.2, linger_s=0.1)

@@ -12,9 +12,11 @@ from hypothesis import given, strategies as st
 from trio.testing import MockClock
 
 from dnslb.errors import SourceError
-from tests.build.model import DOWN, UNKNOWN, UP, Monitor, MonitorList, Report
-from tests.build.net import FakeClock
-from tests.build.receiver import (
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import FakeClock
+from dnslb.sources.receiver.codec import WireMonitors
+from dnslb.sources.receiver.receiver import (
     POSTS_BURST,
     POSTS_PER_S,
     WAITING_MAX,
@@ -22,7 +24,6 @@ from tests.build.receiver import (
     Post,
     RateLimit,
     TooFast,
-    WireMonitors,
 )
 
 ONE = Monitor("tcp", "10.0.0.1", 80)

@@ -11,9 +11,10 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.cli import Authority as OwnAuthority, CertificateRequest, Role, make_authority
-from tests.build.net import Refusal, TlsFiles, client_context
-from tests.build.receiver import refusals
+from dnslb.cli.authority import Authority as OwnAuthority, CertificateRequest, Role, make_authority
+from dnslb.net.http_connection import Refusal
+from dnslb.net.tls import TlsFiles, client_context
+from dnslb.sources.receiver import refusals
 from tests.patience import PATIENCE_S
 from tests.sources.receiver_stage import HTTP, SIX, TCP, Stage, running, status
 

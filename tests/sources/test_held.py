@@ -22,9 +22,13 @@ import pytest
 import trio
 import trustme
 
-from tests.build.model import DOWN, UP, Monitor, MonitorList, Report
-from tests.build.net import TlsFiles, Watchable
-from tests.build.prober import (
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.tls import TlsFiles
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober import farewells, held
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.held import (
     CLOSINGS_MAX,
     DROPPED_MAX,
     PATIENCE_S,
@@ -32,11 +36,8 @@ from tests.build.prober import (
     SPARE,
     TRIAL_S,
     HeldConnections,
-    Prober,
-    Trust,
-    farewells,
-    held,
 )
+from dnslb.sources.prober.prober import Prober
 from tests.patience import PATIENCE_S as TEST_S
 from tests.sources import endpoints
 

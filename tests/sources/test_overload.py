@@ -14,9 +14,12 @@ import trio
 import trustme
 from trio.testing import MockClock
 
-from tests.build.model import DOWN, UP, Monitor, MonitorList, Report
-from tests.build.net import TlsFiles, Watchable
-from tests.build.prober import Prober, Trust
+from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.tls import TlsFiles
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.prober import Prober
 from tests.sources import endpoints
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.model import DOWN, UNKNOWN, UP, Monitor
-from tests.build.prober import (
+from dnslb.model.health import DOWN, UNKNOWN, UP
+from dnslb.model.loadbalancer import Monitor
+from dnslb.sources.prober.probe import (
     APART_S,
     FOLLOW_UP_S,
     GRID_S,
     NEVER,
     NOT_CHECKED_LATELY,
     NOT_CHECKED_YET,
-    SUCCESS,
-    CheckResult,
     Probe,
-    not_checked,
 )
+from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
 
 BAD = CheckResult(False, "connection refused")
 LOCAL = not_checked("no file descriptor left")

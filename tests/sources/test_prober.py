@@ -13,25 +13,20 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.model import DOWN, UNKNOWN, UP, Monitor, MonitorList, Report
-from tests.build.net import FakeClock, Watchable
-from tests.build.prober import (
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import FakeClock
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.checks.http import Trust
+from dnslb.sources.prober.probe import NOT_CHECKED_LATELY, NOT_CHECKED_YET, Probe
+from dnslb.sources.prober.prober import KEEP_ALIVE_S, NEWS_RATE, Prober
+from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck, not_checked
+from dnslb.sources.prober.schedule import (
     DOUBTED_VOTES_RATE,
     DOUBTS_AT_ONCE,
-    KEEP_ALIVE_S,
-    NEWS_RATE,
-    NOT_CHECKED_LATELY,
-    NOT_CHECKED_YET,
     RECHECK_RATE,
     RECHECKS_AT_ONCE,
-    SUCCESS,
-    Checker,
-    CheckResult,
-    Probe,
-    Prober,
-    RunningCheck,
-    Trust,
-    not_checked,
 )
 from tests.sources import endpoints
 

@@ -6,7 +6,7 @@ import resource
 
 import pytest
 
-from tests.build.prober import default_concurrency
+from dnslb.sources.prober.prober import default_concurrency
 
 
 @pytest.mark.parametrize(("soft", "most"), [(1024, 512), (20_000, 10_000), (10**6, 10_000), (1, 1)])

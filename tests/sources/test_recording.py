@@ -9,7 +9,8 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import ConfigError
-from tests.build.model import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP, Monitor, MonitorList, Report
+from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
 from tests.doubles import replay
 from tests.doubles.replay import RecordedReport, read_recording, write_report
 

@@ -11,8 +11,10 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.errors import ConfigError
-from tests.build.model import DOWN, UNKNOWN, UP, Monitor, MonitorList, Report
-from tests.build.net import FakeClock, Watchable
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import FakeClock
+from dnslb.net.watchable import Watchable
 from tests.doubles import replay
 from tests.doubles.replay import RecordedReport, Replay
 

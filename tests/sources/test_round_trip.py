@@ -6,8 +6,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.model import Monitor
-from tests.build.prober import SUCCESS, CheckResult, Schedule, not_checked
+from dnslb.model.loadbalancer import Monitor
+from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
+from dnslb.sources.prober.schedule import Schedule
 from tests.sources.test_prober import REFUSED, Scene, tcp
 from tests.sources.test_schedule import World, good, monitor_list
 

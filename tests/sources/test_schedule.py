@@ -11,28 +11,28 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.build.model import DOWN, UNKNOWN, UP, Monitor, MonitorList
-from tests.build.prober import (
-    AGAIN,
+from dnslb.model.health import DOWN, UNKNOWN, UP
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.sources.prober.probe import (
     APART_S,
-    BATCH_MAX,
-    COSTLY_MAX,
     EARLY_S,
     GRID_S,
     NO_ANSWER_YET,
     NOT_CHECKED_YET,
-    RECHECK_RATE,
-    RECHECKS_AT_ONCE,
     RELOADS,
     RELOADS_S_MAX,
-    ROUND_RATE,
-    SUCCESS,
-    CheckResult,
-    Lateness,
     Probe,
+)
+from dnslb.sources.prober.result import AGAIN, SUCCESS, CheckResult, not_checked
+from dnslb.sources.prober.schedule import (
+    BATCH_MAX,
+    COSTLY_MAX,
+    RECHECK_RATE,
+    RECHECKS_AT_ONCE,
+    ROUND_RATE,
+    Lateness,
     ProberCounts,
     Schedule,
-    not_checked,
 )
 
 REFUSED = CheckResult(False, "connection refused")

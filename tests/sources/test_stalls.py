@@ -16,10 +16,14 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.decide import LoopStalled, ReportArrived, Woke
-from tests.build.model import DOWN, LONG_STALL_S, STALL_S, Monitor, Report
-from tests.build.net import FakeClock, Watchable
-from tests.build.prober import SUCCESS, CheckResult, Probe, Prober, RunningCheck
+from dnslb.decide.events import LoopStalled, ReportArrived, Woke
+from dnslb.model.health import DOWN, LONG_STALL_S, STALL_S, Report
+from dnslb.model.loadbalancer import Monitor
+from dnslb.net.clock import FakeClock
+from dnslb.net.watchable import Watchable
+from dnslb.sources.prober.probe import Probe
+from dnslb.sources.prober.prober import Prober
+from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck
 from tests.decide.world import World, balancer, settings
 
 NAME = "www.example.org"

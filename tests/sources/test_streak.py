@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.model import DOWN, UNKNOWN, UP
-from tests.build.prober import Streak
+from dnslb.model.health import DOWN, UNKNOWN, UP
+from dnslb.sources.prober.probe import Streak
 
 
 def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:

@@ -223,7 +223,7 @@ def become(request: bytes, files: list[int]) -> None:
     sys.stderr = os.fdopen(2, "w", 1, encoding="utf-8", errors="backslashreplace", closefd=False)
     sys.argv = [program, *argv]
     if program == "dnslb":
-        from tests.build.daemon import process
+        from dnslb.daemon import process
 
         process.EXIT_S_MAX = EXIT_S_MAX
     if mood:
@@ -233,7 +233,7 @@ def become(request: bytes, files: list[int]) -> None:
 def steady() -> None:
     """Members of a cluster keep a leader that is silent for less than four seconds: on a busy
     machine a living one is."""
-    from tests.build.raft import lease
+    from dnslb.election.raft import lease
 
     lease.PROFILES["wan"] = lease.Timings(
         election_s_min=4.0, election_s_max=6.0, heartbeat_s=0.25, lease_s=4.0
@@ -242,7 +242,7 @@ def steady() -> None:
 
 def unhurried() -> None:
     """AutoDNS is called as often as one likes."""
-    from tests.build.daemon import registry
+    from dnslb.daemon import registry
 
     registry.AUTODNS_CALLS_PER_S_BESIDE = 1000.0
 

@@ -22,7 +22,7 @@ from urllib.parse import quote
 import httpx
 import pytest
 
-from tests.build.net import TlsFiles, client_context
+from dnslb.net.tls import TlsFiles, client_context
 from tests.patience import PATIENCE_S
 from tests.system.ports import HOST, free_port
 

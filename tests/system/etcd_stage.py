@@ -10,11 +10,17 @@ from dataclasses import dataclass, field
 import pytest
 import trio
 
-from tests.build.config import Secret
-from tests.build.daemon import ActiveAlerts, file_of
-from tests.build.etcd import EtcdHttp, EtcdSource, Login, source
-from tests.build.model import VOTE_WORDS, Monitor, MonitorList, Report
-from tests.build.net import Backoff, Clock, TlsFiles, Watchable
+from dnslb.config.values import Secret
+from dnslb.daemon.alerts import ActiveAlerts
+from dnslb.daemon.logs import file_of
+from dnslb.model.health import VOTE_WORDS, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import Backoff, Clock
+from dnslb.net.tls import TlsFiles
+from dnslb.net.watchable import Watchable
+from dnslb.sources.etcd import source
+from dnslb.sources.etcd.client import EtcdHttp, Login
+from dnslb.sources.etcd.source import EtcdSource
 from tests.patience import PATIENCE_S
 
 A, B = "192.0.2.1:80", "192.0.2.2:80"

@@ -20,8 +20,8 @@ import dns.zone
 import pytest
 import trio
 
-from tests.build.daemon import registry
-from tests.build.model import marker_name
+from dnslb.daemon import registry
+from dnslb.model.names import marker_name
 from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER, AutoDns
 from tests.doubles.autodns.zones import record
 from tests.patience import PATIENCE_S

@@ -10,7 +10,8 @@ import os
 import pytest
 import trio
 
-from tests.build.octodns import SecretScrubber, process
+from dnslb.providers.octodns import process
+from dnslb.providers.octodns.foreign import SecretScrubber
 from tests.system import daemons
 
 

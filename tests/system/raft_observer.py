@@ -16,8 +16,9 @@ from dataclasses import dataclass, field
 import dns.message
 import dns.rdatatype
 
-from tests.build.model import FencingToken, marker_name
-from tests.build.providers import marker
+from dnslb.model.lease import FencingToken
+from dnslb.model.names import marker_name
+from dnslb.providers import marker
 from tests.system.named import Named
 from tests.system.stage import Endpoint
 

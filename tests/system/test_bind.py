@@ -15,9 +15,9 @@ import dns.message
 import dns.query
 import pytest
 
+from dnslb.model.lease import FencingToken
+from dnslb.providers import marker
 from dnslbctl.client import Client
-from tests.build.model import FencingToken
-from tests.build.providers import marker
 from tests.patience import PATIENCE_S
 from tests.system.grounds import BindGround
 from tests.system.holding_proxy import HoldingProxy

@@ -12,10 +12,13 @@ from typing import Any
 import pytest
 import trio
 
+from dnslb.cli import canary, check_provider
+from dnslb.cli.canary import Canary
+from dnslb.cli.main import run
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from tests.build.cli import Canary, canary, check_provider, main_run as run
-from tests.build.model import FencingToken, RRset
-from tests.build.providers import marker
+from dnslb.model.lease import FencingToken
+from dnslb.model.records import RRset
+from dnslb.providers import marker
 from tests.system import stage
 from tests.system.grounds import ZONE, AutoDnsGround, BindGround, Ground
 from tests.system.named import POLICY, StartNamed

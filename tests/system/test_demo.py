@@ -14,8 +14,9 @@ from typing import IO
 import pytest
 import trio
 
+from dnslb.cli.demo.members import Member
+from dnslb.cli.demo.stage import DemoFiles, Endpoint
 from dnslb.errors import DnslbError
-from tests.build.demo import DemoFiles, Endpoint, Member
 from tests.patience import PATIENCE_S, looks
 from tests.system import daemons
 from tests.system.daemons import Process

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from dnslb.errors import SourceError
-from tests.build.etcd import client, source
+from dnslb.sources.etcd import client, source
 from tests.doubles.proxy import LIES, Proxy
 from tests.system.etcd import Etcd, StartEtcd, Store
 from tests.system.etcd_stage import A, B, bench, quick

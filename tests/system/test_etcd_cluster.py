@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 import trio
 
-from tests.build.etcd import client
+from dnslb.sources.etcd import client
 from tests.system.etcd import StartEtcd, Store
 from tests.system.etcd_stage import A, B, bench, quick
 from tests.system.ports import free_port

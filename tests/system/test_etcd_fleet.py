@@ -15,7 +15,8 @@ import httpx
 import pytest
 import trio
 
-from tests.build.net import Request, Response, TlsFiles, client_context
+from dnslb.net.http_messages import Request, Response
+from dnslb.net.tls import TlsFiles, client_context
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S

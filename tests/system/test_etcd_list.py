@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.config.values import read_secret
 from dnslb.errors import SourceError
-from tests.build.config import read_secret
-from tests.build.model import MonitorList
+from dnslb.model.loadbalancer import MonitorList
 from tests.doubles.pki import Authority
 from tests.system.etcd import Etcd, StartEtcd, Store
 from tests.system.etcd_stage import AGENTS, LIST, A, B, Bench, bench, listing, quick

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 import trio
 
-from tests.build.etcd import client
+from dnslb.sources.etcd import client
 from tests.patience import PATIENCE_S
 from tests.system.etcd import StartEtcd, Store, stored_list
 from tests.system.etcd_stage import LIST, A, B, bench, listing, quick

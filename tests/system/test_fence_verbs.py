@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from tests.build.cli import main_run as run
-from tests.build.model import FencingToken
-from tests.build.providers import marker
+from dnslb.cli.main import run
+from dnslb.model.lease import FencingToken
+from dnslb.providers import marker
 from tests.system.grounds import ZONE, BindGround, Ground
 from tests.system.named import POLICY, NamedZone, StartNamed
 

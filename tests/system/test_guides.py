@@ -19,9 +19,11 @@ from typing import Any
 
 import yaml
 
+from dnslb.providers.bind.server import load_key
+from dnslbctl import cli
 from dnslbctl.client import Client
-from tests.build.bind import load_key
-from tests.build.ctl import READ_TIMEOUT_S, cli, summary_word
+from dnslbctl.pages.status import summary_word
+from dnslbctl.session import READ_TIMEOUT_S
 from tests.patience import PATIENCE_S, looks
 from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed

@@ -9,7 +9,7 @@ import time
 import pytest
 
 from dnslb.api.codec import to_time
-from tests.build.journal import DIRECTORY
+from dnslb.journal.files import DIRECTORY
 from tests.journal.test_replay import replayed
 from tests.system.stage import Stage
 

@@ -10,8 +10,8 @@ import signal
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.build.model import FencingToken
-from tests.build.providers import marker
+from dnslb.model.lease import FencingToken
+from dnslb.providers import marker
 from tests.system.grounds import ZONE, BindGround
 from tests.system.kubernetes_stage import DEADLINE_S, Fleet
 from tests.system.named import StartNamed

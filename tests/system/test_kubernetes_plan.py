@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.cli import main_run
+from dnslb.cli.main import run as main_run
 from tests.system.kube_namespace import Namespace
 
 

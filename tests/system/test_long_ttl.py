@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.cli import main_run as run
+from dnslb.cli.main import run
 
 ZONE = """\
 $TTL 86400

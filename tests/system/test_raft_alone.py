@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.model import FencingToken
-from tests.build.providers import marker
+from dnslb.model.lease import FencingToken
+from dnslb.providers import marker
 from tests.system import daemons
 from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed

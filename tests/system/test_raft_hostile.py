@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.election.raft.handshake import MAGIC, Hello, frame, greeting_frame
 from dnslbctl.client import Failed
-from tests.build.raft import MAGIC, Hello, frame, greeting_frame
 from tests.patience import PATIENCE_S
 from tests.system.raft_stage import Cluster
 

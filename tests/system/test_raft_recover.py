@@ -11,9 +11,10 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.build.election import STATE_NAME, state_codec
-from tests.build.model import FencingToken
-from tests.build.providers import marker
+from dnslb.election import state_codec
+from dnslb.election.local import STATE_NAME
+from dnslb.model.lease import FencingToken
+from dnslb.providers import marker
 from tests.system import daemons
 from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 from dnslb.api.codec import from_time, to_time
-from tests.build.model import FencingToken
-from tests.build.providers import marker
+from dnslb.model.lease import FencingToken
+from dnslb.providers import marker
 from tests.system.grounds import ZONE, BindGround
 from tests.system.named import StartNamed
 from tests.system.raft_stage import Cluster

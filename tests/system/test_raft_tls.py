@@ -8,10 +8,8 @@ import ssl
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslbctl.client import Failed
-from tests.build.cli import Authority, CertificateRequest
-from tests.build.net import wall_s
-from tests.build.raft import (
+from dnslb.cli.authority import Authority, CertificateRequest
+from dnslb.election.raft.handshake import (
     HELLO_BYTES_MAX,
     MAGIC,
     FrameReader,
@@ -20,6 +18,8 @@ from tests.build.raft import (
     greeting_frame,
     greeting_from_bytes,
 )
+from dnslb.net.clock import wall_s
+from dnslbctl.client import Failed
 from tests.patience import PATIENCE_S
 from tests.system import daemons
 from tests.system.raft_siege import CONNECTIONS, besieged

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from dnslb.cli import plan
+from dnslb.cli.main import run
 from dnslb.errors import DnslbError
-from tests.build.cli import main_run as run, plan
 
 ZONE = "$TTL 60\n@ SOA ns h 1 3600 600 86400 300\n@ NS ns.example.net.\napi A 192.0.2.3\n"
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.build.election import StateDirectory
+from dnslb.election.state_directory import StateDirectory
 from tests.system.stage import Stage
 
 

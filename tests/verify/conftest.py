@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from tests.build.verify import Server
+from dnslb.verify.exchange import Server
 from tests.system.named import named
 from tests.verify.stage import Stage
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 import dns.message
 import trio
 
-from tests.build.verify import Server
+from dnslb.verify.exchange import Server
 
 Reply = Callable[[bytes], list[bytes]]
 """What is sent back, message by message."""

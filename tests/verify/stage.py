@@ -8,21 +8,12 @@ from collections import Counter
 
 import trio
 
-from tests.build.dns import Response
-from tests.build.model import Expected, Lag, RRset, RRsetKey, Sighting
-from tests.build.net import FakeClock
-from tests.build.verify import (
-    Answer,
-    Exchange,
-    Found,
-    NotKnown,
-    Question,
-    Records,
-    Server,
-    ServerFinder,
-    Silence,
-    Watch,
-)
+from dnslb.model.records import Expected, Lag, RRset, RRsetKey, Sighting
+from dnslb.net.clock import FakeClock
+from dnslb.net.dns_wire import Response
+from dnslb.verify.exchange import Answer, Exchange, Question, Records, Server, Silence
+from dnslb.verify.servers import Found, NotKnown, ServerFinder
+from dnslb.verify.watch import Watch
 from tests.verify.test_answer import response
 
 ZONE = "example.org"

@@ -13,8 +13,9 @@ import dns.rrset
 import pytest
 import trio
 
-from tests.build.bind import TsigKey
-from tests.build.verify import (
+from dnslb.providers.bind.server import TsigKey
+from dnslb.verify import exchange
+from dnslb.verify.exchange import (
     SERVER_SOCKETS_MAX,
     Answer,
     Exchange,
@@ -22,7 +23,6 @@ from tests.build.verify import (
     Records,
     Server,
     Silence,
-    exchange,
 )
 from tests.system.named import dns_key
 from tests.verify.hostile import Hostile, good

@@ -7,8 +7,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.dns import Response
-from tests.build.verify import DEAD_HINT, Hints, Question, Server, Silence, hints_in
+from dnslb.net.dns_wire import Response
+from dnslb.verify.exchange import Question, Server, Silence
+from dnslb.verify.hints import DEAD_HINT, Hints, hints_in
 from tests.providers.board import Board
 from tests.verify.stage import ZONE, key
 from tests.verify.test_answer import response

@@ -10,9 +10,12 @@ import dns.update
 import pytest
 import trio
 
-from tests.build.model import Expected, RRset, RRsetKey, Sighting
-from tests.build.net import Clock
-from tests.build.verify import Exchange, ServerFinder, Watch, watch
+from dnslb.model.records import Expected, RRset, RRsetKey, Sighting
+from dnslb.net.clock import Clock
+from dnslb.verify import watch
+from dnslb.verify.exchange import Exchange
+from dnslb.verify.servers import ServerFinder
+from dnslb.verify.watch import Watch
 from tests.patience import PATIENCE_S
 from tests.system.named import Named, NamedZone, StartNamed
 

@@ -6,9 +6,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.dns import Response
-from tests.build.net import FakeClock
-from tests.build.verify import DELEGATED, EVERY_S, FIRST_S, SIGNATURES, Outside, Question, Server
+from dnslb.net.clock import FakeClock
+from dnslb.net.dns_wire import Response
+from dnslb.verify.exchange import Question, Server
+from dnslb.verify.outside import DELEGATED, EVERY_S, FIRST_S, SIGNATURES, Outside
 from tests.providers.board import Board
 from tests.verify.stage import NEW, OLD, ZONE, key
 from tests.verify.test_answer import response

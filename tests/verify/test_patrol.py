@@ -8,9 +8,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from tests.build.model import RRsetKey
-from tests.build.net import FakeClock
-from tests.build.verify import NAME_S_MIN, QUICK_ROUND_S, ROUND_S, Patrol
+from dnslb.model.records import RRsetKey
+from dnslb.net.clock import FakeClock
+from dnslb.verify.patrol import NAME_S_MIN, QUICK_ROUND_S, ROUND_S, Patrol
 from tests.verify.stage import DOWN, NEW, NS1, NS2, OLD, ZONE, Stage, key
 
 WWW = key().name

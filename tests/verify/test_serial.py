@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.build.model import is_newer, steps
-from tests.build.verify import Exchange, NotKnown, ServedSerials, ServerFinder
+from dnslb.model.records import is_newer, steps
+from dnslb.verify.exchange import Exchange
+from dnslb.verify.servers import NotKnown, ServedSerials, ServerFinder
 from tests.system.named import NamedZone, StartNamed
 from tests.system.ports import free_port
 

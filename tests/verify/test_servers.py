@@ -9,20 +9,9 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderTemporary
-from tests.build.dns import CHAOS, Response
-from tests.build.verify import (
-    HERE,
-    SERVERS_MAX,
-    Answer,
-    Exchange,
-    Found,
-    NotKnown,
-    Question,
-    Server,
-    ServerFinder,
-    resolve_addresses,
-    to_answer,
-)
+from dnslb.net.dns_wire import CHAOS, Response
+from dnslb.verify.exchange import Answer, Exchange, Question, Server, to_answer
+from dnslb.verify.servers import HERE, SERVERS_MAX, Found, NotKnown, ServerFinder, resolve_addresses
 from tests.verify.test_answer import response
 
 PRIMARY = ("10.0.0.10", 5300)

@@ -9,19 +9,12 @@ import dns.tsig
 import pytest
 import trio
 
-from tests.build.bind import TsigKey
-from tests.build.decide import of_lag, way_to_the_newest
-from tests.build.model import Lag
-from tests.build.verify import (
-    Answer,
-    Exchange,
-    Question,
-    Records,
-    Server,
-    ServerFinder,
-    Silence,
-    watch,
-)
+from dnslb.decide.people.messages import of_lag, way_to_the_newest
+from dnslb.model.records import Lag
+from dnslb.providers.bind.server import TsigKey
+from dnslb.verify import watch
+from dnslb.verify.exchange import Answer, Exchange, Question, Records, Server, Silence
+from dnslb.verify.servers import ServerFinder
 from tests.system.named import ADMIN, HEAD, KEY, Named, StartNamed
 from tests.verify.hostile import Hostile, good
 from tests.verify.test_named import Watching

@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock
 
-from tests.build.verify import Records
+from dnslb.verify.exchange import Records
 from tests.verify.conftest import StartStage
 from tests.verify.stage import DOWN, NEW, NS1, NS2, NS3, OLD, ZONE, key
 

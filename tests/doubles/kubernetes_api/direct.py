@@ -13,8 +13,7 @@ from functools import partial
 
 import trio
 
-from dnslb.errors import KubernetesError
-from tests.build.kubernetes import (
+from dnslb.election.kubernetes.codec import (
     Answer,
     Call,
     Changes,
@@ -26,6 +25,7 @@ from tests.build.kubernetes import (
     to_new,
     to_replacement,
 )
+from dnslb.errors import KubernetesError
 from tests.doubles.kubernetes_api.kinds import CONFIG_MAPS, LEASES, Document, Refused, Resource
 from tests.doubles.kubernetes_api.objects import Objects, read_body
 

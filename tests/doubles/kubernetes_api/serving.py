@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from tests.build.kubernetes import KubernetesClient, connector
+from dnslb.election.kubernetes.client import KubernetesClient, connector
 from tests.doubles.kubernetes_api.place import NAMESPACE, Place
 from tests.doubles.kubernetes_api.server import KubernetesApi
 from tests.patience import PATIENCE_S

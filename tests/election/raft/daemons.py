@@ -14,21 +14,19 @@ from pathlib import Path
 import trio
 import trio.testing
 
+from dnslb.election.raft.member import MemberOptions, RaftElection
+from dnslb.election.raft.status import MemberInfo
+from dnslb.election.raft.transport import Dial, accept_any_peer
+from dnslb.election.surroundings import Surroundings
 from dnslb.errors import CommandRefused
-from tests.build.election import Surroundings
-from tests.build.model import (
-    ClusterCommand,
-    ClusterReply,
-    Command,
-    CommandReply,
-    FencingToken,
-    Lease,
-    MonitorList,
-    Report,
-    StoredState,
-)
-from tests.build.net import FakeClock, Watchable
-from tests.build.raft import Dial, MemberInfo, MemberOptions, RaftElection, accept_any_peer
+from dnslb.model.checkpoint import StoredState
+from dnslb.model.cluster import ClusterCommand, ClusterReply
+from dnslb.model.health import Report
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.operator import Command, CommandReply
+from dnslb.net.clock import FakeClock
+from dnslb.net.watchable import Watchable
 
 
 @dataclass(eq=False)

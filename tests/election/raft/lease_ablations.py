@@ -9,7 +9,7 @@ import math
 
 from msgspec.structs import replace
 
-from tests.build.raft import LeaseBook, Release, Span
+from dnslb.election.raft.lease import LeaseBook, Release, Span
 from tests.election.raft.lease_members import Member, Message
 from tests.election.raft.lease_model import LeaseModel
 

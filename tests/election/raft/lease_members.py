@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from tests.build.raft import LeaseBook
+from dnslb.election.raft.lease import LeaseBook
 
 Config = frozenset[str]
 

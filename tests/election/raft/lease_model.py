@@ -13,7 +13,7 @@ from __future__ import annotations
 import math
 import random
 
-from tests.build.raft import DRIFT, LeaseBook, Release
+from dnslb.election.raft.lease import DRIFT, LeaseBook, Release
 from tests.election.raft.lease_members import Config, Member, Message, Overlap
 
 MESSAGES_MAX = 40

@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from tests.build.raft import LeaseBook, Release
+from dnslb.election.raft.lease import LeaseBook, Release
 
 LEASE_S = 2.0
 VOTERS = ("a", "b", "c")

@@ -6,8 +6,8 @@ in `durable` when the machine stops is gone.
 
 from __future__ import annotations
 
+from dnslb.election.raft.log import Entry, HardState, Snapshot, StoredMember, WriteBatch
 from dnslb.errors import StoreError
-from tests.build.raft import Entry, HardState, Snapshot, StoredMember, WriteBatch
 
 
 class PowerLost(BaseException):

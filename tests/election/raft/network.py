@@ -10,20 +10,19 @@ from dataclasses import dataclass, field
 import trio
 import trio.testing
 
-from tests.build.raft import (
+from dnslb.election.raft import transport
+from dnslb.election.raft.handshake import (
     ADMISSION_S,
     MAGIC,
-    MESSAGE_BYTES_MAX,
     ConnectionFailure,
     FrameReader,
     Hello,
     Identity,
     Introduction,
-    Message,
-    Transport,
     greeting_frame,
-    transport,
 )
+from dnslb.election.raft.messages import MESSAGE_BYTES_MAX, Message
+from dnslb.election.raft.transport import Transport
 from tests.election.raft.stage import configuration
 
 SETTLED_S = 0.01

@@ -10,18 +10,12 @@ from dataclasses import dataclass, field
 import trio
 import trio.testing
 
+from dnslb.election.raft.core import RaftMember, Settings, bootstrap_cluster
+from dnslb.election.raft.lease import LAN
+from dnslb.election.raft.log import Journal, Member, Store
+from dnslb.election.raft.node import RaftNode
 from dnslb.errors import StoreError
-from tests.build.net import FakeClock
-from tests.build.raft import (
-    LAN,
-    Journal,
-    Member,
-    RaftMember,
-    RaftNode,
-    Settings,
-    Store,
-    bootstrap_cluster,
-)
+from dnslb.net.clock import FakeClock
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.stage import Lines
 

@@ -8,27 +8,26 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import TypeVar
 
-from tests.build.model import Now
-from tests.build.raft import (
-    LAN,
-    AppendEntries,
-    AppendEntriesReply,
+from dnslb.election.raft.core import Effects, ProposalResult, RaftMember, Settings
+from dnslb.election.raft.lease import LAN
+from dnslb.election.raft.log import (
     Configuration,
-    Effects,
     Entry,
-    InstallSnapshot,
     Journal,
     Member,
-    Message,
-    PreVoteReply,
-    ProposalResult,
-    RaftMember,
-    RequestVote,
-    RequestVoteReply,
-    Settings,
     bootstrap_entry,
     regular_command,
 )
+from dnslb.election.raft.messages import (
+    AppendEntries,
+    AppendEntriesReply,
+    InstallSnapshot,
+    Message,
+    PreVoteReply,
+    RequestVote,
+    RequestVoteReply,
+)
+from dnslb.model.instant import Now
 from tests.election.raft.memory_store import MemoryStore
 
 Kind = TypeVar("Kind", bound=Message)

@@ -7,8 +7,8 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
+from dnslb.election.raft.admin import MembershipChanges, why_not_electable
 from dnslb.errors import CommandRefused
-from tests.build.raft import MembershipChanges, why_not_electable
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import NodeCluster, RunningNode, node_cluster
 

@@ -9,8 +9,8 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.election.raft import advice
 from dnslb.errors import CommandRefused
-from tests.build.raft import advice
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

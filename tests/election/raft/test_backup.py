@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from trio.testing import MockClock
 
+from dnslb.election.state_codec import from_bytes
 from dnslb.errors import CommandRefused
-from tests.build.election import from_bytes
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 from tests.election.raft.test_directory import pause
 

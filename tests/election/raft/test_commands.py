@@ -9,9 +9,10 @@ import trio
 import trio.lowlevel
 import trio.testing
 
+from dnslb.election.raft import admin
+from dnslb.election.raft.admin import ARGUMENTS, AT_LEADER, CHANGING
 from dnslb.errors import CommandRefused
-from tests.build.model import ClusterReply
-from tests.build.raft import ARGUMENTS, AT_LEADER, CHANGING, admin
+from dnslb.model.cluster import ClusterReply
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

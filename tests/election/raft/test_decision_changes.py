@@ -6,28 +6,16 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.decide.guard import Guard, Withdrawal
+from dnslb.election.raft import decision_changes
+from dnslb.election.raft.decision_changes import AGE_S_OFF_MAX, DecisionStep
+from dnslb.election.raft.log import COMMAND_BYTES_MAX
+from dnslb.election.raft.state import DecisionMachine, to_bytes
 from dnslb.errors import InvalidValue
-from tests.build.decide import Guard, Withdrawal
-from tests.build.model import (
-    Flaps,
-    GuardMemory,
-    GuardSettings,
-    Held,
-    Member,
-    Now,
-    Owned,
-    RecordDecisions,
-    RRsetKey,
-    Window,
-)
-from tests.build.raft import (
-    AGE_S_OFF_MAX,
-    COMMAND_BYTES_MAX,
-    DecisionMachine,
-    DecisionStep,
-    decision_changes,
-    state_to_bytes as to_bytes,
-)
+from dnslb.model.checkpoint import Flaps, GuardMemory, Held, Member, Owned, RecordDecisions, Window
+from dnslb.model.instant import Now
+from dnslb.model.records import RRsetKey
+from dnslb.model.settings import GuardSettings
 from tests.decide.test_guard import judge
 from tests.election.large_decision import all_withdrawn
 

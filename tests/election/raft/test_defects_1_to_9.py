@@ -9,22 +9,18 @@ from collections.abc import Callable
 
 import pytest
 
-from dnslb.errors import CommandRefused, StoreError
-from tests.build.raft import (
-    LAN,
-    WAN,
-    ConfigurationChange,
-    Entry,
+from dnslb.election.raft.core import Settings
+from dnslb.election.raft.lease import LAN, WAN, promise_s
+from dnslb.election.raft.log import ConfigurationChange, Entry, configuration_command
+from dnslb.election.raft.messages import (
     InstallSnapshot,
     PreVote,
     PreVoteReply,
     RequestVote,
     RequestVoteReply,
-    Settings,
     StaleTerm,
-    configuration_command,
-    promise_s,
 )
+from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.stage import Stage, configuration, entry, filled, member
 
 # ------------------------------------------------------------------------------------------- 1

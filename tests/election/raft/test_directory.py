@@ -11,9 +11,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import CommandRefused
-from tests.build.election import StateDirectory
-from tests.build.model import Command, Pause, SetPause
+from dnslb.model.operator import Command, Pause, SetPause
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 DRAIN = Command("drain", ("192.0.2.1",), "kim", "why")

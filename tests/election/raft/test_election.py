@@ -9,22 +9,21 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.election.giving_up import PAUSE_S_MIN
+from dnslb.election.raft.lease import LAN, promise_s
+from dnslb.election.raft.state import RecordMarkers
 from dnslb.errors import CommandRefused, StoreError, StoreUncertain
-from tests.build.election import PAUSE_S_MIN
-from tests.build.model import (
-    Command,
+from dnslb.model.checkpoint import (
     Flaps,
     GuardMemory,
-    Override,
     Owned,
     Precedent,
     PutInForce,
     RecordDecisions,
-    RRsetKey,
-    SetOverrides,
     StoredState,
 )
-from tests.build.raft import LAN, RecordMarkers, promise_s
+from dnslb.model.operator import Command, Override, SetOverrides
+from dnslb.model.records import RRsetKey
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

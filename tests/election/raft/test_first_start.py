@@ -13,7 +13,9 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.raft import WAN, Member, RaftMember
+from dnslb.election.raft.core import RaftMember
+from dnslb.election.raft.lease import WAN
+from dnslb.election.raft.log import Member
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

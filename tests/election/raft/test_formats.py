@@ -11,60 +11,65 @@ from typing import get_args
 
 import pytest
 
-from tests.build.model import ClusterCommand, ClusterReply, Command, Known, RecordWays, Way
-from tests.build.raft import (
-    DATABASE_NAME,
+from dnslb.election.raft import messages, peers, state
+from dnslb.election.raft.decision_changes import DecisionStep
+from dnslb.election.raft.handshake import (
+    Begin,
+    Greeting,
+    Hello,
+    Introduction,
+    Refusal,
+    RunCheck,
+    Verdict,
+    greeting_frame,
+)
+from dnslb.election.raft.log import (
     AcceptedRun,
-    Alert,
+    Configuration,
+    Entry,
+    HardState,
+    Member,
+    Snapshot,
+    WriteBatch,
+    bootstrap_entry,
+)
+from dnslb.election.raft.messages import (
     AppendEntries,
     AppendEntriesReply,
-    Begin,
-    ClusterProgress,
-    CommandPart,
-    Configuration,
-    DecisionStep,
-    Entry,
-    Greeting,
-    HardState,
-    Hello,
     InstallSnapshot,
-    Introduction,
-    LeaderAlerts,
-    LeaderReply,
-    Member,
-    MemberProgress,
-    MemberRemoved,
     Message,
-    MonitorIds,
-    OperatorCommandRequest,
-    PeerMessage,
     PeerPayload,
     PreVote,
     PreVoteReply,
-    RaftCommandRequest,
-    ReachablePeers,
-    ReadRequest,
-    RecordMarkers,
-    Refusal,
-    RelayedReport,
     RequestVote,
     RequestVoteReply,
     RunChallenge,
-    RunCheck,
     RunRenewed,
-    Snapshot,
-    SoftwareInfo as PeerFacts,
-    SqliteStore,
     StaleTerm,
     TimeoutNow,
-    Verdict,
-    WriteBatch,
-    bootstrap_entry,
-    greeting_frame,
-    messages,
-    peers,
-    state,
 )
+from dnslb.election.raft.peers import (
+    Alert,
+    ClusterProgress,
+    LeaderAlerts,
+    LeaderReply,
+    MemberProgress,
+    MemberRemoved,
+    MonitorIds,
+    OperatorCommandRequest,
+    PeerMessage,
+    RaftCommandRequest,
+    ReachablePeers,
+    ReadRequest,
+    RelayedReport,
+    SoftwareInfo as PeerFacts,
+)
+from dnslb.election.raft.state import CommandPart, RecordMarkers
+from dnslb.election.raft.store import DATABASE_NAME, SqliteStore
+from dnslb.model.checkpoint import RecordWays
+from dnslb.model.cluster import ClusterCommand, ClusterReply
+from dnslb.model.operator import Command
+from dnslb.model.visits import Known, Way
 
 MEMBERS = Configuration("c1", 7, (Member("a", "a:1", "voter", "ab"),))
 RAFT: list[tuple[Message, bytes]] = [

@@ -9,9 +9,12 @@ import trio
 import trio.lowlevel
 import trio.testing
 
+from dnslb.election.raft import forwarding
+from dnslb.election.raft.peers import LeaderReply
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
-from tests.build.model import Attention, ClusterCommand, ClusterReply, Command
-from tests.build.raft import LeaderReply, forwarding
+from dnslb.model.cluster import ClusterCommand, ClusterReply
+from dnslb.model.operator import Command
+from dnslb.model.status import Attention
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

@@ -8,9 +8,9 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.config.parts import parts_of
+from dnslb.election.raft.inquiries import Inquiries, OwnAlerts
 from dnslb.errors import CommandRefused
-from tests.build.config import parts_of
-from tests.build.raft import Inquiries, OwnAlerts
 from tests.daemon.loading import MINIMAL, Loader
 from tests.election.raft.daemons import raft_cluster
 from tests.providers.board import Board

@@ -7,8 +7,7 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from dnslb.errors import InvalidValue, StoreError
-from tests.build.raft import (
+from dnslb.election.raft.log import (
     FIRST_ENTRY,
     BrokenLog,
     Configuration,
@@ -18,11 +17,12 @@ from tests.build.raft import (
     Journal,
     Member,
     Snapshot,
-    _incoherence,
     bootstrap_entry,
     configuration_command,
     regular_command,
 )
+from dnslb.election.raft.store import _incoherence
+from dnslb.errors import InvalidValue, StoreError
 from tests.election.raft.memory_store import MemoryStore
 
 A = Member("a", "localhost:1", "voter", "aa")

@@ -6,8 +6,7 @@ import math
 
 import pytest
 
-from dnslb.errors import InvalidValue
-from tests.build.raft import (
+from dnslb.election.raft.lease import (
     DRIFT,
     LAN,
     LEASE_S_MAX,
@@ -20,6 +19,7 @@ from tests.build.raft import (
     Timings,
     promise_s,
 )
+from dnslb.errors import InvalidValue
 
 VOTERS = ("a", "b", "c")
 L = 1.0

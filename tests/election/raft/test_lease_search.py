@@ -7,7 +7,7 @@ import math
 import pytest
 from msgspec.structs import replace
 
-from tests.build.raft import LeaseBook, Release
+from dnslb.election.raft.lease import LeaseBook, Release
 from tests.election.raft.lease_search import LEASE_S, VOTERS, Note, Rules, search
 
 

@@ -9,16 +9,15 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.errors import InvalidValue
-from tests.build.raft import (
+from dnslb.election.raft import peers
+from dnslb.election.raft.peers import ClusterProgress, MemberProgress
+from dnslb.election.raft.status import (
     TOLD_S_MAX,
-    ClusterProgress,
-    MemberProgress,
     PeerContact,
     disconnected_pairs,
     irreplaceable_voters,
-    peers,
 )
+from dnslb.errors import InvalidValue
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

@@ -4,23 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.errors import CommandRefused, StoreError
-from tests.build.raft import (
-    COMMAND_BYTES_MAX,
-    LAN,
-    PENDING_MAX,
+from dnslb.election.raft.core import PENDING_MAX, Settings
+from dnslb.election.raft.lease import LAN, promise_s
+from dnslb.election.raft.log import COMMAND_BYTES_MAX, Entry, opaque_command, regular_command
+from dnslb.election.raft.messages import (
     AppendEntries,
-    Entry,
     PreVote,
     PreVoteReply,
     RequestVote,
     RequestVoteReply,
-    Settings,
     TimeoutNow,
-    opaque_command,
-    promise_s,
-    regular_command,
 )
+from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.stage import Stage, configuration, filled, member
 
 PROMISE_S = promise_s(LAN.lease_s)

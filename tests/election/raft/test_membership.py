@@ -9,17 +9,17 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.errors import InvalidValue
-from tests.build.raft import (
+from dnslb.election.raft.log import (
     MEMBERS_MAX,
     Configuration,
     ConfigurationChange,
     Member,
-    log_from_bytes as from_bytes,
-    log_to_bytes as to_bytes,
+    from_bytes,
     majority,
+    to_bytes,
     why_change_refused,
 )
+from dnslb.errors import InvalidValue
 
 A = Member("a", "localhost:1", "voter", "aa")
 B = Member("b", "localhost:2", "voter", "bb")

@@ -10,42 +10,40 @@ import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.errors import InvalidValue
-from tests.build.raft import (
-    BATCH_BYTES_MAX,
-    CHUNK_BYTES_MAX,
-    COMMAND_BYTES_MAX,
-    ENTRIES_MAX,
+from dnslb.election.raft.handshake import (
     HELLO_BYTES_MAX,
-    LEASE_S_MAX,
     MAGIC,
-    MESSAGE_BYTES_MAX,
-    PROMISE_S_MAX,
-    STATE_BYTES_MAX,
-    AppendEntries,
-    AppendEntriesReply,
-    Configuration,
-    Entry,
     FrameReader,
     Hello,
     Identity,
-    InstallSnapshot,
-    Message,
-    PreVote,
-    PreVoteReply,
     Refusal,
-    RequestVote,
-    RequestVoteReply,
-    StaleTerm,
-    TimeoutNow,
     frame,
     greeting_frame,
     greeting_from_bytes,
     is_removed,
-    messages_from_bytes as from_bytes,
-    messages_to_bytes as to_bytes,
     why_refused,
 )
+from dnslb.election.raft.lease import LEASE_S_MAX, PROMISE_S_MAX
+from dnslb.election.raft.log import COMMAND_BYTES_MAX, STATE_BYTES_MAX, Configuration, Entry
+from dnslb.election.raft.messages import (
+    BATCH_BYTES_MAX,
+    CHUNK_BYTES_MAX,
+    ENTRIES_MAX,
+    MESSAGE_BYTES_MAX,
+    AppendEntries,
+    AppendEntriesReply,
+    InstallSnapshot,
+    Message,
+    PreVote,
+    PreVoteReply,
+    RequestVote,
+    RequestVoteReply,
+    StaleTerm,
+    TimeoutNow,
+    from_bytes,
+    to_bytes,
+)
+from dnslb.errors import InvalidValue
 from tests.election.raft.stage import configuration, entry
 
 # ------------------------------------------------------------------------------------- frames

@@ -11,9 +11,14 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.config import Config, load_config
-from tests.build.election import StateDirectory
-from tests.build.raft import WAITING, Journal, SqliteStore, bootstrap_cluster, neighbours
+from dnslb.config.config import Config
+from dnslb.config.load import load_config
+from dnslb.election.raft import neighbours
+from dnslb.election.raft.core import bootstrap_cluster
+from dnslb.election.raft.log import Journal
+from dnslb.election.raft.status import WAITING
+from dnslb.election.raft.store import SqliteStore
+from dnslb.election.state_directory import StateDirectory
 from tests.election.raft.daemons import raft_cluster
 
 OURS = "127.0.0.1:7648"

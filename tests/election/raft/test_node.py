@@ -9,16 +9,11 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.election.raft.core import PENDING_MAX, bootstrap_cluster
+from dnslb.election.raft.lease import LAN
+from dnslb.election.raft.log import COMMAND_BYTES_MAX, Journal, Member
+from dnslb.election.raft.store import SqliteStore
 from dnslb.errors import CommandRefused, StoreError
-from tests.build.raft import (
-    COMMAND_BYTES_MAX,
-    LAN,
-    PENDING_MAX,
-    Journal,
-    Member,
-    SqliteStore,
-    bootstrap_cluster,
-)
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import NodeCluster, RunningNode, node_cluster
 

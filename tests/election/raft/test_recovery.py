@@ -10,28 +10,26 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.errors import CommandRefused
-from tests.build.model import Now, next_epoch
-from tests.build.raft import (
+from dnslb.election.raft.admin import MembershipChanges
+from dnslb.election.raft.core import RaftMember, Settings
+from dnslb.election.raft.handshake import why_refused
+from dnslb.election.raft.lease import LAN
+from dnslb.election.raft.log import (
     FIRST_ENTRY,
-    LAN,
     NO_OP,
     ConfigurationChange,
     Entry,
     Journal,
-    MembershipChanges,
-    RaftMember,
-    Settings,
     Snapshot,
-    SqliteStore,
     Store,
     bootstrap_entry,
     configuration_command,
-    examine,
-    found_new_cluster,
-    why_no_store,
-    why_refused,
 )
+from dnslb.election.raft.recovery import examine, found_new_cluster
+from dnslb.election.raft.store import SqliteStore, why_no_store
+from dnslb.errors import CommandRefused
+from dnslb.model.instant import Now
+from dnslb.model.lease import next_epoch
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import RunningNode, node_cluster
 from tests.election.raft.stage import Lines, configuration, entry

@@ -9,12 +9,10 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.errors import InvalidValue
-from tests.build.config import ENDPOINTS_MAX
-from tests.build.model import DOWN, UNKNOWN, UP, Monitor, MonitorList, Report
-from tests.build.net import FakeClock, Watchable
-from tests.build.raft import (
-    PEER_PAYLOAD_BYTES_MAX,
+from dnslb.config.loadbalancers import ENDPOINTS_MAX
+from dnslb.election.raft import peers
+from dnslb.election.raft.messages import PEER_PAYLOAD_BYTES_MAX
+from dnslb.election.raft.peers import (
     REPORT_MESSAGES_MAX,
     LeaderReply,
     MonitorIds,
@@ -22,8 +20,12 @@ from tests.build.raft import (
     RelayedReport,
     ReportRelay,
     SoftwareInfo,
-    peers,
 )
+from dnslb.errors import InvalidValue
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.net.clock import FakeClock
+from dnslb.net.watchable import Watchable
 from tests.election.raft.daemons import raft_cluster
 
 Clock = trio.testing.MockClock

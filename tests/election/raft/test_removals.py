@@ -9,7 +9,7 @@ import trio
 import trio.testing
 
 from dnslb.api.codec import to_time
-from tests.build.raft import MemberRemoved
+from dnslb.election.raft.peers import MemberRemoved
 from tests.election.raft.daemons import raft_cluster
 from tests.election.raft.test_commands import index, refused
 

@@ -8,9 +8,11 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.election.raft import admin
+from dnslb.election.raft.log import Configuration
 from dnslb.errors import CommandRefused
-from tests.build.model import Pause, SetPause, StoredState
-from tests.build.raft import Configuration, admin
+from dnslb.model.checkpoint import StoredState
+from dnslb.model.operator import Pause, SetPause
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 from tests.election.raft.test_commands import refused, suffrages
 

@@ -9,8 +9,8 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.election.raft.handshake import ADMISSION_S, PROOF_S, RENEWAL_S
 from dnslb.errors import CommandRefused
-from tests.build.raft import ADMISSION_S, PROOF_S, RENEWAL_S
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

@@ -10,45 +10,46 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.election.raft.log import COMMAND_BYTES_MAX
+from dnslb.election.raft.state import (
+    DELTA_SINCE,
+    DecisionMachine,
+    RecordMarkers,
+    from_bytes,
+    split_command,
+    to_bytes,
+    version_needed,
+    without_new_fields,
+)
 from dnslb.errors import InvalidValue, StoreError
-from tests.build.model import (
+from dnslb.model.checkpoint import (
+    Flaps,
+    GuardMemory,
+    Held,
+    Owned,
+    Precedent,
+    PutInForce,
+    RecordDecisions,
+    RecordWays,
+    StateChange,
+    StoredState,
+    Window,
+)
+from dnslb.model.operator import (
     Approval,
     Approve,
     ClearOverrides,
     ClearPauses,
     Drop,
-    Flaps,
-    GuardMemory,
-    Held,
-    Known,
     Override,
-    Owned,
     Pause,
-    Precedent,
-    PutInForce,
-    RecordDecisions,
-    RecordWays,
     RequestDeletion,
-    RRsetKey,
     SetOverrides,
     SetPause,
     Settle,
-    StateChange,
-    StoredState,
-    Way,
-    Window,
 )
-from tests.build.raft import (
-    COMMAND_BYTES_MAX,
-    DELTA_SINCE,
-    DecisionMachine,
-    RecordMarkers,
-    split_command,
-    state_from_bytes as from_bytes,
-    state_to_bytes as to_bytes,
-    version_needed,
-    without_new_fields,
-)
+from dnslb.model.records import RRsetKey
+from dnslb.model.visits import Known, Way
 from tests.election.raft.daemons import raft_cluster
 
 KEY = RRsetKey("www.example.org", "A")

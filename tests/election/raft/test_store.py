@@ -13,11 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.errors import StoreError
-from tests.build.raft import (
-    DATABASE_NAME,
+from dnslb.election.raft.log import (
     FIRST_ENTRY,
-    FORGET_ENTRIES_MAX,
     AcceptedRun,
     Configuration,
     ConfigurationChange,
@@ -26,12 +23,12 @@ from tests.build.raft import (
     Journal,
     Member,
     Snapshot,
-    SqliteStore,
     StoredMember,
     configuration_command,
-    copy_store,
     regular_command,
 )
+from dnslb.election.raft.store import DATABASE_NAME, FORGET_ENTRIES_MAX, SqliteStore, copy_store
+from dnslb.errors import StoreError
 from tests.election.raft.writer import COMPACT_EVERY, KEEP, command
 
 ROOT = Path(__file__).resolve().parents[3]

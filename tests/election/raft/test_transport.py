@@ -8,29 +8,32 @@ import pytest
 import trio
 import trio.testing
 
-from tests.build.raft import (
-    COMMAND_BYTES_MAX,
-    GREETING_S,
-    GREETINGS_EACH_MAX,
+from dnslb.election.raft import transport
+from dnslb.election.raft.handshake import (
     HELLO_BYTES_MAX,
     MAGIC,
-    MESSAGE_BYTES_MAX,
-    QUEUE_FRAMES_MAX,
-    UNKNOWN_PEERS_MAX,
-    AppendEntries,
-    Entry,
     Hello,
     Identity,
-    Message,
     Refusal,
-    RequestVote,
-    StaleTerm,
-    Transport,
     frame,
     greeting_frame,
     greeting_from_bytes,
-    messages_to_bytes as to_bytes,
-    transport,
+)
+from dnslb.election.raft.log import COMMAND_BYTES_MAX, Entry
+from dnslb.election.raft.messages import (
+    MESSAGE_BYTES_MAX,
+    AppendEntries,
+    Message,
+    RequestVote,
+    StaleTerm,
+    to_bytes,
+)
+from dnslb.election.raft.transport import (
+    GREETING_S,
+    GREETINGS_EACH_MAX,
+    QUEUE_FRAMES_MAX,
+    UNKNOWN_PEERS_MAX,
+    Transport,
 )
 from tests.election.raft.network import SETTLED_S, Driver, identity, network, raw, read_frame
 from tests.election.raft.stage import configuration

@@ -8,8 +8,9 @@ import pytest
 import trio
 import trio.testing
 
+from dnslb.election.raft.handshake import Hello, Identity, greeting_frame
+from dnslb.election.raft.transport import GREETING_S
 from dnslb.errors import CommandRefused
-from tests.build.raft import GREETING_S, Hello, Identity, greeting_frame
 from tests.election.raft.network import SETTLED_S, identity, network
 from tests.election.raft.stage import configuration
 

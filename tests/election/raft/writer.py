@@ -10,8 +10,9 @@ import resource
 import sys
 from pathlib import Path
 
+from dnslb.election.raft.log import Configuration, Entry, Journal, Snapshot, regular_command
+from dnslb.election.raft.store import SqliteStore
 from dnslb.errors import StoreError
-from tests.build.raft import Configuration, Entry, Journal, Snapshot, SqliteStore, regular_command
 
 COMPACT_EVERY = 40
 KEEP = 7

@@ -1,3 +1,0 @@
-"""What tests use of `powerdns`."""
-
-from dnslb.providers.powerdns import PowerDns, PowerDnsProvider
