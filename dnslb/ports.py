@@ -6,13 +6,12 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from typing import Protocol, TypeVar
 
 from dnslb.model.availability import Timelines
-from dnslb.model.checkpoint import StateChange, StoredState
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView
 from dnslb.model.health import Report
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease, Takeover
 from dnslb.model.loadbalancer import MonitorList
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.records import (
     Capabilities,
     Expected,
@@ -23,6 +22,7 @@ from dnslb.model.records import (
     ZoneReading,
 )
 from dnslb.model.status import ChangeView, LogEntry, Severity, Status
+from dnslb.model.stored_state import StateChange, StoredState
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -66,10 +66,10 @@ def _carry_out(call: Call) -> int:
         print(f"dnslbctl {__version__}")
         return 0
     if call.has("--help"):
-        from dnslbctl import manual  # noqa: PLC0415 - as above
+        from dnslbctl import help_text  # noqa: PLC0415 - as above
 
         verb = cli.find_verb(call.verb)
-        print(manual.help_for(verb) if verb else manual.overview())
+        print(help_text.help_for(verb) if verb else help_text.overview())
         return 0
     from dnslbctl import commands, output  # noqa: PLC0415 - help and usage need neither
     from dnslbctl.client import Failed  # noqa: PLC0415

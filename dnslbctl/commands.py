@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
-from dnslbctl import cli, output, streams, views
+from dnslbctl import cli, output, read_commands, streams
 from dnslbctl.client import (
     Client,
     Deadline,
@@ -63,9 +63,9 @@ def console(session: Session) -> int:
 
 def look(session: Session) -> int:
     """Takes the verb's view, and prints it; with --watch again and again."""
-    take = views.VIEWS[session.call.verb]
+    take = read_commands.VIEWS[session.call.verb]
     if session.call.has("--watch"):
-        from dnslbctl.watching import watch  # noqa: PLC0415 - ten times what one look needs
+        from dnslbctl.watch_mode import watch  # noqa: PLC0415 - ten times what one look needs
 
         return watch(session, take)
     view = take(session)
@@ -89,7 +89,7 @@ def availability(session: Session) -> int:
         return look(session)
     from dnslbctl.pages.availability import to_csv  # noqa: PLC0415 - only here
 
-    streams.write_bytes(to_csv(views.availability(session).value).encode())
+    streams.write_bytes(to_csv(read_commands.availability(session).value).encode())
     return 0
 
 

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from dnslbctl import cli
 from dnslbctl.client import Reply
+from dnslbctl.display_terms import FORCED
 from dnslbctl.output import plain
 from dnslbctl.pages.changes import difference
-from dnslbctl.words import FORCED
 
 Get = Callable[[str], Reply]
 

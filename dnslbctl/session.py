@@ -95,7 +95,7 @@ class Session:
             return find_leader(members, timeout_s, credentials)
         if path := self.call.given.get("--socket") or os.environ.get("DNSLB_SOCKET"):
             return Client(path, self._timeout_s)
-        from dnslbctl.instance import find_instance, find_process  # noqa: PLC0415 - as it says
+        from dnslbctl.socket_discovery import find_instance, find_process  # noqa: PLC0415
 
         find = find_process if self.call.verb == "reload" else find_instance
         return find(os.environ, self._timeout_s)

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dnslb.api.about import about
 from dnslb.api.codec import from_time
+from dnslbctl.display_terms import FORCED
 from dnslbctl.failovers import failover_times_s
 from dnslbctl.quorum import spare_of, voters_of
 from dnslbctl.selection import rank
-from dnslbctl.words import FORCED
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

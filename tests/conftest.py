@@ -17,7 +17,8 @@ import dns.resolver
 import hypothesis
 import pytest
 
-from dnslb.net import resolver as resolver_module, tls
+from dnslb.net import tls
+from dnslb.net.dns import resolver as resolver_module
 from tests import skip_ledger, workers
 from tests.system.kube_apiserver import kube_apiserver, start_if_needed
 from tests.system.kube_namespace import kube

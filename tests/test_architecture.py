@@ -124,7 +124,7 @@ LIBERTIES = {
     "dnslb/verify/good.py": "import dnslb.net, dnslb.ports, dnslb.model, dnslb.errors, trio",
     "dnslb/control/good.py": "import dnslb.model, dnslb.api",
     "dnslb/election/raft/good.py": "import pysyncobj.node",
-    "dnslb/election/kubernetes/api_server.py": "import kubernetes",
+    "dnslb/election/kubernetes/connection.py": "import kubernetes",
     "dnslb/providers/octodns/provider.py": "import octodns",
     "dnslb/providers/octodns/worker.py": "import octodns.manager",
     "dnslbctl/good.py": "import dnslb.api, socket, asyncio",
@@ -264,8 +264,10 @@ def test_the_verbs_load_the_standard_library_and_the_api_only() -> None:
 
 
 def test_commands_do_not_load_modules_that_they_need_only_for_annotations() -> None:
-    pages = [f"pages.{page}" for page in ("status", "endpoints", "why", "availability", "orders")]
-    modules = [f"dnslbctl.{name}" for name in ("commands", "raftadmin", "watching", *pages)]
+    pages = [
+        f"pages.{page}" for page in ("status", "endpoints", "why", "availability", "overrides")
+    ]
+    modules = [f"dnslbctl.{name}" for name in ("commands", "raftadmin", "watch_mode", *pages)]
     loaded = modules_loaded_by("-c", f"import {', '.join(modules)}")
     assert {*modules} <= loaded
     assert_none(loaded & {"dnslb.api.messages", "dnslbctl.viewmodel", "dnslbctl.tls"})
@@ -317,9 +319,9 @@ def test_the_daemon_loads_no_election_or_provider_that_was_not_asked_for() -> No
 
 def test_only_who_connects_to_kubernetes_loads_its_package() -> None:
     """It takes a fifth of a second, so even a daemon of this mode imports it in a thread."""
-    electors = ("local", "raft.elector", "kubernetes.client")
+    electors = ("singleton", "raft.elector", "kubernetes.client")
     imports = "; ".join(f"import dnslb.election.{elector}" for elector in electors)
-    parts = "import dnslb.daemon.raft_coordinator, dnslb.daemon.kubernetes_coordinator"
+    parts = "import dnslb.daemon.coordinators.raft, dnslb.daemon.coordinators.kubernetes"
     loaded = modules_loaded_by("-c", f"{parts}; {imports}")
     assert "dnslb.election.kubernetes.client" in loaded
     foreign = {"kubernetes", "urllib3", "requests", "pydantic", "aiohttp", "yaml"}
@@ -330,7 +332,7 @@ def test_only_who_connects_to_kubernetes_loads_its_package() -> None:
 
 def test_who_stands_for_a_lease_loads_nothing_of_raft() -> None:
     loaded = modules_loaded_by(
-        "-c", "import dnslb.daemon.kubernetes_coordinator, dnslb.daemon.instance"
+        "-c", "import dnslb.daemon.coordinators.kubernetes, dnslb.daemon.instance"
     )
     assert_none(module for module in loaded if _package(module) == "pysyncobj")
     assert_none(module for module in loaded if _below(module, "dnslb.election.raft"))
@@ -348,7 +350,7 @@ def assert_none(offenders: Iterable[str]) -> None:
 CLOCKS = {
     "dnslbctl/client.py": frozenset({"time.monotonic"}),
     "dnslbctl/commands.py": frozenset({"time.monotonic"}),
-    "dnslbctl/console/board.py": frozenset({"time.monotonic"}),
+    "dnslbctl/console/pane_layout.py": frozenset({"time.monotonic"}),
     "dnslbctl/raftadmin.py": frozenset({"time.strftime"}),
     "dnslbctl/session.py": frozenset({"time.monotonic"}),
 }

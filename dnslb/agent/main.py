@@ -23,16 +23,16 @@ from dnslb.agent.agent import Agent, Link, ResolvedUpstream
 from dnslb.agent.options import HELP, Options, read_options
 from dnslb.agent.upstream import Upstream
 from dnslb.config.arguments import asks_for_help
-from dnslb.config.findings import Findings
-from dnslb.config.values import is_open_to_all, open_to_all
+from dnslb.config.errors import Findings
+from dnslb.config.value_parsing import is_open_to_all, open_to_all
 from dnslb.errors import LocalError, leaves_of
 from dnslb.metrics.families import Checks, Counters
 from dnslb.metrics.server import LIMITS, make_agent_handler
 from dnslb.net.clock import Clock, wall_s
-from dnslb.net.http_server import HttpServer
-from dnslb.net.journal import JournalFormatter, is_journal, print_error
-from dnslb.net.limits import raise_descriptor_limit
+from dnslb.net.http.server import HttpServer
+from dnslb.net.journald import JournalFormatter, is_journal, print_error
 from dnslb.net.listeners import bound_port, join_address, open_tcp
+from dnslb.net.resource_limits import raise_descriptor_limit
 from dnslb.net.sdnotify import Notifier
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context
 from dnslb.sources.prober.prober import Prober

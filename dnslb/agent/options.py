@@ -9,9 +9,8 @@ from typing import Any, Literal
 from urllib.parse import urlsplit
 
 from dnslb.config.arguments import option_lines, read_arguments
-from dnslb.config.findings import Findings, FromFlag
-from dnslb.config.given import Given, Values, read_value
-from dnslb.config.kinds import (
+from dnslb.config.errors import Findings, FromFlag
+from dnslb.config.flag_types import (
     PATH,
     SWITCH,
     TEXT,
@@ -23,6 +22,7 @@ from dnslb.config.kinds import (
     repeated,
     word,
 )
+from dnslb.config.setting_values import Given, Values, read_value
 from dnslb.errors import InvalidValue
 from dnslb.net.listeners import split_address
 from dnslb.net.tls import TlsFiles

@@ -16,7 +16,7 @@ import httpx
 
 from dnslb.errors import SourceError
 from dnslb.model.health import bounded_message
-from dnslb.net.http_client import (
+from dnslb.net.http.client import (
     HttpAnswer,
     HttpClient,
     HttpFailure,

@@ -21,7 +21,7 @@ from dnslb.cli.markers import (
 )
 from dnslb.cli.provider_access import ask, load, provider_of, with_provider
 from dnslb.config.arguments import asks_for_help
-from dnslb.config.kinds import TEXT, Flag
+from dnslb.config.flag_types import TEXT, Flag
 from dnslb.errors import DnslbError
 
 FROM: Flag[str | None] = Flag("from", TEXT.called("OWNER"), None, "the owner id in the marker")

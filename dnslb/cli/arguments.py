@@ -8,9 +8,9 @@ from typing import Any, TypeVar
 
 from dnslb.config.arguments import scan
 from dnslb.config.config import FLAGS_BY_NAME
-from dnslb.config.findings import Findings, FromFlag, found, similar
-from dnslb.config.given import Given, Values, read_value
-from dnslb.config.kinds import Flag
+from dnslb.config.errors import Findings, FromFlag, found, similar
+from dnslb.config.flag_types import Flag
+from dnslb.config.setting_values import Given, Values, read_value
 from dnslb.errors import DnslbError
 
 T = TypeVar("T")

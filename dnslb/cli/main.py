@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from dnslb import __version__
-from dnslb.config.findings import ConfigProblems, found, similar
+from dnslb.config.errors import ConfigProblems, found, similar
 from dnslb.errors import DnslbError
 
 GC_THRESHOLDS = (10_000, 2, 100)
@@ -29,7 +29,7 @@ each system call: with Python's 5 ms, to replace a zone file took 0.1 s beside a
 def cli() -> None:
     """The console script. Exits with the code that the command or the daemon returns."""
     if os.getpid() == 1:
-        from dnslb.cli.process_one import stay_behind  # noqa: PLC0415 - lazy: in containers alone
+        from dnslb.cli.pid1 import stay_behind  # noqa: PLC0415 - lazy: in containers alone
 
         stay_behind()
     gc.set_threshold(*GC_THRESHOLDS)
@@ -69,7 +69,7 @@ VERBS: dict[str, Verb] = {
     "check": Verb(
         "check -cfg F [--offline]",
         "find mistakes in a configuration, and try its endpoints",
-        "dnslb.cli.check",
+        "dnslb.cli.check.main",
         ("check provider [--canary NAME]", "ask the provider too, and try it with a canary"),
     ),
     "plan": Verb(
@@ -108,17 +108,17 @@ VERBS: dict[str, Verb] = {
     "fence": Verb(
         "fence reset ZONE -cfg F [--yes]",
         "remove a lost marker of a zone (--all: of every zone)",
-        "dnslb.cli.fence",
+        "dnslb.cli.fence_reset",
     ),
     "notify": Verb(
         "notify test -cfg F",
         "send an example to whom [notify] names",
-        "dnslb.cli.notify",
+        "dnslb.cli.notify_command",
     ),
     "config": Verb(
         "config convert F.yaml [-o F.toml]",
         "turn a configuration of the Go program into TOML",
-        "dnslb.cli.config",
+        "dnslb.cli.config_convert",
     ),
     "pki": Verb(
         "pki init|issue",
@@ -134,7 +134,7 @@ VERBS: dict[str, Verb] = {
     "raft": Verb(
         "raft recover -cfg F [--dead ID]",
         "make a new cluster of the one member that is left",
-        "dnslb.cli.raft",
+        "dnslb.cli.raft_recover",
     ),
 }
 
@@ -171,7 +171,7 @@ def run(argv: Sequence[str]) -> int:
 
 
 def _print_error(text: str) -> None:
-    from dnslb.net.journal import print_error  # noqa: PLC0415 - lazy: most commands have none
+    from dnslb.net.journald import print_error  # noqa: PLC0415 - lazy: most commands have none
 
     print_error(text, sys.stderr)
 

@@ -14,8 +14,8 @@ from functools import partial
 from dnslb.cli.arguments import Arguments
 from dnslb.cli.provider_access import each_provider, with_provider
 from dnslb.config.config import Config
-from dnslb.config.kinds import SWITCH, Flag
-from dnslb.daemon.publication import Publication
+from dnslb.config.flag_types import SWITCH, Flag
+from dnslb.daemon.publish.provider_bundle import Publication
 from dnslb.errors import DnslbError, InvalidValue, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
 from dnslb.model.names import marker_name, plain_name, to_shown_name

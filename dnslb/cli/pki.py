@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from dnslb.cli.arguments import Arguments, split
-from dnslb.cli.authority import (
+from dnslb.cli.ca import (
     CA_DAYS,
     DAYS,
     ROLES,
@@ -22,9 +22,9 @@ from dnslb.cli.authority import (
     make_authority,
 )
 from dnslb.config.arguments import asks_for_help, option_lines
-from dnslb.config.findings import found, similar
-from dnslb.config.kinds import HOST, NAME, PATH, Flag, choice, integer, repeated
-from dnslb.config.values import is_open_to_all, open_to_all
+from dnslb.config.errors import found, similar
+from dnslb.config.flag_types import HOST, NAME, PATH, Flag, choice, integer, repeated
+from dnslb.config.value_parsing import is_open_to_all, open_to_all
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
 

@@ -13,12 +13,12 @@ from typing import TypeVar
 
 import trio
 
-from dnslb.cli.running import run_verb
+from dnslb.cli.async_runner import run_verb
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
-from dnslb.daemon import registry
+from dnslb.daemon import factory
 from dnslb.daemon.logs import set_up_logging
-from dnslb.daemon.publication import Publication
+from dnslb.daemon.publish.provider_bundle import Publication
 from dnslb.errors import DnslbError
 from dnslb.model.names import at_provider
 from dnslb.net.clock import Clock
@@ -78,7 +78,7 @@ def with_provider(
 
     async def run() -> T:
         clock = Clock()
-        publication = registry.make_publication(config, clock, beside=True)
+        publication = factory.make_publication(config, clock, beside=True)
         try:
             with trio.fail_after(limit_s):
                 return await work(publication, clock)

@@ -11,18 +11,18 @@ from dnslb.api.codec import Malformed, to_time
 from dnslb.cli.arguments import Arguments, split
 from dnslb.cli.provider_access import load
 from dnslb.config.arguments import asks_for_help
-from dnslb.config.kinds import PATH, SWITCH, TEXT, Flag
+from dnslb.config.flag_types import PATH, SWITCH, TEXT, Flag
 from dnslb.control.why import parse_at
-from dnslb.decide.people.messages import plural
+from dnslb.decide.phrases import plural
 from dnslb.errors import DnslbError
-from dnslb.journal.comparison import Compared, compare
 from dnslb.journal.files import DIRECTORY, files_in
-from dnslb.journal.past import Past
-from dnslb.journal.reading import explained
+from dnslb.journal.queries import Past
+from dnslb.journal.reader import explained
 from dnslb.journal.replay import LeftOut, replay
-from dnslb.journal.retelling import retell
+from dnslb.journal.what_if import retell
+from dnslb.journal.what_if_diff import Compared, compare
+from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
-from dnslb.model.settings import Settings
 from dnslb.net.clock import wall_s
 
 SINCE: Flag[str | None] = Flag("since", TEXT.called("TIME"), None, "from when on")

@@ -7,14 +7,14 @@ from collections.abc import Iterator, Sequence
 from dnslb.cli.arguments import split
 from dnslb.cli.provider_access import load
 from dnslb.config.arguments import asks_for_help
-from dnslb.config.kinds import TEXT, Flag, repeated
-from dnslb.decide.people.messages import plural
+from dnslb.config.flag_types import TEXT, Flag, repeated
+from dnslb.decide.phrases import plural
 from dnslb.errors import DnslbError
-from dnslb.journal.delays import Noticing, Span, Writing, one_after_the_other, writing
+from dnslb.journal.failover_time import Noticing, Span, Writing, one_after_the_other, writing
 from dnslb.journal.files import DIRECTORY
-from dnslb.journal.outage import Outage, imagine
-from dnslb.journal.past import Past
-from dnslb.journal.reading import explained
+from dnslb.journal.outage_simulation import Outage, imagine
+from dnslb.journal.queries import Past
+from dnslb.journal.reader import explained
 from dnslb.net.clock import wall_s
 
 DOWN: Flag[tuple[str, ...]] = Flag("down", repeated(TEXT), (), "what goes down")

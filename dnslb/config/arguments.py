@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from dnslb.config.findings import Findings, FromFlag, found, lookalike, similar
-from dnslb.config.given import Given
-from dnslb.config.kinds import Flag
+from dnslb.config.errors import Findings, FromFlag, found, lookalike, similar
+from dnslb.config.flag_types import Flag
+from dnslb.config.setting_values import Given
 
 FILES = (".toml", ".yaml", ".yml")
 

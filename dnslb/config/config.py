@@ -14,7 +14,7 @@ from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
-from dnslb.config.kinds import (
+from dnslb.config.flag_types import (
     AGENT_NAME,
     ANCHOR,
     CLASS,
@@ -48,13 +48,13 @@ from dnslb.config.kinds import (
     number_or_share,
 )
 from dnslb.config.notify import NotifyConfig
-from dnslb.config.tables import OctodnsTable
-from dnslb.config.values import Secret
+from dnslb.config.octodns_guard_tables import OctodnsTable
+from dnslb.config.value_parsing import Secret
+from dnslb.model.decision_settings import DriftPolicy, GuardSettings, ProviderSettings, Settings
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.loadbalancer import LoadBalancer, Monitor
 from dnslb.model.names import of_closest_zone, plain_name, provider_in
 from dnslb.model.records import Capabilities
-from dnslb.model.settings import DriftPolicy, GuardSettings, ProviderSettings, Settings
 
 if TYPE_CHECKING:
     from dnslb.providers.bind.server import TsigKey

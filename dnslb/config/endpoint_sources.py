@@ -7,9 +7,9 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from dnslb.config.findings import found
+from dnslb.config.errors import found
 from dnslb.errors import InvalidValue
-from dnslb.model.commands import EXEC
+from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import (
     ANY_ADDRESS,
     HTTP_PROTOCOLS,

@@ -12,12 +12,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from dnslb.config.kinds import Kind, Unshown, listed
-from dnslb.config.values import Secret, is_open_to_all, read_secret
+from dnslb.config.flag_types import Kind, Unshown, listed
+from dnslb.config.value_parsing import Secret, is_open_to_all, read_secret
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import Sourced
 from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.net.files import read_file
+from dnslb.net.file_access import read_file
 from dnslb.net.pem import find_damage
 
 CA_BYTES_MAX = 256 * 1024

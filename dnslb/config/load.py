@@ -11,7 +11,6 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from dnslb.config.checks import check
 from dnslb.config.config import (
     FLAGS,
     Config,
@@ -20,14 +19,13 @@ from dnslb.config.config import (
     KubernetesConfig,
     RaftConfig,
 )
-from dnslb.config.findings import Findings, Problem
-from dnslb.config.given import Values
+from dnslb.config.errors import Findings, Problem
+from dnslb.config.flag_types import Address, is_loopback, is_name
 from dnslb.config.http_options import secrets_in_headers
-from dnslb.config.keys import DEFAULT_KEYS, read_keys
-from dnslb.config.kinds import Address, is_loopback, is_name
-from dnslb.config.layers import gather
 from dnslb.config.loadbalancers import Reading
 from dnslb.config.notify import NotifyConfig, read_notify
+from dnslb.config.octodns_guard_tables import OctodnsTable, read_guard, read_octodns
+from dnslb.config.precedence import gather
 from dnslb.config.providers import (
     OneProvider,
     keepers,
@@ -35,11 +33,13 @@ from dnslb.config.providers import (
     read_providers,
     with_providers,
 )
-from dnslb.config.tables import OctodnsTable, read_guard, read_octodns
+from dnslb.config.setting_values import Values
+from dnslb.config.table_keys import DEFAULT_KEYS, read_keys
 from dnslb.config.toml import FromFile
+from dnslb.config.validation import check
+from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.settings import GuardSettings
-from dnslb.net.files import in_time
+from dnslb.net.file_access import in_time
 
 SYSTEM_SOCKETS = Path("/run/dnslb")
 SYSTEM_STATE = Path("/var/lib/dnslb")
@@ -97,7 +97,7 @@ def _earlier_name(values: Values, name: str, findings: Findings) -> str | None:
     earlier = None
     with contextlib.suppress(OSError):  # the start finds out what is wrong there, and says so
         if not in_time((directory / name).exists):
-            from dnslb.election.raft.neighbours import earlier_name  # noqa: PLC0415 - start-up cost
+            from dnslb.election.raft.sibling_directories import earlier_name  # noqa: PLC0415
 
             earlier = in_time(partial(earlier_name, directory, str(address)))
     if earlier is not None:

@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 from functools import partial
 from urllib.parse import urlsplit
 
-from dnslb.config.findings import Findings, found
+from dnslb.config.errors import Findings, found
+from dnslb.config.flag_types import URL, is_loopback
 from dnslb.config.http_options import (
     AUTHORIZATION,
     LOGIN,
@@ -20,13 +21,12 @@ from dnslb.config.http_options import (
     read_login,
     secrets_in,
 )
-from dnslb.config.keys import NOTIFY_KEYS, NotifyKeys, read_keys
-from dnslb.config.kinds import URL, is_loopback
+from dnslb.config.table_keys import NOTIFY_KEYS, NotifyKeys, read_keys
 from dnslb.config.toml import FromFile
-from dnslb.config.values import Secret, open_to_all
+from dnslb.config.value_parsing import Secret, open_to_all
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import HttpOptions, Sourced
-from dnslb.net.files import in_time
+from dnslb.net.file_access import in_time
 
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
 """As Standard Webhooks has it."""

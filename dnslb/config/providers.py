@@ -11,7 +11,6 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from dnslb.config.checks import check_table
 from dnslb.config.config import (
     FLAGS,
     FLAGS_BY_KEY,
@@ -22,14 +21,15 @@ from dnslb.config.config import (
     OctodnsConfig,
     PowerdnsConfig,
 )
-from dnslb.config.findings import Findings, FromVariable, KeyPath, found, key_text
-from dnslb.config.given import Given, Values, read_value
-from dnslb.config.keys import ZONES, hint
-from dnslb.config.kinds import NAME, Kind, Reader
-from dnslb.config.layers import read_tsig_key
-from dnslb.config.tables import OctodnsTable, read_octodns, secrets_within
+from dnslb.config.errors import Findings, FromVariable, KeyPath, found, key_text
+from dnslb.config.flag_types import NAME, Kind, Reader
+from dnslb.config.octodns_guard_tables import OctodnsTable, read_octodns, secrets_within
+from dnslb.config.precedence import read_tsig_key
+from dnslb.config.setting_values import Given, Values, read_value
+from dnslb.config.table_keys import ZONES, hint
 from dnslb.config.toml import FromFile
-from dnslb.config.values import Secret
+from dnslb.config.validation import check_table
+from dnslb.config.value_parsing import Secret
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.names import of_closest_zone, plain_name
 

@@ -7,7 +7,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from dnslb.config.config import FLAGS
-from dnslb.config.keys import (
+from dnslb.config.flag_types import SHARE, SWITCH, Flag
+from dnslb.config.table_keys import (
     LB_KEYS,
     CheckKeys,
     CommandKeys,
@@ -15,8 +16,7 @@ from dnslb.config.keys import (
     PolicyKeys,
     RequestKeys,
 )
-from dnslb.config.kinds import SHARE, SWITCH, Flag
-from dnslb.config.values import EXPECTED_DURATION, format_duration
+from dnslb.config.value_parsing import EXPECTED_DURATION, format_duration
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.loadbalancer import Monitor, Policy
 

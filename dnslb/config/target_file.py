@@ -12,14 +12,14 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from dnslb.config.endpoint_sources import split_host_name
-from dnslb.config.findings import Problem
+from dnslb.config.errors import Problem
+from dnslb.config.legacy.yaml_nodes import FILE_BYTES_MAX, YamlFile, parse_yaml
 from dnslb.config.target_labels import GroupReader, Warn
-from dnslb.config.yaml_nodes import FILE_BYTES_MAX, YamlFile, parse_yaml
 from dnslb.errors import InvalidValue
 from dnslb.model.discovery import Target
 from dnslb.model.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS, Monitor
-from dnslb.model.spelling import read_url
-from dnslb.net.files import read_file, to_text
+from dnslb.model.normalize import read_url
+from dnslb.net.file_access import read_file, to_text
 
 _TARGET_LENGTH_MAX = 2048
 _EXPECTED = 'expected a list of groups such as {"targets": ["10.1.0.2:80"]}'

@@ -12,11 +12,11 @@ import unicodedata
 from collections.abc import Callable, Mapping
 from typing import NamedTuple, TypeVar
 
-from dnslb.config.findings import similar
-from dnslb.config.yaml_nodes import Node, YamlFile
+from dnslb.config.errors import similar
+from dnslb.config.legacy.yaml_nodes import Node, YamlFile
 from dnslb.errors import InvalidValue
+from dnslb.model.normalize import read_address
 from dnslb.model.sites import to_site
-from dnslb.model.spelling import read_address
 
 _GROUP_KEYS = ("targets", "labels")
 _LABELS = ("address", "priority", "site")

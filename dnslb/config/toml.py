@@ -8,8 +8,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 
-from dnslb.config.findings import KeyPath, Problem, key_text, lookalike
-from dnslb.net.files import read_file, to_text
+from dnslb.config.errors import KeyPath, Problem, key_text, lookalike
+from dnslb.net.file_access import read_file, to_text
 
 FILE_BYTES_MAX = 4 * 1024 * 1024
 _AT = re.compile(r" \(at (?:line (\d+), column (\d+)|end of document)\)")

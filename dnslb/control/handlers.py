@@ -26,12 +26,11 @@ from dnslb.api.version import (
     TIME_HEADER,
     VERSION_HEADER,
 )
-from dnslb.control import views
-from dnslb.control.answers import answers_message
-from dnslb.control.earlier import read_earlier, with_earlier
-from dnslb.control.past import PastAnswers, Told
-from dnslb.control.preview import Preview, concerned
-from dnslb.control.requests import (
+from dnslb.control import serializers
+from dnslb.control.command_preview import Preview, concerned
+from dnslb.control.history.backfill import read_earlier, with_earlier
+from dnslb.control.history.queries import PastAnswers, Told
+from dnslb.control.request_parsing import (
     Denied,
     Permission,
     to_cluster_command,
@@ -40,7 +39,7 @@ from dnslb.control.requests import (
     to_flag,
     to_orders,
 )
-from dnslb.control.views import (
+from dnslb.control.serializers import (
     InstanceInfo,
     OwnAgent,
     RoundTrip,
@@ -51,15 +50,16 @@ from dnslb.control.views import (
     unanswered,
     unmeasured,
 )
+from dnslb.control.served_records import answers_message
 from dnslb.control.watch import Elsewhere, LeaderChanges, Watchers, as_led
 from dnslb.control.why import parse_at, why_message, why_message_at
 from dnslb.errors import CommandRefused, DnslbError, InvalidValue, NoLeader, NotKept, NotLeader
 from dnslb.model.cluster import Backup
 from dnslb.model.names import plain_name, to_shown_name
-from dnslb.model.operator import CommandReply
+from dnslb.model.operator_commands import CommandReply
 from dnslb.model.status import LoadBalancerView, LogEntry
 from dnslb.net.clock import Clock
-from dnslb.net.http_messages import EVENTS, HttpError, Request, Response, Routes
+from dnslb.net.http.messages import EVENTS, HttpError, Request, Response, Routes
 from dnslb.net.listeners import Peer
 from dnslb.ports import Cluster, Operations
 
@@ -152,11 +152,11 @@ class Handlers:
     async def status(self, request: Request) -> Response:
         led = await self._led.newest()
         status, cluster = self._operations.status.value, self._cluster.view()
-        message = views.status_message(self._info, status, cluster, self._clock.now())
+        message = serializers.status_message(self._info, status, cluster, self._clock.now())
         return self._json(message if led is None else as_led(message, led, self._led.answers))
 
     async def members(self, request: Request) -> Response:
-        return self._json(views.member_messages(self._cluster.view()))
+        return self._json(serializers.member_messages(self._cluster.view()))
 
     async def endpoints(self, request: Request) -> Response:
         parameters = request.parameters
@@ -180,14 +180,14 @@ class Handlers:
         everything = to_flag(parameters, "all")
         now = self._clock.now()
         own = (
-            views.change_message(change)
+            serializers.change_message(change)
             for change in self._operations.status.value.changes
-            if everything or views.is_shown(change, now)
+            if everything or serializers.is_shown(change, now)
         )
         return list_pieces(with_earlier(own, self._watchers.earlier))
 
     async def overrides(self, request: Request) -> Response:
-        return self._stream(list_pieces(views.order_messages(self._operations.status.value)))
+        return self._stream(list_pieces(serializers.order_messages(self._operations.status.value)))
 
     async def why(self, request: Request) -> Response:
         if len(request.segments) != 3:
@@ -303,7 +303,7 @@ class Handlers:
         that their numbers may be below 1."""
         for begin in range(0, len(earlier), 200):
             numbered = enumerate(earlier[begin : begin + 200], after + 1 - len(earlier) + begin)
-            lines = [to_json(views.event_message(seq, entry)) for seq, entry in numbered]
+            lines = [to_json(serializers.event_message(seq, entry)) for seq, entry in numbered]
             yield b"\n".join([*lines, b""])
         log = self._operations.log
         if after > log.revision:
@@ -315,7 +315,7 @@ class Handlers:
             start = max(after + 1 - first, 0)
             for begin in range(start, len(entries), 200):
                 numbered = enumerate(entries[begin : begin + 200], first + begin)
-                lines = [to_json(views.event_message(seq, entry)) for seq, entry in numbered]
+                lines = [to_json(serializers.event_message(seq, entry)) for seq, entry in numbered]
                 yield b"\n".join([*lines, b""])
             after = revision
             if last_round:
@@ -336,7 +336,7 @@ class Handlers:
         """What orders would do, for people who are about to give them."""
         now, told = self._clock.now(), []
         led, status = await self._led.newest(), self._operations.status.value
-        changes = led if led is not None else [*map(views.change_message, status.changes)]
+        changes = led if led is not None else [*map(serializers.change_message, status.changes)]
         for orders in to_orders(request.body, now.wall):
             found = []
             try:

@@ -13,12 +13,12 @@ import trio
 
 from dnslb.api.codec import REQUEST_BYTES_MAX
 from dnslb.control.handlers import WATCHERS_MAX, Handlers
-from dnslb.control.requests import TIMEOUT_S_MAX, Permission
-from dnslb.control.views import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
+from dnslb.control.request_parsing import TIMEOUT_S_MAX, Permission
+from dnslb.control.serializers import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
 from dnslb.control.watch import Elsewhere
 from dnslb.net.clock import Clock
-from dnslb.net.http_connection import HttpStats, Limits, OnRefused
-from dnslb.net.http_server import HttpServer
+from dnslb.net.http.server import HttpServer
+from dnslb.net.http.server_connection import HttpStats, Limits, OnRefused
 from dnslb.ports import Cluster, Operations
 
 LIMITS = Limits(

@@ -17,9 +17,9 @@ import trio
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, decode, to_time
 from dnslb.api.version import PREFIX
-from dnslb.control import views
-from dnslb.control.earlier import Rows, applied_since, with_earlier
-from dnslb.control.views import InstanceInfo, Votes, status_message
+from dnslb.control import serializers
+from dnslb.control.history.backfill import Rows, applied_since, with_earlier
+from dnslb.control.serializers import InstanceInfo, Votes, status_message
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterView, MemberView
 from dnslb.model.instant import Now
@@ -90,21 +90,21 @@ class EndpointIndex:
 def snapshot_pieces(seq: int, sight: Moment) -> Iterator[bytes]:
     """One event ``snapshot``, in pieces. It replaces all that the reader knows."""
     first = max(len(sight.log) - EVENTS_FIRST, 0)
-    head = views.to_json(
+    head = serializers.to_json(
         {
             "seq": seq,
             "at": to_time(sight.now.wall),
             "row": messages.WATCH_ROW,
             "status": _status(sight),
             "agents": _agents(sight),
-            "members": views.member_messages(sight.cluster),
+            "members": serializers.member_messages(sight.cluster),
             "changes": _changes(sight),
-            "orders": views.order_messages(sight.status),
+            "orders": serializers.order_messages(sight.status),
             "events": _events(sight, sight.log_seq - len(sight.log) + first),
         }
     )
     yield b"event: snapshot\nid: %d\ndata: " % seq + head[:-1] + b',"lbs":'
-    yield from views.watch_lb_pieces(sight.status, Votes(sight.status, sight.now))
+    yield from serializers.watch_lb_pieces(sight.status, Votes(sight.status, sight.now))
     yield b"}\n\n"
 
 
@@ -128,7 +128,7 @@ class Delta:
 
     def pieces(self, seq: int) -> Iterator[bytes]:
         """One event ``delta``, in pieces. After an empty piece, other tasks can run."""
-        head = views.to_json({"seq": seq, "at": to_time(self.now.wall), **self.parts})
+        head = serializers.to_json({"seq": seq, "at": to_time(self.now.wall), **self.parts})
         yield b"event: delta\nid: %d\ndata: " % seq + head[:-1]
         votes = Votes(self.new, self.now)
         lbs: list[bytes] = []
@@ -139,14 +139,14 @@ class Delta:
 
     def _row_pieces(self, votes: Votes, lbs: list[bytes]) -> Iterator[bytes]:
         """The key ``rows``, if there are any. Rows that belong to ``lbs`` are added there."""
-        per_piece = views.per_piece(self.new)
+        per_piece = serializers.per_piece(self.new)
         piece: list[bytes] = []
         lead, looked = b',"rows":{', 0
         for view in self._touched():
             indexes = self._rows_of(view, votes, lbs)
             for place, index in enumerate(indexes):
-                opening = b"," if place else lead + views.to_json(view.name) + b":{"
-                row = views.to_json(views.watch_row(view.endpoints[index], votes))
+                opening = b"," if place else lead + serializers.to_json(view.name) + b":{"
+                row = serializers.to_json(serializers.watch_row(view.endpoints[index], votes))
                 piece.append(opening + b'"%d":' % index + row)
                 if len(piece) >= per_piece:
                     yield b"".join(piece)
@@ -172,14 +172,14 @@ class Delta:
         known = self.old.loadbalancers.get(view.name)
         if known is view:
             return sorted(voted)
-        name = views.to_json(view.name) + b":"
+        name = serializers.to_json(view.name) + b":"
         changed = None if known is None else _changed_rows(known.endpoints, view.endpoints)
         if known is None or changed is None:
-            rows = [views.watch_row(endpoint, votes) for endpoint in view.endpoints]
-            lbs.append(name + views.to_json({**views.watch_head(view), "rows": rows}))
+            rows = [serializers.watch_row(endpoint, votes) for endpoint in view.endpoints]
+            lbs.append(name + serializers.to_json({**serializers.watch_head(view), "rows": rows}))
             return []
         if _HEAD(known) != _HEAD(view):
-            lbs.append(name + views.to_json(views.watch_head(view)))
+            lbs.append(name + serializers.to_json(serializers.watch_head(view)))
         return sorted(voted.union(changed)) if voted else changed
 
 
@@ -199,13 +199,13 @@ def delta_between(
     if old.status.agents is not new.status.agents and old.status.agents != new.status.agents:
         parts["agents"] = _agents(new)
     if _members(old, ages=ages) != _members(new, ages=ages):
-        parts["members"] = views.member_messages(new.cluster)
+        parts["members"] = serializers.member_messages(new.cluster)
     ours = old.led is None and new.led is None
     others = old.status.changes != new.status.changes if ours else old.led is not new.led
     if others or old.earlier is not new.earlier:
         parts["changes"] = _changes(new)
     if old.status.operator != new.status.operator:
-        parts["orders"] = views.order_messages(new.status)
+        parts["orders"] = serializers.order_messages(new.status)
     if events := _events(new, old.log_seq):
         parts["events"] = events
     if old.status is new.status:
@@ -281,12 +281,12 @@ def _lasting(message: messages.Status) -> dict[str, object]:
 def _changes(sight: Moment) -> list[messages.Change]:
     if sight.led is not None:
         return sight.led
-    own = (views.change_message(change) for change in sight.status.changes)
+    own = (serializers.change_message(change) for change in sight.status.changes)
     return [*with_earlier(own, sight.earlier)]
 
 
 def _agents(sight: Moment) -> list[messages.Agent]:
-    return [views.agent_message(agent, sight.now) for agent in sight.status.agents]
+    return [serializers.agent_message(agent, sight.now) for agent in sight.status.agents]
 
 
 def _events(sight: Moment, after: int) -> list[dict[str, object]]:
@@ -294,7 +294,7 @@ def _events(sight: Moment, after: int) -> list[dict[str, object]]:
     first = sight.log_seq - len(sight.log) + 1
     start = max(after + 1 - first, 0)
     entries = enumerate(sight.log[start:], first + start)
-    return [views.event_message(seq, entry) for seq, entry in entries]
+    return [serializers.event_message(seq, entry) for seq, entry in entries]
 
 
 ASK_EVERY_S, ASK_S_MAX = 1.0, 0.5

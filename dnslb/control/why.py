@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from dnslb.api import messages
 from dnslb.api.codec import Malformed, from_time, to_second_of_day, to_time
-from dnslb.control.answers import answered
-from dnslb.control.views import (
+from dnslb.control.serializers import (
     OwnAgent,
     Votes,
     change_message,
@@ -18,6 +17,7 @@ from dnslb.control.views import (
     is_shown,
     pause_message,
 )
+from dnslb.control.served_records import answered
 from dnslb.errors import NotKept
 from dnslb.model.instant import Now
 from dnslb.model.names import at_provider

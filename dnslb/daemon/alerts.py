@@ -10,8 +10,8 @@ import math
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 
+from dnslb.decide.alerts.root_causes import with_causes
 from dnslb.decide.events import Event, LoopStalled, PublicationChecked, WriteEnded
-from dnslb.decide.people.causes import with_causes
 from dnslb.metrics.families import Counters
 from dnslb.model.records import Receipt
 from dnslb.model.status import OUTAGE, Attention, ChangeView, Severity, Status, urgency

@@ -18,15 +18,15 @@ from dnslb.config.endpoint_sources import SRV
 from dnslb.config.loadbalancers import ENDPOINTS_MAX
 from dnslb.config.target_file import ListedTarget, read_targets
 from dnslb.config.target_labels import TargetWarning
-from dnslb.decide.people.messages import plural
+from dnslb.decide.phrases import plural
 from dnslb.errors import DnslbError, InvalidValue
+from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import Found, Target, places_of
 from dnslb.model.loadbalancer import ADDRESSES_MAX, PRIORITY_MAX
-from dnslb.model.settings import Settings
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
-from dnslb.net.files import FILE_S_MAX, Attempt
-from dnslb.net.lookup import Lookup, Resolver, Service
+from dnslb.net.dns.lookup import Lookup, Resolver, Service
+from dnslb.net.file_access import FILE_S_MAX, Attempt
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts
 

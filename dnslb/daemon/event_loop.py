@@ -18,8 +18,8 @@ from typing import Protocol
 import trio
 
 from dnslb.daemon.logs import EventLog
-from dnslb.daemon.monitor_list import MonitorListWorker
-from dnslb.daemon.zone_worker import WorkerContext, ZoneFinder, ZoneWorker
+from dnslb.daemon.monitor_list_writer import MonitorListWorker
+from dnslb.daemon.publish.zone_worker import WorkerContext, ZoneFinder, ZoneWorker
 from dnslb.decide.events import (
     Action,
     Answer,
@@ -49,14 +49,14 @@ from dnslb.decide.events import (
     ZonesAnswered,
 )
 from dnslb.errors import StoreError, StoreUncertain
+from dnslb.model.auto_checks import Ways
+from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import Found
 from dnslb.model.health import Report
 from dnslb.model.instant import Now
-from dnslb.model.naming import Naming
 from dnslb.model.records import Expected, RRsetKey
-from dnslb.model.settings import Settings
 from dnslb.model.status import Status
-from dnslb.model.visits import Ways
+from dnslb.model.zone_holder import Naming
 from dnslb.net.clock import Clock, mono_s
 from dnslb.ports import Elector, StateStore, Verifier
 

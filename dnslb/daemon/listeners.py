@@ -17,17 +17,17 @@ from dnslb import __version__
 from dnslb.api.codec import to_time
 from dnslb.config.config import Config, RaftConfig
 from dnslb.control.handlers import Handlers
-from dnslb.control.requests import Permission
+from dnslb.control.request_parsing import Permission
+from dnslb.control.serializers import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
 from dnslb.control.server import ControlServer, make_remote_server
-from dnslb.control.views import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
 from dnslb.control.watch import Elsewhere
 from dnslb.metrics.families import BuildInfo, Counters
 from dnslb.metrics.server import LIMITS as METRICS_LIMITS, NotReady, make_handler
 from dnslb.model.lease import Lease
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock, mono_s, wall_s
-from dnslb.net.http_connection import OnRefused, Refusal
-from dnslb.net.http_server import HttpServer
+from dnslb.net.http.server import HttpServer
+from dnslb.net.http.server_connection import OnRefused, Refusal
 from dnslb.net.listeners import (
     ListenError,
     Peer,

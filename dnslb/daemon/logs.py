@@ -21,11 +21,11 @@ from typing import TextIO
 import trio
 
 from dnslb.api.text import JOINERS
-from dnslb.config.values import HIDDEN, Secret
+from dnslb.config.value_parsing import HIDDEN, Secret
 from dnslb.daemon.alert_log import REPLACED_EVENTS
 from dnslb.model.status import LogEntry
-from dnslb.net.files import SecretFile
-from dnslb.net.journal import JournalFormatter, is_journal
+from dnslb.net.file_access import SecretFile
+from dnslb.net.journald import JournalFormatter, is_journal
 
 LINE_LENGTH_MAX = 16_384
 # A shorter one would black out ordinary words; it is still kept out of sentences by its type.

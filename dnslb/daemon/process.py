@@ -22,10 +22,10 @@ import trio
 from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.reload import Reloader, described
-from dnslb.decide.people import messages
+from dnslb.decide import phrases
 from dnslb.errors import DnslbError, LocalError, leaves_of
-from dnslb.net.files import Attempt
-from dnslb.net.limits import raise_descriptor_limit, return_freed_memory
+from dnslb.net.file_access import Attempt
+from dnslb.net.resource_limits import raise_descriptor_limit, return_freed_memory
 from dnslb.net.sdnotify import Notifier
 
 log = logging.getLogger(__name__)
@@ -100,7 +100,7 @@ async def _tell_ready(instance: Instance, notifier: Notifier) -> None:
     gc.collect()
     gc.freeze()
     config = instance.config
-    lbs = messages.plural(len(config.loadbalancers), "load balancer")
+    lbs = phrases.plural(len(config.loadbalancers), "load balancer")
     lbs += f", provider {config.provider_text or 'none'}"
     log.info(
         "ready: %s, control socket %s, metrics port %d",

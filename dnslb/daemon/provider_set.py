@@ -10,10 +10,10 @@ from dataclasses import replace
 import trio
 
 from dnslb.config.config import Config
-from dnslb.daemon import registry
-from dnslb.daemon.publication import Publication
-from dnslb.daemon.views import SeparateZones
-from dnslb.model.settings import ProviderSettings
+from dnslb.daemon import factory
+from dnslb.daemon.publish.name_mapping import SeparateZones
+from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.model.decision_settings import ProviderSettings
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence, Verifier
 
@@ -39,12 +39,12 @@ class ProviderSet:
         """Opens those that are new, and returns their names. Raises `DnslbError`, and none of them
         is open then."""
         new = [one for one in config.by_provider if one.provider_name not in self._opened]
-        made = [registry.make_publication(one, self._clock, beside=self._beside) for one in new]
+        made = [factory.make_publication(one, self._clock, beside=self._beside) for one in new]
         for one, publication in zip(new, made, strict=True):
             name = one.provider_name
             self._opened[name], self.publications[name] = one, publication
             self.left[name] = trio.Event()
-            if (verifier := registry.make_verifier(one, publication, self._clock)) is not None:
+            if (verifier := factory.make_verifier(one, publication, self._clock)) is not None:
                 self.verifiers[name] = verifier
         return [one.provider_name for one in new]
 

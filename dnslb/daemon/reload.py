@@ -14,14 +14,14 @@ from pathlib import Path
 import trio
 
 from dnslb.config.config import FLAGS, Config
-from dnslb.config.findings import ConfigProblems
-from dnslb.config.values import Secret
+from dnslb.config.errors import ConfigProblems
+from dnslb.config.value_parsing import Secret
 from dnslb.daemon.alerts import CONFIG_REFUSED
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.logs import set_up_logging
-from dnslb.decide.people import messages
+from dnslb.decide import phrases
 from dnslb.errors import DnslbError
-from dnslb.model.operator import CommandReply
+from dnslb.model.operator_commands import CommandReply
 from dnslb.model.status import Status
 from dnslb.net.sdnotify import Notifier
 
@@ -99,7 +99,7 @@ def sentence(status: Status) -> str:
     lbs = status.loadbalancers.values()
     healthy = sum(lb.state == "healthy" for lb in lbs)
     text = "dry run" if status.dry_run else writes
-    text += f"; {messages.plural(len(lbs), 'load balancer')}, {healthy} healthy"
+    text += f"; {phrases.plural(len(lbs), 'load balancer')}, {healthy} healthy"
     if status.gate is not None:
         text += f"; nothing is written yet: {status.gate}"
     for severity in ("critical", "warning"):
@@ -203,9 +203,9 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
         )
     instance.counters.reloads += 1
     lbs, later = len(config.loadbalancers), len(waiting)
-    message = f"the configuration was reloaded: {messages.plural(lbs, 'load balancer')}"
+    message = f"the configuration was reloaded: {phrases.plural(lbs, 'load balancer')}"
     if later:
-        message += f"; {messages.plural(later, 'setting')} to be in force after a restart"
+        message += f"; {phrases.plural(later, 'setting')} to be in force after a restart"
     instance.note("config-reloaded", message)
     return CommandReply(True, (message, *map(str, config.warnings), *waiting))
 

@@ -14,7 +14,9 @@ from dataclasses import replace
 from itertools import islice
 from typing import TypeVar
 
-from dnslb.decide.endpoint import Balancer
+from dnslb.decide import phrases
+from dnslb.decide.balancer import Balancer
+from dnslb.decide.event_log import Journal
 from dnslb.decide.events import (
     Action,
     Answer,
@@ -45,33 +47,31 @@ from dnslb.decide.events import (
     ZonesAnswered,
     ZonesTouched,
 )
-from dnslb.decide.guard import StartupGate
-from dnslb.decide.people import messages
-from dnslb.decide.people.commands import LiveState, judge
-from dnslb.decide.people.event_log import Journal
-from dnslb.decide.people.views import Resigned, StatusBuilder
-from dnslb.decide.state.elsewhere import changes_between
-from dnslb.decide.state.found import FoundEndpoints
-from dnslb.decide.state.learning import Learning
-from dnslb.decide.state.places import Relocation
-from dnslb.decide.state.rejections import lapsed_rejections
+from dnslb.decide.peer_changes import changes_between
+from dnslb.decide.rejections import lapsed_rejections
+from dnslb.decide.state.check_detection import Learning
+from dnslb.decide.state.discovered import FoundEndpoints
+from dnslb.decide.state.operator_commands import LiveState, judge
+from dnslb.decide.state.relocation import Relocation
 from dnslb.decide.state.store import CommandResult, Store
+from dnslb.decide.status_builder import Resigned, StatusBuilder
 from dnslb.decide.votes import Agents, VoteCount
-from dnslb.decide.write import StepContext, Writer
+from dnslb.decide.withdrawal_guard import StartupGate
+from dnslb.decide.write_dispatch import StepContext, Writer
+from dnslb.decide.zones.registry import Zones
 from dnslb.decide.zones.schedule import Backlog, Schedule
-from dnslb.decide.zones.search import Zones
 from dnslb.errors import CommandRefused
-from dnslb.model.checkpoint import Checkpoint
+from dnslb.model.auto_checks import Ways
+from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import Found
 from dnslb.model.health import LONG_STALL_S, STALL_S
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import Endpoint
-from dnslb.model.operator import ANY_SCOPE
+from dnslb.model.operator_commands import ANY_SCOPE
 from dnslb.model.records import Failure
-from dnslb.model.settings import Settings
 from dnslb.model.status import ChangeView, Status
-from dnslb.model.visits import Ways
+from dnslb.model.stored_state import Checkpoint
 
 _TURNS_LOGGED_MAX = 20
 """In one pass: a server that a thousand names share is as many endpoints."""
@@ -262,7 +262,7 @@ class Controller:
         for change in changes[:_CHANGES_LOGGED_MAX]:
             self._journal.log("elsewhere", f"{change.key}: {change.reason}", now)
         if (more := len(changes) - _CHANGES_LOGGED_MAX) > 0:
-            text = f"{messages.plural(more, 'more change')} by another instance"
+            text = f"{phrases.plural(more, 'more change')} by another instance"
             self._journal.log("elsewhere", text, now)
 
     def _look_at_clock(self, now: Now) -> None:
@@ -349,7 +349,7 @@ class Controller:
         zones, self._marked = self._marked, []
         if zones and self._lease is not None:
             epoch, term = self._lease.token.epoch, self._lease.token.term
-            what = f"zone {zones[0]}" if len(zones) == 1 else f"zones {messages.listed(zones)}"
+            what = f"zone {zones[0]}" if len(zones) == 1 else f"zones {phrases.listed(zones)}"
             self._journal.log(
                 "fence", f"{what}: the marker is ours (epoch {epoch}, term {term})", now
             )
@@ -694,7 +694,7 @@ class Controller:
         for name, endpoint, sentence in turned[:_TURNS_LOGGED_MAX]:
             self._journal.log("verdict", f"{endpoint.spoken}: {sentence}", now, lb=name)
         if (more := len(turned) - _TURNS_LOGGED_MAX) > 0:
-            self._journal.log("verdict", f"{messages.plural(more, 'more endpoint')} turned", now)
+            self._journal.log("verdict", f"{phrases.plural(more, 'more endpoint')} turned", now)
         if has_other_living:
             self._journal.count("living_changes")
         return names

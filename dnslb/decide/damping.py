@@ -6,13 +6,13 @@ import math
 from dataclasses import dataclass
 from typing import Literal
 
-from dnslb.model.checkpoint import Flaps
 from dnslb.model.health import VerdictState
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import (
     UP_AFTER_S,
     Policy,
 )
+from dnslb.model.stored_state import Flaps
 
 UP_AFTER_S_MAX = 300.0
 FLAP_WINDOW_S = 600.0

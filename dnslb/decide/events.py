@@ -9,12 +9,13 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from dnslb.model.checkpoint import StateChange, StoredState
+from dnslb.model.auto_checks import Ways
+from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import Found
 from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import MonitorList
-from dnslb.model.operator import Command
+from dnslb.model.operator_commands import Command
 from dnslb.model.records import (
     Expected,
     Failure,
@@ -24,9 +25,8 @@ from dnslb.model.records import (
     Sighting,
     WriteOutcome,
 )
-from dnslb.model.settings import Settings
 from dnslb.model.status import LogEntry, Status
-from dnslb.model.visits import Ways
+from dnslb.model.stored_state import StateChange, StoredState
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from dnslb.model.commands import WARNS
+from dnslb.model.exec_check import WARNS
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor
 

@@ -17,21 +17,22 @@ from collections.abc import (
 )
 from dataclasses import dataclass, field, replace
 
-from dnslb.decide.compare import Difference, as_found, differences, is_as_left, to_change
-from dnslb.decide.endpoint import Balancer, pause_on
-from dnslb.decide.guard import Episode, Withdrawal, held_id, is_approved, return_id
-from dnslb.decide.people import attention, messages, questions
-from dnslb.decide.people.questions import Question, QuestionKind
-from dnslb.decide.rewrites import RewriteWatch, can_wait
+from dnslb.decide import approvals as questions, phrases
+from dnslb.decide.alerts import wording
+from dnslb.decide.approvals import Question, QuestionKind
+from dnslb.decide.balancer import Balancer, pause_on
+from dnslb.decide.record_diff import Difference, as_found, differences, is_as_left, to_change
+from dnslb.decide.rewrite_backoff import RewriteWatch, can_wait
 from dnslb.decide.sites import SiteLosses
-from dnslb.decide.state.precedent import ActiveConfiguration
+from dnslb.decide.state.active_config import ActiveConfiguration
 from dnslb.decide.state.store import Decisions
+from dnslb.decide.withdrawal_guard import Episode, Withdrawal, held_id, is_approved, return_id
 from dnslb.decide.zones.zone import Zone
+from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import rtype_of
-from dnslb.model.operator import OperatorState, Pause
+from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import Change, RRset, RRsetKey
-from dnslb.model.settings import Settings
 from dnslb.model.status import Attention
 
 _NO_VERDICT = ("unknown", "frozen")
@@ -187,7 +188,7 @@ class Planner:
         if balancer.frozen is not None or not balancer.decided:
             return []
         if target := zone.cnames.get(name):
-            out.troubles.append(attention.cname(name, target))
+            out.troubles.append(wording.cname(name, target))
             out.open.add(name)
             return []
         decisions = inputs.decisions
@@ -243,7 +244,7 @@ class Planner:
             return True
         self.rewrites.note_drift(d.key, d.existing, now.mono)
         if settings.drift == "report":
-            out.troubles.append(attention.drift(d.key, d.before, d.wanted))
+            out.troubles.append(wording.drift(d.key, d.before, d.wanted))
             return False
         if settings.drift == "hold":
             return self._ask(zone, d, "drift", inputs, out)
@@ -267,7 +268,7 @@ class Planner:
             key = RRsetKey(name, rtype)
             if (until_mono := self.rewrites.contested_until(key, inputs.now.mono)) is not None:
                 pause = inputs.pause_on(zone.name, name)
-                out.troubles.append(attention.rival(key, pause, dry_run=settings.dry_run))
+                out.troubles.append(wording.rival(key, pause, dry_run=settings.dry_run))
                 out.open.add(name)
                 out.due_mono = min(out.due_mono, until_mono)
 
@@ -419,13 +420,13 @@ class Planner:
                     out.waiting.append((later, inputs.no_withdrawals))
             if change is None:
                 if not (d.wanted or stays or others_live):
-                    out.troubles.append(attention.would_empty(d.key))
+                    out.troubles.append(wording.would_empty(d.key))
                 continue
             if change.before is None and inputs.decisions.was_proxied(d.key.name):
                 change = replace(change, proxied=True)
             pause = inputs.pause_on(zone.name, d.balancer.lb.name)
             if pause is not None:
-                out.waiting.append((change, messages.paused(pause)))
+                out.waiting.append((change, phrases.paused(pause)))
             else:
                 out.changes.append(change)
 
@@ -438,14 +439,14 @@ class Planner:
                 existing = zone.rrsets.get(key)
                 if existing is None or not is_as_left(existing, inputs.decisions.owned.get(key)):
                     continue
-                text = messages.RAISES_SERIAL
+                text = phrases.RAISES_SERIAL
                 change = Change(key, existing, existing, text, "drift", renews=True)
                 out.open.add(key.name)
                 pause = inputs.pause_on(zone.name, key.name)
                 if pause is None:
                     out.changes.append(change)
                 else:
-                    out.waiting.append((change, messages.paused(pause)))
+                    out.waiting.append((change, phrases.paused(pause)))
                 return
 
     def _delete_released(self, zone: Zone, inputs: PlanningInputs, out: ZonePlan) -> None:
@@ -465,14 +466,14 @@ class Planner:
                 if existing is None:
                     decisions.remember(key, None)
                 elif not is_as_left(existing, mine):
-                    out.troubles.append(attention.not_deleted(key, existing))
+                    out.troubles.append(wording.not_deleted(key, existing))
                 else:
                     text = f"released and deleted by {approval.by}"
                     change = Change(key, existing, None, text, "release", text)
                     if pause is None:
                         out.changes.append(change)
                     else:
-                        out.waiting.append((change, messages.paused(pause)))
+                        out.waiting.append((change, phrases.paused(pause)))
 
 
 def _with_failed_site(

@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 
 from dnslb.decide.desired import Candidate
-from dnslb.model.checkpoint import Member
+from dnslb.model.decision_settings import Settings
 from dnslb.model.loadbalancer import share_of
-from dnslb.model.settings import Settings
 from dnslb.model.status import SiteCounts
+from dnslb.model.stored_state import Member
 
 
 def counts_of(

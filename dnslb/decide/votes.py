@@ -15,10 +15,10 @@ from operator import or_
 from typing import NamedTuple
 
 from dnslb.decide.first_failures import FirstFailures, first_failure
+from dnslb.model.decision_settings import Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, Report, Verdict
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor, MonitorList
-from dnslb.model.settings import Settings
 from dnslb.model.status import AgentView
 
 SKEW_S_MAX = 10.0

@@ -15,7 +15,12 @@ from itertools import starmap
 import msgspec
 
 from dnslb.errors import StoreError
-from dnslb.model.checkpoint import (
+from dnslb.model.auto_checks import Known, Way
+from dnslb.model.discovery import Target
+from dnslb.model.incident import Incident
+from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
+from dnslb.model.records import RRsetKey
+from dnslb.model.stored_state import (
     Checkpoint,
     Flaps,
     GuardMemory,
@@ -28,11 +33,6 @@ from dnslb.model.checkpoint import (
     StoredState,
     Window,
 )
-from dnslb.model.discovery import Target
-from dnslb.model.incident import Incident
-from dnslb.model.operator import Approval, OperatorState, Override, Pause
-from dnslb.model.records import RRsetKey
-from dnslb.model.visits import Known, Way
 
 FORMAT = 2
 """The newest. What needs none of `_Additions` is written in format 1, which older releases read."""

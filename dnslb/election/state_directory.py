@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 from dnslb.errors import LocalError
-from dnslb.net.files import check_makeable, in_time, sync_directory
+from dnslb.net.file_access import check_makeable, in_time, sync_directory
 
 LOCK_NAME = "lock"
 REPLACED_SUFFIX = ".replaced"

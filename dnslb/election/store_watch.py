@@ -21,8 +21,8 @@ from typing import Protocol
 
 import trio
 
+from dnslb.election.interfaces import Note
 from dnslb.election.state_directory import StateDirectory
-from dnslb.election.surroundings import Note
 from dnslb.errors import CommandRefused, LocalError
 from dnslb.model.lease import Lease
 from dnslb.ports import Alerts, Elector, PublishLease

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dnslb.journal.lines import AnyLine, Damage, Shown, Step, Unlisted
-from dnslb.journal.reading import JournalFile, records
+from dnslb.journal.line_format import AnyLine, Damage, Shown, Step, Unlisted
+from dnslb.journal.reader import JournalFile, records
 from dnslb.model.availability import Timelines, Turn
 from dnslb.model.health import VerdictState
 from dnslb.model.status import LoadBalancerState

@@ -10,9 +10,9 @@ from typing import NamedTuple
 import msgspec
 
 from dnslb.decide.events import LeaseChanged
-from dnslb.decide.zones.quarantine import REFUSED_S_MAX
-from dnslb.journal.lines import AnyLine, Began, Changed, Step, Together, Told
-from dnslb.journal.reading import JournalFile, records
+from dnslb.decide.zones.failure_backoff import REFUSED_S_MAX
+from dnslb.journal.line_format import AnyLine, Began, Changed, Step, Together, Told
+from dnslb.journal.reader import JournalFile, records
 from dnslb.model.records import Failure, Plan, RRsetKey
 
 log = logging.getLogger(__name__)

@@ -17,8 +17,8 @@ from collections import deque
 from collections.abc import Iterator
 from pathlib import Path
 
-from dnslb.journal.lines import Damaged
-from dnslb.net.files import sync_directory
+from dnslb.journal.line_format import Damaged
+from dnslb.net.file_access import sync_directory
 
 DIRECTORY = "journal"
 _NAME = re.compile(r"(\d{8})\.jsonl(\.gz)?")

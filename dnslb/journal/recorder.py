@@ -19,9 +19,9 @@ import trio
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import Action, Event
 from dnslb.journal.files import JournalFiles
-from dnslb.journal.lines import FORMAT, Began, Line, to_bytes
-from dnslb.journal.outputs import logged
-from dnslb.journal.past import Past
+from dnslb.journal.line_format import FORMAT, Began, Line, to_bytes
+from dnslb.journal.output_codec import logged
+from dnslb.journal.queries import Past
 from dnslb.journal.transcript import Transcript
 from dnslb.model.instant import Now
 from dnslb.model.status import LogEntry, Status

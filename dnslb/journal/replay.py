@@ -13,8 +13,8 @@ from typing import NamedTuple
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import Action, Apply
 from dnslb.journal.files import number_of
-from dnslb.journal.inputs import EventReader
-from dnslb.journal.lines import (
+from dnslb.journal.input_codec import EventReader
+from dnslb.journal.line_format import (
     AnyLine,
     Based,
     Damage,
@@ -24,8 +24,8 @@ from dnslb.journal.lines import (
     Unreadable,
     to_bytes,
 )
-from dnslb.journal.outputs import OutputWriter
-from dnslb.journal.reading import JournalFile, all_files, records
+from dnslb.journal.output_codec import OutputWriter
+from dnslb.journal.reader import JournalFile, all_files, records
 from dnslb.model.records import Plan
 
 _PLANS_KEPT = 10_000

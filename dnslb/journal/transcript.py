@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from dnslb.decide.events import Action, Event, PublishStatus
-from dnslb.journal.inputs import EventWriter
-from dnslb.journal.lines import Based, Line
-from dnslb.journal.outputs import OutputWriter
+from dnslb.journal.input_codec import EventWriter
+from dnslb.journal.line_format import Based, Line
+from dnslb.journal.output_codec import OutputWriter
 from dnslb.model.instant import Now
 from dnslb.model.status import Status
 

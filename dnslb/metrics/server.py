@@ -17,8 +17,8 @@ from dnslb.model.cluster import ClusterView
 from dnslb.model.lease import Lease
 from dnslb.model.status import Status
 from dnslb.net.clock import Clock
-from dnslb.net.http_connection import Limits
-from dnslb.net.http_messages import Handler, Request, Response, Routes
+from dnslb.net.http.messages import Handler, Request, Response, Routes
+from dnslb.net.http.server_connection import Limits
 from dnslb.ports import Watched
 
 LIMITS = Limits(

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from dnslb.model.commands import EXEC
+from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import (
     ADDRESSES_MAX,
     ANY_ADDRESS,

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from dnslb.model.config_warnings import Pitfall
 from dnslb.model.loadbalancer import Policy
-from dnslb.model.pitfalls import Pitfall
 
 LONG_TTL = "long-ttl"
 """The kind of the alert."""

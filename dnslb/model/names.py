@@ -4,7 +4,8 @@ Names with escapes are refused, since no load balancer needs one.
 
 A zone can be kept by several providers, for instance in two views. Then zones and names are called
 ``www.example.org@outside``, after the provider, so that each is decided, stored and shown for
-itself (`dnslb.model.naming`). Providers see plain names only (`dnslb.daemon.views`).
+itself (`dnslb.model.zone_holder`). Providers see plain names only
+(`dnslb.daemon.publish.name_mapping`).
 """
 
 from __future__ import annotations

@@ -18,7 +18,7 @@ from dnslb.model.instant import Now
 from dnslb.model.lease import Lease
 from dnslb.model.loadbalancer import Endpoint, MonitorList
 from dnslb.model.names import plain_name, ways_to_say
-from dnslb.model.operator import OperatorState, Override, Pause, scopes_over
+from dnslb.model.operator_commands import OperatorState, Override, Pause, scopes_over
 from dnslb.model.readiness import Blocker
 from dnslb.model.recent_votes import RecentVotes
 from dnslb.model.records import Cause, Lag, RRsetKey

@@ -14,7 +14,7 @@ from typing import Protocol
 import trio
 
 from dnslb.net.clock import mono_s
-from dnslb.net.http_connection import OnRefused, Refusal
+from dnslb.net.http.server_connection import OnRefused, Refusal
 from dnslb.net.listeners import ConnectionSlots, Peer, read_peer
 from dnslb.net.tls import accept_tls, handshake_sentence
 

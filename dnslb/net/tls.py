@@ -20,7 +20,7 @@ import trio
 
 from dnslb.errors import ConfigError
 from dnslb.net.clock import boot_s
-from dnslb.net.files import FILE_S_MAX, Attempt, in_time
+from dnslb.net.file_access import FILE_S_MAX, Attempt, in_time
 from dnslb.net.pem import find_damage
 
 log = logging.getLogger(__name__)

@@ -15,10 +15,10 @@ import trio
 
 from dnslb.errors import ProviderError
 from dnslb.model.records import Expected, ServerSerial
-from dnslb.net.dns_wire import CHAOS
-from dnslb.net.lookup import LookupFailed
+from dnslb.net.dns.lookup import LookupFailed
+from dnslb.net.dns.wire import CHAOS
 from dnslb.net.own_address import is_own
-from dnslb.verify.exchange import (
+from dnslb.verify.dns_query import (
     Exchange,
     Question,
     Records,
@@ -227,7 +227,7 @@ def _is_address(host: str) -> bool:
 async def resolve_name_servers(zone: str) -> tuple[str, ...]:
     """The hosts of the NS RRset, by the system's resolver; none when there is no such zone."""
     # Its import takes a twentieth of the time of all, and it is rarely needed.
-    from dnslb.net.resolver import SystemResolver  # noqa: PLC0415
+    from dnslb.net.dns.resolver import SystemResolver  # noqa: PLC0415
 
     try:
         with trio.fail_after(LOOKUP_S_MAX):

@@ -22,13 +22,13 @@ from dnslbctl.console.forms import active_overrides, approvals, bulk, membership
 from dnslbctl.console.forms.base import Form, Judgement
 from dnslbctl.console.forms.preview import UNKNOWN, choices, key_of
 from dnslbctl.console.multiselect import MARKED_MAX
-from dnslbctl.console.remedy import Remedies
+from dnslbctl.console.recovery_advice import Remedies
 from dnslbctl.console.rows import REPAIR
 from dnslbctl.console.screens.form import FormScreen, Propose
 from dnslbctl.console.screens.page import Fetch, Page
-from dnslbctl.console.screens.repair import Repair
+from dnslbctl.console.screens.recovery_commands import Repair
 from dnslbctl.output import Terminal, plain
-from dnslbctl.pages.orders import orders_page
+from dnslbctl.pages.overrides import orders_page
 from dnslbctl.pages.why import why_page
 
 if TYPE_CHECKING:

@@ -29,13 +29,13 @@ from textual.widgets import Input
 from textual.worker import WorkerFailed
 
 from dnslbctl.client import Broken, Failed, query
-from dnslbctl.console import background, details, lists, saving
+from dnslbctl.console import background, details, row_selection, screen_export
 from dnslbctl.console.actions import READ_ONLY
-from dnslbctl.console.board import PAINT_S, Board
 from dnslbctl.console.diff_writer import ThriftyDriver
 from dnslbctl.console.help import help_text
+from dnslbctl.console.pane_layout import PAINT_S, Board
 from dnslbctl.console.screens.page import Page
-from dnslbctl.console.screens.repair import Repair
+from dnslbctl.console.screens.recovery_commands import Repair
 from dnslbctl.console.widgets.rowlist import Moved, Picked, RowList, Sorted
 from dnslbctl.output import plain
 from dnslbctl.viewmodel import Key
@@ -81,7 +81,7 @@ class Console(Board):
 
     ENABLE_COMMAND_PALETTE = True
     BINDINGS: ClassVar[list[BindingType]] = [
-        *(_key(str(i), f"'pane', '{pane}'") for i, pane in enumerate(lists.PANES, 1)),
+        *(_key(str(i), f"'pane', '{pane}'") for i, pane in enumerate(row_selection.PANES, 1)),
         *(_key(key, f"'{action}'") for key, action in _KEYS.items()),
         _key("left", "'fold', True"),
         _key("right", "'fold', False"),
@@ -186,8 +186,8 @@ class Console(Board):
         self._base.set_focus(self._panes[name].rows)
 
     def action_next_pane(self, by: int) -> None:
-        place = lists.PANES.index(self.active) + by
-        self.action_pane(lists.PANES[place % len(lists.PANES)])
+        place = row_selection.PANES.index(self.active) + by
+        self.action_pane(row_selection.PANES[place % len(row_selection.PANES)])
 
     @on(DescendantFocus)
     def _follow_focus(self) -> None:
@@ -239,7 +239,7 @@ class Console(Board):
 
     def action_sort(self) -> None:
         """The next way to sort this pane."""
-        if sorts := [*lists.SORTS.get(self.active, ())]:
+        if sorts := [*row_selection.SORTS.get(self.active, ())]:
             at = sorts.index(self._sorts[self.active])
             self._sorts[self.active] = sorts[(at + 1) % len(sorts)]
             self._list_anew(self.active)
@@ -247,7 +247,7 @@ class Console(Board):
     @on(Sorted)
     def _sort_by(self, event: Sorted) -> None:
         pane = str(event.rows.id)
-        for sort, column in lists.SORTS.get(pane, {}).items():
+        for sort, column in row_selection.SORTS.get(pane, {}).items():
             if column == event.column:
                 self._sorts[pane] = sort
                 self._list_anew(pane)
@@ -280,7 +280,7 @@ class Console(Board):
             return
         now_s = self.picture.now_s(self._clock() - self._heard_at)
         try:
-            path = saving.save(saving.text_of(self.screen), now_s)
+            path = screen_export.save(screen_export.text_of(self.screen), now_s)
         except OSError as error:
             self._say(f"not saved in {os.getcwd()}: {error.strerror}")
         else:
@@ -456,7 +456,7 @@ class Console(Board):
 
     def get_system_commands(self, screen: Screen[object]) -> Iterable[SystemCommand]:
         yield from super().get_system_commands(screen)
-        for pane in lists.PANES:
+        for pane in row_selection.PANES:
             title = f"Show {pane.capitalize()}"
             yield SystemCommand(title, "", lambda pane=pane: self.action_pane(pane))
         yield SystemCommand("Save the screen as text", "", self.action_save)

@@ -13,7 +13,7 @@ from dnslb.api import messages
 from dnslbctl.console.forms.base import verb_line
 from dnslbctl.console.rows import CHANGES, REPAIR, Rows
 from dnslbctl.output import Line, count, plain
-from dnslbctl.pages.attention import OUTAGE, attention_lines
+from dnslbctl.pages.alerts import OUTAGE, attention_lines
 from dnslbctl.pages.changes import change_lines
 from dnslbctl.pages.endpoints import endpoint_lines
 from dnslbctl.pages.events import event_lines

@@ -10,12 +10,12 @@ from typing import Any
 
 from dnslb.api import messages
 from dnslb.api.codec import from_time
-from dnslbctl import sparkline, words
+from dnslbctl import display_terms as words, sparkline
+from dnslbctl.display_terms import FORCED, SEVERITIES, STATES, Sight
 from dnslbctl.output import Span, Terminal, brief, plain
 from dnslbctl.pages.changes import difference
 from dnslbctl.pages.endpoints import is_odd, strip
 from dnslbctl.viewmodel import Balancer, Key, Picture, Row
-from dnslbctl.words import FORCED, SEVERITIES, STATES, Sight
 
 BEHIND_ENTRIES = 100
 """So many entries behind, and more, a member is catching up."""

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
+from dnslbctl.display_terms import CHANGES, Sight
 from dnslbctl.output import (
     Line,
     Terminal,
@@ -19,7 +20,6 @@ from dnslbctl.output import (
     since,
     table,
 )
-from dnslbctl.words import CHANGES, Sight
 
 if TYPE_CHECKING:
     from dnslb.api import messages

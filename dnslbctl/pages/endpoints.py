@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
+from dnslbctl.display_terms import FORCED, STATES, Sight, said_of
 from dnslbctl.output import Cell, Line, Span, Terminal, duration, milliseconds, plain, since, table
-from dnslbctl.words import FORCED, STATES, Sight, said_of
 
 if TYPE_CHECKING:
     from dnslb.api import messages

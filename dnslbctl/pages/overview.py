@@ -9,20 +9,20 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
+from dnslbctl.display_terms import FORCED, STATES
 from dnslbctl.failovers import still_cached
 from dnslbctl.output import addresses, brief, count, plain
 from dnslbctl.pages.changes import follows, last_write
 from dnslbctl.pages.members import cluster_line
 from dnslbctl.pages.status import addresses_in_dns, dead_in_dns
-from dnslbctl.words import FORCED, STATES
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dnslb.api import messages
+    from dnslbctl.display_terms import Sight
     from dnslbctl.output import Line
     from dnslbctl.viewmodel import Picture
-    from dnslbctl.words import Sight
 
 SHOWN_MAX = 3
 DEAD_S_MIN = 3.0

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.about import not_serving
 from dnslb.api.codec import from_time
+from dnslbctl.display_terms import FORCED, STATES, at_provider
 from dnslbctl.failovers import failover_times_s, still_cached
 from dnslbctl.output import (
     Cell,
@@ -21,10 +22,9 @@ from dnslbctl.output import (
     text_of,
     until,
 )
-from dnslbctl.pages.attention import OUTAGE, attention_page, incidents
+from dnslbctl.pages.alerts import OUTAGE, attention_page, incidents
 from dnslbctl.pages.changes import follows, last_write
 from dnslbctl.pages.members import borne
-from dnslbctl.words import FORCED, STATES, at_provider
 
 if TYPE_CHECKING:
     from dnslb.api import messages

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from dnslbctl import sparkline
+from dnslbctl.display_terms import FORCED, STATES, Sight, at_provider
 from dnslbctl.output import (
     Cell,
     Line,
@@ -22,7 +23,6 @@ from dnslbctl.output import (
 from dnslbctl.pages.changes import SHOWN_MAX, changes_page
 from dnslbctl.pages.endpoints import named, trip_of, votes_of
 from dnslbctl.selection import WELL, ordered, urgency
-from dnslbctl.words import FORCED, STATES, Sight, at_provider
 
 if TYPE_CHECKING:
     from dnslb.api import messages

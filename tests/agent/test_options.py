@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.agent.options import Options, read_options
-from dnslb.config.findings import Findings
+from dnslb.config.errors import Findings
 
 FILES = ["-ca", "ca.crt", "-crt", "client.crt", "-key", "client.key"]
 UPSTREAM = ["-upstream", "https://192.0.2.1:8443"]
@@ -93,7 +93,7 @@ def test_an_unset_variable_of_a_script_is_no_value() -> None:
 
 
 def test_a_mistake_leaves_the_rest_readable() -> None:
-    """What each one is told stands in tests/daemon/approved/agent.txt."""
+    """What each one is told stands in tests/cli/approved/agent.txt."""
     findings = Findings()
     options = read_options(["-interval", "x", "-colour=red", "-key", "k"], "host-1", findings)
     assert len(findings.problems) == 5

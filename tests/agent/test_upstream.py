@@ -11,8 +11,8 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.agent.upstream import ANSWER_BYTES_MAX, Answer, Upstream, UpstreamError
-from dnslb.net.http_messages import Request, Response
-from dnslb.net.http_server import HttpServer
+from dnslb.net.http.messages import Request, Response
+from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import ReloadingContext, TlsListener, client_context, server_context
 from dnslb.sources.receiver.codec import MONITORS_TYPE

@@ -35,10 +35,10 @@ from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import MonitorList
 from dnslb.model.records import Change, Plan, RRset
 from dnslb.net.clock import Clock
-from dnslb.net.dns_wire import query
+from dnslb.net.dns.wire import query
 from dnslb.ports import Deliver, Watched
-from dnslb.providers.bind.messages import Update, address_rdata
 from dnslb.providers.bind.provider import BATCH_MAX, Rfc2136Provider
+from dnslb.providers.bind.update_messages import Update, address_rdata
 from tests.providers.rfc2136_stage import TOKEN, WWW, ZONE, a, provider_on
 from tests.system.named import HOST, KEY, Named, NamedZone, dns_key, key_statement
 

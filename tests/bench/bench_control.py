@@ -14,7 +14,13 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from dnslb.control.views import Votes, endpoint_message, endpoint_pieces, status_message, to_json
+from dnslb.control.serializers import (
+    Votes,
+    endpoint_message,
+    endpoint_pieces,
+    status_message,
+    to_json,
+)
 from dnslb.control.watch import EndpointIndex, Moment, delta_between, snapshot_pieces
 from dnslb.metrics.families import BuildInfo, Counters, families
 from tests.decide.world import World, balancer, settings

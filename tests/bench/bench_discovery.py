@@ -31,12 +31,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 from dnslb.cli import main as command_line
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.discovery import Discovery
+from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import Found
 from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
-from dnslb.model.settings import Settings
 from dnslb.net.clock import Clock
-from dnslb.net.resolv_conf import ResolvConf
-from dnslb.net.resolver import SystemResolver
+from dnslb.net.dns.resolv_conf import ResolvConf
+from dnslb.net.dns.resolver import SystemResolver
 from tests.bench.side_by_side.observer import make_query
 from tests.decide.world import World, endpoint, settings
 from tests.system.ports import HOST, free_port

@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslb.net.dns_wire import query
+from dnslb.net.dns.wire import query
 from tests.system.named import HOST, KEY, Named, NamedZone, key_statement
 from tests.system.stage import CLI, Endpoint
 

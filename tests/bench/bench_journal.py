@@ -14,7 +14,7 @@ from pathlib import Path
 
 from dnslb.decide.events import Event, ReportArrived
 from dnslb.journal.files import JournalFiles
-from dnslb.journal.lines import to_bytes
+from dnslb.journal.line_format import to_bytes
 from dnslb.journal.recorder import SYNC_EVERY_S, WRITE_EVERY_S
 from dnslb.journal.transcript import Transcript
 from dnslb.model.health import DOWN, UP, Report

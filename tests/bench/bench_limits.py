@@ -46,7 +46,7 @@ from dnslb.decide.events import (
 )
 from dnslb.journal import recorder
 from dnslb.journal.files import JournalFiles, files_in
-from dnslb.journal.lines import FORMAT, Began, to_bytes
+from dnslb.journal.line_format import FORMAT, Began, to_bytes
 from dnslb.journal.transcript import Transcript
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.records import RRset, RRsetKey, ZoneReading

@@ -34,12 +34,12 @@ import trio
 
 from dnslb.model.health import Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
-from dnslb.net.limits import raise_descriptor_limit
+from dnslb.net.resource_limits import raise_descriptor_limit
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.check_runner import Checker
 from dnslb.sources.prober.checks.http import Trust
-from dnslb.sources.prober.held import HeldConnections
-from dnslb.sources.prober.probe import Probe
+from dnslb.sources.prober.idle_connections import HeldConnections
+from dnslb.sources.prober.monitor_state import Probe
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import CheckResult, RunningCheck
 from dnslb.sources.prober.schedule import Schedule

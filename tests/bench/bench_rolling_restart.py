@@ -30,7 +30,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dnslb.api.codec import from_time
-from dnslb.net.dns_wire import query
+from dnslb.net.dns.wire import query
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import trio
 
-from dnslb.election.local import StateFileStore
+from dnslb.election.singleton import StateFileStore
 from dnslb.net.clock import Clock
 from tests.election.test_statefile import CHANGES
 

@@ -17,10 +17,10 @@ import trio
 
 from dnslb.model.records import Expected, RRset, RRsetKey, Sighting
 from dnslb.net.clock import Clock, StallWatch
-from dnslb.net.dns_wire import query
-from dnslb.verify.exchange import Exchange
+from dnslb.net.dns.wire import query
+from dnslb.verify.dns_query import Exchange
+from dnslb.verify.propagation import Watch
 from dnslb.verify.servers import ServerFinder
-from dnslb.verify.watch import Watch
 from tests.system.named import Named, NamedZone
 
 ZONE, VALUES = "example.org", ("192.0.2.1", "192.0.2.2")

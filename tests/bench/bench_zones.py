@@ -32,10 +32,10 @@ from dnslb.decide.events import (
     ZoneFound,
     ZonesAnswered,
 )
+from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Endpoint, Monitor
 from dnslb.model.records import Failure, RRset, RRsetKey, ZoneReading
-from dnslb.model.settings import GuardSettings
 from tests.decide.world import World, balancer, settings
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2]))

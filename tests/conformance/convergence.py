@@ -8,10 +8,10 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.decide.events import Event, SettingsChanged, WriteEnded, ZoneRead, ZonesTouched
-from dnslb.model.checkpoint import StoredState
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.rate_limit import CallLimits, RateLimit
 from dnslb.model.records import Capabilities, ReadOutcome, RRset, RRsetKey, WriteOutcome
+from dnslb.model.stored_state import StoredState
 from dnslb.ports import Provider
 from tests.conformance.provider import TOKEN, WWW, ZONE, ProviderBench, rrset
 from tests.decide.world import World, balancer, settings

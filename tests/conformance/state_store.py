@@ -13,7 +13,12 @@ import pytest
 import trio
 
 from dnslb.errors import StoreError, StoreUncertain
-from dnslb.model.checkpoint import (
+from dnslb.model.auto_checks import Known, Way
+from dnslb.model.discovery import Target
+from dnslb.model.incident import Incident
+from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
+from dnslb.model.records import RRsetKey
+from dnslb.model.stored_state import (
     Flaps,
     GuardMemory,
     Held,
@@ -26,11 +31,6 @@ from dnslb.model.checkpoint import (
     StoredState,
     Window,
 )
-from dnslb.model.discovery import Target
-from dnslb.model.incident import Incident
-from dnslb.model.operator import Approval, Approve, Override, Pause, SetOverrides, SetPause
-from dnslb.model.records import RRsetKey
-from dnslb.model.visits import Known, Way
 from dnslb.ports import StateStore
 
 KEY = RRsetKey("www.example.org", "A")

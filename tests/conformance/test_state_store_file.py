@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.election.local import STATE_NAME, StateFileStore
+from dnslb.election.singleton import STATE_NAME, StateFileStore
 from dnslb.net.clock import FakeClock
 from dnslb.ports import StateStore
 from tests.conformance.state_store import Published, StateStoreSuite, running

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from dnslb.election.kubernetes.configmap import STATE
+from dnslb.election.kubernetes.configmap_codec import STATE
 from dnslb.errors import KubernetesTemporary
 from dnslb.ports import StateStore
 from tests.conformance.state_store import Published, StateStoreSuite, running

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.control.views import InstanceInfo
+from dnslb.control.serializers import InstanceInfo
 from dnslb.model.cluster import ClusterView, MemberView
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.loadbalancer import Endpoint, Monitor
-from dnslb.model.operator import Approval, OperatorState, Override, Pause
+from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
 from dnslb.model.recent_votes import RecentVotes
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import Attention, EndpointView, LogEntry, Status

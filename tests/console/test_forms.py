@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from textual.widgets import Button, Input
 
-from dnslb.model.operator import Command
+from dnslb.model.operator_commands import Command
 from dnslbctl.client import Client, Reply
 from dnslbctl.console.connection import Connection
 from dnslbctl.console.forms.base import length_of

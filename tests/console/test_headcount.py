@@ -8,7 +8,7 @@ import pytest
 
 from dnslb.api.messages import Attention
 from dnslb.control.watch import snapshot_pieces
-from dnslbctl.console import details, headline
+from dnslbctl.console import details, header_bars
 from dnslbctl.console.rows import Rows
 from dnslbctl.output import Terminal
 from dnslbctl.pages.overview import overview
@@ -34,7 +34,7 @@ def counted(*others: bool | None, needs: tuple[Attention, ...] = ()) -> tuple[st
 
 def words(found: Picture) -> tuple[str, str]:
     rows = Rows(found, Terminal(width=120, colour=True, unicode=True))
-    head = "".join(text for text, _ in headline.header(rows, 200))
+    head = "".join(text for text, _ in header_bars.header(rows, 200))
     [line] = details.of_members(rows)
     return head, "".join(text for text, _ in line)
 

@@ -8,7 +8,7 @@ from unittest.mock import patch
 from textual.widgets import Button
 
 from dnslb.errors import CommandRefused
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from tests.console.driving import Hands, drive
 from tests.console.stage import CROWD
 from tests.console.test_orders import order

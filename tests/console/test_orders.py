@@ -11,7 +11,7 @@ import pytest
 from textual.widgets import Button
 
 from dnslb.errors import CommandRefused
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from tests.console.driving import Hands, drive, driven
 from tests.console.stage import CROWD, PAUSED, RAFT
 from tests.console.wire import Wire, wire

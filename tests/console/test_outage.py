@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.records import RRsetKey
 from dnslbctl.console.forms.approvals import decide_together
 from dnslbctl.viewmodel import Picture

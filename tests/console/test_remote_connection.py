@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.authority import CertificateRequest
+from dnslb.cli.ca import CertificateRequest
 from dnslb.net.tls import TlsFiles
 from dnslbctl import cli
 from dnslbctl.client import Failed, RemoteClient, Unreached

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from dnslb.control.views import status_message
+from dnslb.control.serializers import status_message
 from dnslb.control.watch import snapshot_pieces
 from dnslb.model.cluster import ClusterView
-from dnslb.model.operator import Override
+from dnslb.model.operator_commands import Override
 from dnslb.model.status import Attention
 from dnslbctl.console import details
-from dnslbctl.console.remedy import Remedies
+from dnslbctl.console.recovery_advice import Remedies
 from dnslbctl.console.rows import REPAIR, Rows
 from dnslbctl.output import Terminal
 from dnslbctl.viewmodel import Picture

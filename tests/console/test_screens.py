@@ -19,7 +19,7 @@ from textual.message_pump import MessagePump
 
 from dnslb.model.cluster import ClusterView, MemberView
 from dnslb.model.status import Attention
-from dnslbctl.console import headline
+from dnslbctl.console import header_bars
 from dnslbctl.console.columns import columns
 from dnslbctl.console.rows import Rows
 from dnslbctl.output import Terminal
@@ -287,7 +287,7 @@ def test_a_reason_that_asks_is_followed_by_no_full_stop() -> None:
         ("is dnslb running?", "is dnslb running? T"),
         ("it is gone", "it is gone. T"),
     ):
-        banner = headline.banner(rows, headline.Trouble(why, None))
+        banner = header_bars.banner(rows, header_bars.Trouble(why, None))
         assert banner is not None
         assert said in banner[0]
 

@@ -10,7 +10,7 @@ from typing import Any
 from dnslb.api.messages import WATCH_ROW
 from dnslb.control.watch import EndpointIndex, Moment, delta_between, snapshot_pieces
 from dnslb.model.health import DOWN, UNKNOWN, UP, VerdictState
-from dnslb.model.operator import OperatorState, Override
+from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.model.status import Attention, EndpointView, LoadBalancerView, Status
 from dnslbctl.console.forms.active_overrides import drained
 from dnslbctl.console.forms.approvals import come_back

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 
 from dnslb.api import messages
 from dnslb.api.codec import encode
-from dnslb.control.preview import Preview, concerned
-from dnslb.control.requests import to_orders
-from dnslb.control.views import change_message
+from dnslb.control.command_preview import Preview, concerned
+from dnslb.control.request_parsing import to_orders
+from dnslb.control.serializers import change_message
 from dnslb.model.status import Status
 from tests.doubles.operations import NOW
 

@@ -11,7 +11,7 @@ import trio
 from dnslb.control.handlers import Handlers
 from dnslb.control.watch import Elsewhere
 from dnslb.errors import CommandRefused, NoLeader
-from dnslb.net.http_messages import Request
+from dnslb.net.http.messages import Request
 from tests.control.test_handlers import ME, STATUS, StillClock, body_of
 from tests.doubles.operations import INFO, Shown
 

@@ -14,14 +14,14 @@ import pytest
 import trio
 
 from dnslb.control.handlers import WATCHERS_MAX, Handlers
-from dnslb.control.views import RoundTrip
+from dnslb.control.serializers import RoundTrip
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterView
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import Clock, FakeClock
-from dnslb.net.http_messages import Request, Response
+from dnslb.net.http.messages import Request, Response
 from dnslb.net.listeners import Peer, UnixCredentials
 from dnslb.net.tls import CertificateNames
 from tests.doubles.operations import INFO, NOW, WALL, Shown, change, entry, ep, lb, picture

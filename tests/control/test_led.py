@@ -14,14 +14,14 @@ import trio.testing
 
 from dnslb.api.messages import Answers, DeadInDns
 from dnslb.control.handlers import Handlers
-from dnslb.control.past import PastAnswers
-from dnslb.control.views import change_message
+from dnslb.control.history.queries import PastAnswers
+from dnslb.control.serializers import change_message
 from dnslb.control.watch import ASK_EVERY_S, ASK_S_MAX, HEARTBEAT_S, LeaderChanges, Watchers
 from dnslb.errors import CommandRefused, NoLeader
-from dnslb.journal.past import Past
+from dnslb.journal.queries import Past
 from dnslb.model.cluster import ClusterView
 from dnslb.net.clock import FakeClock
-from dnslb.net.http_messages import Request
+from dnslb.net.http.messages import Request
 from tests.control.test_handlers import ME, body_of
 from tests.control.test_watch import BASE, Reader
 from tests.doubles.operations import ALONE, INFO, WALL, Shown, change

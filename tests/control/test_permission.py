@@ -7,8 +7,8 @@ import json
 import pytest
 
 from dnslb.api.codec import Malformed
-from dnslb.control.requests import RAFT_QUESTIONS, Denied, Permission, is_question
-from dnslb.net.http_messages import Request
+from dnslb.control.request_parsing import RAFT_QUESTIONS, Denied, Permission, is_question
+from dnslb.net.http.messages import Request
 from dnslb.net.listeners import Peer
 from dnslb.net.tls import CertificateNames
 from dnslbctl.raft_usage import COMMANDS

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from dnslb.api.codec import Malformed, encode
-from dnslb.control.requests import to_orders
+from dnslb.control.request_parsing import to_orders
 from dnslb.errors import InvalidValue
-from dnslb.model.operator import OperatorState, Override
+from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import Attention, Status
 from tests.control.previews import preview

@@ -10,10 +10,10 @@ import pytest
 import trio
 
 from dnslb.control.handlers import WATCHERS_MAX
-from dnslb.control.requests import Permission
+from dnslb.control.request_parsing import Permission
 from dnslb.control.server import REMOTE_LIMITS, ControlServer, make_remote_server
 from dnslb.net.clock import FakeClock
-from dnslb.net.http_connection import HttpStats
+from dnslb.net.http.server_connection import HttpStats
 from dnslb.net.listeners import Peer, bound_port, open_tcp, open_unix
 from dnslb.net.shared_port import SharedPort
 from tests.doubles.operations import INFO, Shown, ep, lb, picture

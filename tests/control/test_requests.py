@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.api.codec import REQUEST_BYTES_MAX, Malformed
-from dnslb.control.requests import (
+from dnslb.control.request_parsing import (
     TIMEOUT_DEFAULT_S,
     TIMEOUT_S_MAX,
     to_cluster_command,
@@ -17,7 +17,7 @@ from dnslb.control.requests import (
     to_count,
     to_flag,
 )
-from dnslb.model.operator import COMMAND_KINDS, Command
+from dnslb.model.operator_commands import COMMAND_KINDS, Command
 
 
 def command(**fields: object) -> tuple[Command, float]:

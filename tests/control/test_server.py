@@ -17,7 +17,7 @@ import trio
 
 from dnslb.control.server import ControlServer
 from dnslb.net.clock import FakeClock
-from dnslb.net.http_connection import Refusal
+from dnslb.net.http.server_connection import Refusal
 from dnslb.net.listeners import open_unix
 from tests.doubles.operations import INFO, Shown, ep, lb, picture
 from tests.patience import PATIENCE_S

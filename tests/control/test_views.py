@@ -7,12 +7,12 @@ from dataclasses import replace
 import pytest
 
 from dnslb.api.codec import decode
-from dnslb.control import views
-from dnslb.control.views import Votes, endpoint_pieces, list_pieces, to_json
+from dnslb.control import serializers
+from dnslb.control.serializers import Votes, endpoint_pieces, list_pieces, to_json
 from dnslb.model.cluster import ClusterView
 from dnslb.model.health import DOWN, UP
 from dnslb.model.loadbalancer import Monitor, MonitorList
-from dnslb.model.operator import Approval, OperatorState, Override, Pause
+from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
 from dnslb.model.status import Status
 from tests.doubles.operations import (
     ALONE,
@@ -61,7 +61,7 @@ def test_a_status_has_the_contract_s_shape() -> None:
         changes=(change(), change("c2", state="held"), change("c3", state="applied")),
         attention=(row(),),
     )
-    message = views.status_message(INFO, status, ALONE, NOW)
+    message = serializers.status_message(INFO, status, ALONE, NOW)
     assert set(message) >= STATUS_KEYS
     assert message["loadbalancers"] == {
         "total": 3,
@@ -92,7 +92,7 @@ def test_a_status_has_the_contract_s_shape() -> None:
 
 def test_without_a_leader_the_picture_is_stale() -> None:
     nobody = ClusterView("candidate", 7, None, ())
-    message = views.status_message(INFO, picture(), nobody, NOW)
+    message = serializers.status_message(INFO, picture(), nobody, NOW)
     assert (message["leader"], message["stale"], message["term"]) == (None, True, 7)
 
 
@@ -103,7 +103,10 @@ def test_a_status_looks_at_no_endpoint() -> None:
     status = picture(lb("a.example.org", ep("tcp://192.0.2.1:80")))
     lazy = replace(status.loadbalancers["a.example.org"], draw=draw, state="down")
     status = replace(status, loadbalancers={"a.example.org": lazy})
-    assert views.status_message(INFO, status, ALONE, NOW)["endpoints"] == {"total": 1, "living": 1}
+    assert serializers.status_message(INFO, status, ALONE, NOW)["endpoints"] == {
+        "total": 1,
+        "living": 1,
+    }
 
 
 def test_the_troubled_are_listed_worst_first_and_not_without_end() -> None:
@@ -111,10 +114,10 @@ def test_the_troubled_are_listed_worst_first_and_not_without_end() -> None:
     many = [lb(f"n{i:02}.example.org", one, state="degraded") for i in range(40)]
     worst = lb("z.example.org", one, state="down")
     frozen = lb("y.example.org", one, state="unknown", frozen="a defect")
-    message = views.status_message(INFO, picture(*many, worst, frozen), ALONE, NOW)
+    message = serializers.status_message(INFO, picture(*many, worst, frozen), ALONE, NOW)
     names = [summary["name"] for summary in message["troubled"]]
     assert names[:3] == ["y.example.org", "z.example.org", "n00.example.org"]
-    assert len(names) == views.TROUBLED_MAX
+    assert len(names) == serializers.TROUBLED_MAX
 
 
 def test_endpoints_have_the_contract_s_shape() -> None:
@@ -211,7 +214,7 @@ def test_votes_of_an_older_list_are_found_by_monitor() -> None:
 
 
 def test_changes_have_the_contract_s_shape() -> None:
-    message = views.change_message(
+    message = serializers.change_message(
         change(applied_wall=WALL, plan_id="p1", not_before_wall=None, error=None)
     )
     assert set(message) >= CHANGE_KEYS
@@ -220,14 +223,14 @@ def test_changes_have_the_contract_s_shape() -> None:
 
 
 def test_ended_changes_are_shown_for_an_hour() -> None:
-    assert views.is_shown(change(state="held", created_wall=0.0), NOW)
-    assert views.is_shown(change(state="applied", applied_wall=WALL - 3599), NOW)
-    assert not views.is_shown(change(state="applied", applied_wall=WALL - 3601), NOW)
-    assert not views.is_shown(change(state="superseded"), NOW)
+    assert serializers.is_shown(change(state="held", created_wall=0.0), NOW)
+    assert serializers.is_shown(change(state="applied", applied_wall=WALL - 3599), NOW)
+    assert not serializers.is_shown(change(state="applied", applied_wall=WALL - 3601), NOW)
+    assert not serializers.is_shown(change(state="superseded"), NOW)
 
 
 def test_members_have_the_contract_s_shape() -> None:
-    (message,) = views.member_messages(ALONE)
+    (message,) = serializers.member_messages(ALONE)
     assert set(message) == MEMBER_KEYS
     assert message["self"] is True
     assert message["last_contact_seconds"] is None
@@ -245,7 +248,7 @@ def test_everything_that_people_said_is_listed() -> None:
         dropped={"h2": Approval("h2", "kim", WALL)},
         deletions={"old.example.org": Approval("old.example.org", "kim", WALL)},
     )
-    orders = views.order_messages(picture(operator=operator))
+    orders = serializers.order_messages(picture(operator=operator))
     assert [(order["kind"], order["subject"]) for order in orders] == [
         ("force-up", "tcp://192.0.2.1:80"),
         ("pause", "all DNS changes"),
@@ -257,7 +260,7 @@ def test_everything_that_people_said_is_listed() -> None:
 
 
 def test_an_event_s_own_fields_never_hide_the_common_ones() -> None:
-    message = views.event_message(7, entry("text", kind="lie", lb="www.example.org"))
+    message = serializers.event_message(7, entry("text", kind="lie", lb="www.example.org"))
     assert message == {
         "seq": 7,
         "at": "2026-01-01T00:00:00Z",

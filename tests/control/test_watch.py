@@ -13,7 +13,7 @@ import trio
 from hypothesis import given, strategies as st
 
 from dnslb.api.messages import WATCH_ROW
-from dnslb.control.views import Votes, status_message, watch_head, watch_row
+from dnslb.control.serializers import Votes, status_message, watch_head, watch_row
 from dnslb.control.watch import (
     HEARTBEAT_S,
     LATE_S,

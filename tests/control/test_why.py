@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.api.codec import Malformed, from_time
 from dnslb.control.why import NotKept, parse_at, why_message, why_message_at
-from dnslb.model.operator import OperatorState, Pause
+from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import Decision
 from tests.doubles.operations import NOW, WALL, change, ep, lb, picture

@@ -1,14 +1,5 @@
-"""Fixtures of the daemon's tests."""
+"""Fixtures of the daemon tests."""
 
-from __future__ import annotations
+from tests.config.conftest import loader
 
-from pathlib import Path
-
-import pytest
-
-from tests.daemon.loading import Loader
-
-
-@pytest.fixture
-def loader(tmp_path: Path) -> Loader:
-    return Loader(tmp_path)
+__all__ = ["loader"]

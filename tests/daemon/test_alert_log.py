@@ -15,13 +15,13 @@ from trio.testing import MockClock
 from dnslb.daemon.alert_changes import BURST, INFO_S, STABLE_S, AlertChange, AlertChanges
 from dnslb.daemon.alert_log import AlertLog
 from dnslb.daemon.logs import EventLog, set_up_logging
+from dnslb.decide.alert_list import AttentionList
+from dnslb.decide.change_history import ChangeHistory
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged
-from dnslb.decide.people.attention_list import AttentionList
-from dnslb.decide.people.history import ChangeHistory
+from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
-from dnslb.model.settings import Settings
 from dnslb.model.status import Attention, ChangeView, LogEntry, Severity, ZoneView
 from tests.doubles.operations import ep, lb
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.zone_worker import StatusZoneNews
+from dnslb.daemon.publish.zone_worker import StatusZoneNews
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged, ZonesTouched
+from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
-from dnslb.model.settings import Settings
 from dnslb.model.status import Attention, Status, ZoneView
 from dnslb.net.watchable import Watchable
 

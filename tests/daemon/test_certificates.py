@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.daemon.certificates import ExpiringCertificates
+from dnslb.daemon.endpoint_cert_alerts import ExpiringCertificates
 from dnslb.model.health import UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.command_outcome import is_settled, sentences
+from dnslb.daemon.commands.outcome import is_settled, sentences
 from dnslb.decide.events import Answer
-from dnslb.decide.write import WRITTEN_SOON
-from dnslb.model.operator import Command
+from dnslb.decide.write_dispatch import WRITTEN_SOON
+from dnslb.model.operator_commands import Command
 from dnslb.model.status import ZoneView
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture, row
 

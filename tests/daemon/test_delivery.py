@@ -19,10 +19,10 @@ from pathlib import Path
 import pytest
 
 from dnslb.config.notify import NotifyConfig, with_login
-from dnslb.config.values import Secret, read_secret
-from dnslb.daemon import delivery
-from dnslb.daemon.delivery import Delivery, WebReceiver, signature, to_content
-from dnslb.daemon.incidents import Message
+from dnslb.config.value_parsing import Secret, read_secret
+from dnslb.daemon.notify import delivery
+from dnslb.daemon.notify.delivery import Delivery, WebReceiver, signature, to_content
+from dnslb.daemon.notify.incidents import Message
 from dnslb.model.http_options import Sourced
 from dnslb.model.incident import Incident
 from dnslb.model.status import Attention

@@ -12,12 +12,12 @@ from trio.testing import MockClock
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.discovery import Discovery, TargetFile
 from dnslb.errors import InvalidValue
+from dnslb.model.decision_settings import Settings
 from dnslb.model.discovery import Found, Target
 from dnslb.model.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
-from dnslb.model.settings import Settings
 from dnslb.model.status import Status
 from dnslb.net.clock import Clock
-from dnslb.net.lookup import Answer, LookupFailed, Service
+from dnslb.net.dns.lookup import Answer, LookupFailed, Service
 from tests.decide.world import World, endpoint, settings
 
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::4"

@@ -10,7 +10,7 @@ from dataclasses import replace
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.sources import DOUBTS_MAX, Doubts
+from dnslb.daemon.health_sources import DOUBTS_MAX, Doubts
 from dnslb.decide.votes import count_votes
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList

@@ -9,10 +9,10 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.config.notify import NotifyConfig
-from dnslb.config.values import Secret
+from dnslb.config.value_parsing import Secret
 from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.delivery import Refused
-from dnslb.daemon.heartbeat import EVERY_S, LOOK_S, Call, Heartbeat
+from dnslb.daemon.notify.delivery import Refused
+from dnslb.daemon.notify.heartbeat import EVERY_S, LOOK_S, Call, Heartbeat
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.daemon.test_notifier import no_status

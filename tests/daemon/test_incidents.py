@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from dnslb.daemon.incidents import (
+from dnslb.daemon.notify.incidents import (
     BURST_S_MAX,
     CALM_S,
     GONE_S,

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.daemon.kubernetes_coordinator import KubernetesCoordinator
-from dnslb.election.surroundings import Surroundings
+from dnslb.daemon.coordinators.kubernetes import KubernetesCoordinator
+from dnslb.election.interfaces import Surroundings
 from dnslb.errors import CommandRefused, ConfigError
 from dnslb.metrics.families import Counters
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import FakeClock
-from tests.daemon.loading import Loader
+from tests.config.loading import Loader
 from tests.election.kubernetes_stage import Board, Workers
 from tests.election.kubernetes_steps import foreign
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.config.values import Secret
+from dnslb.config.value_parsing import Secret
 from dnslb.daemon.logs import LINE_LENGTH_MAX, set_up_logging
 
 log = logging.getLogger("dnslb.tests")

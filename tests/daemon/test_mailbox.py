@@ -16,7 +16,7 @@ from dnslb.decide.events import (
     Woke,
     ZoneFound,
 )
-from dnslb.model.operator import Command
+from dnslb.model.operator_commands import Command
 from tests.daemon.pieces import lease, report
 
 

@@ -8,8 +8,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.markers import SURVEY_S_MAX, newest_epoch
-from dnslb.daemon.publication import Publication
+from dnslb.daemon.publish.known_markers import SURVEY_S_MAX, newest_epoch
+from dnslb.daemon.publish.provider_bundle import Publication
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
 from tests.doubles.zone_provider import ScriptedProvider

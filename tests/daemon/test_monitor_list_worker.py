@@ -10,8 +10,8 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.monitor_list import CONTESTED, FAILED, SEND_S_MAX, MonitorListWorker
-from dnslb.daemon.zone_worker import MARGIN_S, WriteGate
+from dnslb.daemon.monitor_list_writer import CONTESTED, FAILED, SEND_S_MAX, MonitorListWorker
+from dnslb.daemon.publish.zone_worker import MARGIN_S, WriteGate
 from dnslb.decide.events import KeepMonitorList
 from dnslb.errors import SourceError
 from dnslb.model.loadbalancer import Monitor, MonitorList

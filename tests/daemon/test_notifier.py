@@ -12,17 +12,17 @@ from trio.testing import MockClock
 
 from dnslb.config.notify import NotifyConfig
 from dnslb.daemon.alerts import ActiveAlerts
-from dnslb.daemon.coordinator import Coordinator
-from dnslb.daemon.delivery import Refused
-from dnslb.daemon.incidents import CALM_S, GONE_S, START_S, Message
-from dnslb.daemon.notifier import FAILED, Deliver, Notifier
+from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.daemon.notify.delivery import Refused
+from dnslb.daemon.notify.incidents import CALM_S, GONE_S, START_S, Message
+from dnslb.daemon.notify.notifier import FAILED, Deliver, Notifier
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged
 from dnslb.errors import StoreError
-from dnslb.model.checkpoint import StateChange, StoredState
+from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
-from dnslb.model.settings import Settings
 from dnslb.model.status import Status
+from dnslb.model.stored_state import StateChange, StoredState
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from dnslb.daemon.commands.operations import CHECK_S_MAX, DaemonOperations
 from dnslb.daemon.logs import EventLog
-from dnslb.daemon.operations import CHECK_S_MAX, DaemonOperations
 from dnslb.decide.events import Answer, CommandGiven, Event
-from dnslb.model.operator import Command
+from dnslb.model.operator_commands import Command
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable
 from tests.doubles.operations import ep, lb, picture

@@ -14,15 +14,15 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.authority import Authority, CertificateRequest, Role, make_authority
+from dnslb.cli.ca import Authority, CertificateRequest, Role, make_authority
 from dnslb.config.config import RaftConfig, TlsPaths
-from dnslb.config.kinds import Address
+from dnslb.config.flag_types import Address
 from dnslb.control.handlers import Handlers
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.listeners import RaftListener
 from dnslb.metrics.families import Counters
 from dnslb.net.clock import FakeClock, wall_s
-from dnslb.net.http_messages import Request
+from dnslb.net.http.messages import Request
 from dnslb.net.listeners import ListenError, Peer, open_tcp
 from dnslb.net.tls import TlsError, TlsFiles, client_context, handshake_sentence
 from tests.doubles.operations import INFO, Shown, picture

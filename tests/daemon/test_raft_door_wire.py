@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.cli.authority import make_authority
+from dnslb.cli.ca import make_authority
 from dnslb.config.config import TlsPaths
 from dnslb.daemon.listeners import RaftListener
 from dnslb.election.raft import transport

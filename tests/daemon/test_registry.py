@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from dnslb.daemon import registry
-from dnslb.daemon.publication import Publication
+from dnslb.daemon import factory
+from dnslb.daemon.publish.provider_bundle import Publication
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from dnslb.net.clock import Clock
-from tests.daemon.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL, Loader
 
 KEY = 'key "k" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
 
 
 def made(loader: Loader, toml: str, environ: Mapping[str, str] | None = None) -> Publication:
-    return registry.make_publication(loader.load(toml, environ=environ), Clock())
+    return factory.make_publication(loader.load(toml, environ=environ), Clock())
 
 
 async def test_zone_files_keep_no_marker(loader: Loader, tmp_path: Path) -> None:
@@ -35,7 +35,7 @@ async def test_rule_3_7_a_dry_run_runs_no_reload_command(loader: Loader, tmp_pat
         f'provider = "file"\nfile-dir = "{file.parent}"\nfile-reload-command = "touch {ran}"',
         (*MINIMAL, "-dry-run"),
     )
-    publication = registry.make_publication(config, Clock())
+    publication = factory.make_publication(config, Clock())
     publication.reload(config)
     key = RRsetKey("www.example.org", "A")
     change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")

@@ -7,7 +7,7 @@ from dataclasses import replace
 import trio
 import trio.testing
 
-from dnslb.daemon.zone_worker import CUT_OFF_S_MAX, WRITE_S_MAX, WriteDrain, finish_writes
+from dnslb.daemon.publish.zone_worker import CUT_OFF_S_MAX, WRITE_S_MAX, WriteDrain, finish_writes
 from dnslb.model.records import Plan
 from tests.daemon.pieces import lease, plan
 from tests.daemon.worker_bench import Bench, bench

@@ -10,14 +10,14 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.daemon import registry
-from dnslb.daemon.sources import Sources
+from dnslb.daemon import factory
+from dnslb.daemon.health_sources import Sources
 from dnslb.metrics.families import Counters
+from dnslb.model.decision_settings import Settings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
-from dnslb.model.operator import OperatorState, Override
-from dnslb.model.settings import Settings
+from dnslb.model.operator_commands import OperatorState, Override
 from dnslb.net.clock import Clock
-from tests.daemon.loading import Loader
+from tests.config.loading import Loader
 
 ALONE = Settings(agents=("m2",))
 THREE = replace(ALONE, agents=("m2", "m3", "m1"))
@@ -65,7 +65,7 @@ async def test_where_an_order_has_ended_is_checked_at_once(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prober = Prober()
-    monkeypatch.setattr(registry, "make_prober", lambda *_: prober)
+    monkeypatch.setattr(factory, "make_prober", lambda *_: prober)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     www, api = (
         LoadBalancer(name, tuple(endpoint(n, site) for n, site in sites))
@@ -99,7 +99,7 @@ async def test_an_instance_checks_in_its_turn_while_it_is_an_agent(
         probers.append(Prober())
         return probers[-1]
 
-    monkeypatch.setattr(registry, "make_prober", make)
+    monkeypatch.setattr(factory, "make_prober", make)
     config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
     mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
     sources = Sources(config, Clock(), ALONE, *mocks, Counters())

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.standing import StandingRecords
+from dnslb.daemon.publish.published_records import StandingRecords
 from dnslb.decide.events import Event, ZonesTouched
 from dnslb.model.records import RRsetKey
 from dnslb.net.watchable import Watchable

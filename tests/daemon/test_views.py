@@ -8,8 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.daemon.publication import Publication
-from dnslb.daemon.views import SeparateZones, with_views
+from dnslb.daemon.publish.name_mapping import SeparateZones, with_views
+from dnslb.daemon.publish.provider_bundle import Publication
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.records import Change, Plan, RRset, RRsetKey

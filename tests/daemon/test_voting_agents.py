@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dnslb.daemon.raft_coordinator import VotingAgents
+from dnslb.daemon.coordinators.raft import VotingAgents
 from dnslb.model.health import Report
 from dnslb.model.loadbalancer import MonitorList
 

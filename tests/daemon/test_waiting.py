@@ -7,10 +7,10 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.daemon.waiting import since_wall, why_in_vain, why_too_late
+from dnslb.daemon.commands.propagation_wait import since_wall, why_in_vain, why_too_late
+from dnslb.decide.change_history import DONE_MAX
 from dnslb.decide.events import Answer
-from dnslb.decide.people.history import DONE_MAX
-from dnslb.model.operator import Command, OperatorState, Override, Pause
+from dnslb.model.operator_commands import Command, OperatorState, Override, Pause
 from dnslb.model.status import ChangeView, EndpointView, Status
 from tests.doubles.operations import ANSWERED, WALL, change, ep, lb, picture
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.daemon.zone_worker import MARGIN_S, PREPARE_S_MAX, READ_S_MAX, SEND_S_MAX, Turns
+from dnslb.daemon.publish.zone_worker import MARGIN_S, PREPARE_S_MAX, READ_S_MAX, SEND_S_MAX, Turns
 from dnslb.decide.events import ReadZone, WriteEnded, ZoneRead
 from dnslb.errors import (
     FenceLost,
@@ -20,7 +20,7 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.model.lease import Lease
-from dnslb.model.operator import Pause
+from dnslb.model.operator_commands import Pause
 from dnslb.model.records import Capabilities, Failure, Plan, Receipt, TakeBack
 from tests.daemon.pieces import ZONE, change, lease, plan
 from tests.daemon.worker_bench import OTHERS, Bench, bench

@@ -14,7 +14,7 @@ from dnslb.errors import (
     ProviderRefusal,
     ProviderTemporary,
 )
-from dnslb.model.operator import Pause
+from dnslb.model.operator_commands import Pause
 from dnslb.model.records import Failure
 from tests.daemon.pieces import ZONE, lease
 from tests.daemon.worker_bench import bench

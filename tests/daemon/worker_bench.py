@@ -9,9 +9,9 @@ from typing import Any
 
 import trio
 
-from dnslb.daemon.zone_worker import WorkerContext, WriteGate, ZoneWorker
+from dnslb.daemon.publish.zone_worker import WorkerContext, WriteGate, ZoneWorker
 from dnslb.decide.events import Event, WriteEnded
-from dnslb.model.operator import Pause
+from dnslb.model.operator_commands import Pause
 from dnslb.model.records import Failure, Receipt
 from dnslb.net.clock import FakeClock
 from tests.daemon.pieces import ZONE, lease

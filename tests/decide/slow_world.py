@@ -36,13 +36,13 @@ from dnslb.decide.events import (
     ZoneRead,
 )
 from dnslb.errors import FenceLost
-from dnslb.model.checkpoint import StoredState
+from dnslb.model.decision_settings import GuardSettings, ProviderSettings, Settings
 from dnslb.model.health import UNKNOWN, Report
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.names import longest_zone
-from dnslb.model.operator import Command, CommandKind
+from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.records import (
     Capabilities,
     Failure,
@@ -54,8 +54,8 @@ from dnslb.model.records import (
     WriteOutcome,
     ZoneReading,
 )
-from dnslb.model.settings import GuardSettings, ProviderSettings, Settings
 from dnslb.model.status import Status
+from dnslb.model.stored_state import StoredState
 from dnslb.providers import marker
 from tests.decide.world import balancer, endpoint
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.decide.alerts.root_causes import with_causes
 from dnslb.decide.events import SettingsChanged
-from dnslb.decide.people.causes import with_causes
 from dnslb.model.status import ZoneView
 from tests.decide.world import World, balancer, settings
 from tests.doubles.operations import row

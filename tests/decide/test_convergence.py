@@ -6,8 +6,8 @@ import pytest
 
 from dnslb.decide.events import SettingsChanged, WriteEnded, ZonesTouched
 from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.model.decision_settings import Settings
 from dnslb.model.records import Plan, Receipt, RRset, RRsetKey, WriteOutcome
-from dnslb.model.settings import Settings
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

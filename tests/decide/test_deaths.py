@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.decide.alerts.outages import LASTS_S_MAX, TOGETHER_S
 from dnslb.decide.events import SettingsChanged
-from dnslb.decide.people.outages import LASTS_S_MAX, TOGETHER_S
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.status import Attention
 from tests.decide.world import World, balancer, settings

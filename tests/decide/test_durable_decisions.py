@@ -8,9 +8,9 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events import CommandGiven, LeaseChanged, SettingsChanged, StateLoaded
-from dnslb.model.operator import Command, CommandKind
+from dnslb.model.decision_settings import Settings
+from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.records import RRsetKey
-from dnslb.model.settings import Settings
 from tests.decide.test_release import OLD, released
 from tests.decide.world import World, balancer, settings
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events import StateLoaded
-from dnslb.model.operator import Override
+from dnslb.model.operator_commands import Override
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

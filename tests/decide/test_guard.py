@@ -8,10 +8,10 @@ from fractions import Fraction
 import pytest
 
 from dnslb.decide.events import SettingsChanged
-from dnslb.decide.guard import Guard, Withdrawal
+from dnslb.decide.withdrawal_guard import Guard, Withdrawal
+from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
-from dnslb.model.settings import GuardSettings
 from tests.decide.world import World, balancer, settings
 
 Held = dict[RRsetKey, frozenset[str]]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from dataclasses import replace
 
+from dnslb.decide.change_history import DONE_MAX
 from dnslb.decide.events import (
     CommandGiven,
     Event,
@@ -13,11 +14,10 @@ from dnslb.decide.events import (
     SettingsChanged,
     Woke,
 )
-from dnslb.decide.people.history import DONE_MAX
+from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.health import DOWN, UP, Report
-from dnslb.model.operator import Command
+from dnslb.model.operator_commands import Command
 from dnslb.model.records import RRsetKey
-from dnslb.model.settings import GuardSettings
 from tests.decide.test_quarantine import Picky
 from tests.decide.world import World, balancer, settings
 

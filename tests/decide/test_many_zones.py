@@ -15,10 +15,10 @@ from dnslb.decide.events import (
     Woke,
     ZonesAnswered,
 )
-from dnslb.model.checkpoint import RecordDecisions
+from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.records import Sighting
-from dnslb.model.settings import GuardSettings
+from dnslb.model.stored_state import RecordDecisions
 from tests.decide.world import World, balancer, endpoint, settings
 
 SHARED = "192.0.2.1"

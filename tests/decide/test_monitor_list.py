@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dnslb.decide.events import Action, KeepMonitorList, LeaseChanged, SettingsChanged
-from dnslb.model.settings import Settings
+from dnslb.model.decision_settings import Settings
 from tests.decide.world import World, balancer, settings
 
 ONE = balancer("www.example.org", "192.0.2.1", "192.0.2.2")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dnslb.decide.people import messages
-from dnslb.model.operator import Override
+from dnslb.decide import phrases
+from dnslb.model.operator_commands import Override
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"
@@ -54,13 +54,13 @@ def test_only_the_address_that_was_ordered_out_is_laid_to_the_order() -> None:
 
 
 def test_a_long_reason_is_cut_and_orders_are_counted() -> None:
-    order = messages.ordered(Override(WWW, A, "drain", "x" * 200, "kim", 0.0))
+    order = phrases.ordered(Override(WWW, A, "drain", "x" * 200, "kim", 0.0))
     assert len(order) == 120
     assert order.startswith("drained by kim: xxx")
     many = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
-    assert messages.by_orders(many, 6, "why") == (
+    assert phrases.by_orders(many, 6, "why") == (
         "192.0.2.1 drained by kim: 1; 192.0.2.2 drained by kim: 2; 192.0.2.3 drained by kim: 3; "
         "3 more orders; why"
     )
-    assert messages.by_orders({A: "o", B: "o"}, 2, "why") == "o; why"
-    assert messages.by_orders({A: "o"}, 2, "why") == f"{A} o; why"
+    assert phrases.by_orders({A: "o", B: "o"}, 2, "why") == "o; why"
+    assert phrases.by_orders({A: "o"}, 2, "why") == f"{A} o; why"

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events import LeaseChanged, SettingsChanged
-from dnslb.model.operator import CommandKind
+from dnslb.model.operator_commands import CommandKind
 from dnslb.model.status import Status
 from tests.decide.world import World, balancer, endpoint, settings
 

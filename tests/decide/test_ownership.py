@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.compare import earlier_than
+from dnslb.decide import phrases
 from dnslb.decide.events import LeaseChanged, ZonesTouched
-from dnslb.decide.people import messages
-from dnslb.model.checkpoint import EARLIER_MAX, Owned
+from dnslb.decide.record_diff import earlier_than
 from dnslb.model.records import Failure, RRsetKey
+from dnslb.model.stored_state import EARLIER_MAX, Owned
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"
@@ -88,7 +88,7 @@ def test_drift_is_restored_and_says_so() -> None:
     ],
 )
 def test_an_edit_is_named_also_among_many_addresses(there: tuple[str, ...], told: str) -> None:
-    assert messages.edited(there, (A, B, C, D)) == told
+    assert phrases.edited(there, (A, B, C, D)) == told
 
 
 def test_an_older_serial_is_raised_though_no_address_differs() -> None:

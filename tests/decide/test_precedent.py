@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from dnslb.decide.events import CommandGiven, LeaseChanged, MembersCompared, SettingsChanged
-from dnslb.model.checkpoint import Precedent, PutInForce
 from dnslb.model.loadbalancer import LoadBalancer
-from dnslb.model.operator import Command
+from dnslb.model.operator_commands import Command
+from dnslb.model.stored_state import Precedent, PutInForce
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW = "www.example.org"

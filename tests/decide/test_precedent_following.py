@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dnslb.decide.guard import Guard
-from dnslb.decide.state.precedent import prints_of
+from dnslb.decide.state.active_config import prints_of
+from dnslb.decide.withdrawal_guard import Guard
 from dnslb.election import state_codec
-from dnslb.election.raft import state
-from dnslb.model.checkpoint import PutInForce, RecordDecisions
+from dnslb.election.raft import state_machine
+from dnslb.model.stored_state import PutInForce, RecordDecisions
 from tests.decide.test_precedent import FOREIGN, WWW, A, B, C, D, at, heir, lb, ruled
 
 
@@ -99,8 +99,8 @@ def test_a_precedent_is_stored_and_replicated() -> None:
     saved = state_codec.Saved(world.state)
     assert state_codec.from_bytes(state_codec.to_bytes(saved), "here").state == world.state
     change = PutInForce(precedent)
-    data = state.to_bytes((change,), by="n1", wall=1.0)
-    applied = state.DecisionMachine().apply(1, data)
+    data = state_machine.to_bytes((change,), by="n1", wall=1.0)
+    applied = state_machine.DecisionMachine().apply(1, data)
     assert applied.checkpoint.precedent == precedent
     later = world.commits[-1].changes[0]
     assert isinstance(later, RecordDecisions)

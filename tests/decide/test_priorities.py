@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.decide.state.precedent import prints_of
+from dnslb.decide.state.active_config import prints_of
 from dnslb.model.loadbalancer import LoadBalancer
 from tests.decide.world import World, balancer, endpoint, settings
 

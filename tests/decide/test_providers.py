@@ -7,10 +7,10 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from dnslb.decide.events import Action, Event, FindZones, ReadMarker, ReadZone, SettingsChanged
-from dnslb.model.checkpoint import StoredState
-from dnslb.model.naming import PLACE_OF_ALL
+from dnslb.model.decision_settings import ProviderSettings
 from dnslb.model.records import Capabilities, RRsetKey
-from dnslb.model.settings import ProviderSettings
+from dnslb.model.stored_state import StoredState
+from dnslb.model.zone_holder import PLACE_OF_ALL
 from tests.decide.world import World, balancer, settings
 
 WWW, CORP = "www.example.org", "db.corp.example"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from dnslb.decide import phrases
 from dnslb.decide.events import (
     LeaseChanged,
     PublicationChecked,
@@ -12,9 +13,8 @@ from dnslb.decide.events import (
     Woke,
     ZonesAnswered,
 )
-from dnslb.decide.people import messages
+from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.records import Expected, Lag, RRset, RRsetKey, Seen, Sighting
-from dnslb.model.settings import GuardSettings
 from dnslb.model.status import ChangeView
 from tests.decide.world import World, balancer, endpoint, settings
 
@@ -251,8 +251,8 @@ def test_a_silent_server_is_not_said_to_answer_something_else() -> None:
 
 def test_a_server_on_this_machine_that_lost_the_zone_may_stand_in_no_ns_record() -> None:
     refuses = replace(lag(silent=True), rcode="REFUSED")
-    there = messages.way_to_the_newest(refuses, "file")
-    here = messages.way_to_the_newest(replace(refuses, is_here=True), "file")
+    there = phrases.way_to_the_newest(refuses, "file")
+    here = phrases.way_to_the_newest(replace(refuses, is_here=True), "file")
     assert ("NS records" in there, "NS records" in here) == (True, False)
 
 

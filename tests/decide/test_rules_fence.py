@@ -16,9 +16,9 @@ from dnslb.decide.events import (
     TakeFence,
     ZonesTouched,
 )
+from dnslb.model.decision_settings import ProviderSettings
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Capabilities, Failure, ZoneReading
-from dnslb.model.settings import ProviderSettings
 from tests.decide.test_rules import NAME, THREE, started
 from tests.decide.world import World, balancer, settings
 

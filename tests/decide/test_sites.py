@@ -7,8 +7,8 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events import SettingsChanged, Woke
+from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.settings import GuardSettings
 from tests.decide.world import World, balancer, endpoint, settings
 
 WWW, API, SHOP = "www.example.org", "api.example.org", "shop.example.org"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dnslb.decide.events import LeaseChanged
 from dnslb.decide.state.store import Store
-from dnslb.model.checkpoint import Owned, StoredState
+from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
-from dnslb.model.settings import GuardSettings
+from dnslb.model.stored_state import Owned, StoredState
 from tests.decide.world import World, balancer, settings
 
 WWW = "www.example.org"

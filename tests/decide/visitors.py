@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from dnslb.decide.events import ReportArrived
+from dnslb.model.auto_checks import to_visit, unlearned
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import LoadBalancer, Monitor, Policy
-from dnslb.model.visits import to_visit, unlearned
 from tests.decide.world import World
 
 WWW = "www.example.org"

@@ -12,7 +12,7 @@ from dnslb.decide.events import LeaseChanged, LoopStalled
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.names import longest_zone
-from dnslb.model.operator import CommandKind
+from dnslb.model.operator_commands import CommandKind
 from dnslb.model.records import Change, Failure, FailureKind, Plan, RRsetKey
 from tests.decide.slow_world import AGENTS, FOREIGN, ZONES, SlowWorld
 

@@ -41,13 +41,13 @@ from dnslb.decide.events import (
     ZoneRead,
 )
 from dnslb.errors import FenceLost, MarkerChanged, ProviderError, ProviderRefusal
-from dnslb.model.checkpoint import PutInForce, StoredState
+from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease, Takeover
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, Policy
 from dnslb.model.names import longest_zone
-from dnslb.model.operator import Command, CommandKind
+from dnslb.model.operator_commands import Command, CommandKind
 from dnslb.model.records import (
     Expected,
     Failure,
@@ -60,8 +60,8 @@ from dnslb.model.records import (
     WriteOutcome,
     ZoneReading,
 )
-from dnslb.model.settings import ProviderSettings, Settings
 from dnslb.model.status import Status
+from dnslb.model.stored_state import PutInForce, StoredState
 from dnslb.providers import marker
 from dnslbctl.cli import Usage, parse
 

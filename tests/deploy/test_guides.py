@@ -13,7 +13,7 @@ from typing import NamedTuple
 import pytest
 
 from dnslb.election.raft.log import Configuration, Journal, Member, bootstrap_entry
-from dnslb.election.raft.store import SqliteStore
+from dnslb.election.raft.sqlite_store import SqliteStore
 from tests.deploy.admission import define_prometheus_kinds
 from tests.deploy.cluster import Cluster
 from tests.deploy.conftest import Seal

@@ -113,7 +113,7 @@ def test_pods_are_confined_beyond_the_restricted_standard(objects: list[Object])
 
 
 def test_a_role_of_just_what_is_needed() -> None:
-    """What `dnslb.election.kubernetes.api_server` says that it asks for, and nothing else."""
+    """What `dnslb.election.kubernetes.connection` says that it asks for, and nothing else."""
     role = one(kustomized("lease"), "Role")
     allowed = {
         (group, resource, name, verb)

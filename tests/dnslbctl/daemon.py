@@ -14,8 +14,8 @@ from typing import Any
 
 import trio
 
+from dnslb.control.serializers import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
 from dnslb.control.server import ControlServer
-from dnslb.control.views import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
 from dnslb.model.instant import Now
 from dnslb.model.status import Status
 from dnslb.net.clock import Clock

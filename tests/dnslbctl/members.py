@@ -15,11 +15,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.cli.authority import Authority, CertificateRequest, make_authority
-from dnslb.control.requests import Permission
+from dnslb.cli.ca import Authority, CertificateRequest, make_authority
+from dnslb.control.request_parsing import Permission
 from dnslb.control.server import ControlServer, make_remote_server
 from dnslb.net.clock import wall_s
-from dnslb.net.http_connection import Refusal
+from dnslb.net.http.server_connection import Refusal
 from dnslb.net.listeners import Peer, bound_port, open_tcp, open_unix
 from dnslb.net.shared_port import SharedPort
 from dnslb.net.tls import TlsFiles, server_context

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from dnslb.api import messages
-from dnslb.control.views import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
+from dnslb.control.serializers import InstanceInfo, RoundTrip, StatusOf, unanswered, unmeasured
 from dnslb.model.cluster import ClusterView, MemberView
-from dnslb.model.operator import OperatorState, Override, Pause
+from dnslb.model.operator_commands import OperatorState, Override, Pause
 from dnslb.model.records import Lag, RRsetKey
 from dnslb.model.status import (
     Decision,

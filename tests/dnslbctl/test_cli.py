@@ -7,7 +7,7 @@ import shlex
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslbctl import cli, commands, manual
+from dnslbctl import cli, commands, help_text
 from dnslbctl.cli import Usage, duration_s, parse
 
 CONTRACT = [
@@ -42,9 +42,9 @@ def test_every_call_of_the_contract_is_understood(line: str) -> None:
 def test_every_verb_has_its_function_and_its_place_in_the_help() -> None:
     names = [verb.name for verb in cli.VERBS]
     assert {*names, cli.COMPLETE} == set(commands.VERBS)
-    assert sorted(names) == sorted(name for _, group in manual.GROUPS for name in group)
-    assert all(f"  {name}" in manual.overview() for name in names)
-    assert all(len(line) <= 80 for line in manual.overview().splitlines())
+    assert sorted(names) == sorted(name for _, group in help_text.GROUPS for name in group)
+    assert all(f"  {name}" in help_text.overview() for name in names)
+    assert all(len(line) <= 80 for line in help_text.overview().splitlines())
 
 
 @pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
@@ -53,7 +53,7 @@ def test_every_verb_has_help(verb: cli.Verb) -> None:
         call = parse([verb.name, "--help"])
         assert (call.verb, call.has("--help")) == (verb.name, True)
     assert parse(["help", verb.name]).verb == verb.name
-    text = manual.help_for(verb)
+    text = help_text.help_for(verb)
     assert all(len(line) <= 80 for line in text.splitlines()[1:])
     assert text.startswith("usage: dnslbctl [options] " + verb.name)
     assert all(option.name in text for option in verb.options)
@@ -61,7 +61,7 @@ def test_every_verb_has_help(verb: cli.Verb) -> None:
 
 @pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
 def test_examples_are_understood(verb: cli.Verb) -> None:
-    _, _, examples = manual.help_for(verb).partition("examples:\n")
+    _, _, examples = help_text.help_for(verb).partition("examples:\n")
     for line in examples.splitlines():
         assert parse(shlex.split(line)[1:]).verb == verb.name
 

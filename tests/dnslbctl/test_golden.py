@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pytest
 
 from dnslb.api import messages
-from dnslb.control.past import Told
+from dnslb.control.history.queries import Told
 from dnslbctl.__main__ import main
 from tests.dnslbctl.daemon import Daemon
 from tests.dnslbctl.scenes import SCENES

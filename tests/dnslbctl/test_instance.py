@@ -13,9 +13,9 @@ import pytest
 
 from dnslb.config.load import socket_directories
 from dnslb.model.cluster import ClusterView
-from dnslbctl import instance as instance_module
+from dnslbctl import socket_discovery as instance_module
 from dnslbctl.client import Ambiguous, Unreached
-from dnslbctl.instance import (
+from dnslbctl.socket_discovery import (
     choose_instance,
     find_instance,
     find_process,
@@ -116,7 +116,7 @@ def test_a_process_is_found_beside_members_of_its_cluster(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
-        "dnslbctl.instance.search_directories", lambda environ, uid: [str(tmp_path)]
+        "dnslbctl.socket_discovery.search_directories", lambda environ, uid: [str(tmp_path)]
     )
     with pytest.raises(Unreached, match="no socket in"):
         find_process({}, 1)

@@ -9,18 +9,18 @@ from typing import Any
 import pytest
 
 from dnslb.api.codec import to_time
-from dnslb.control import views
-from dnslb.control.views import endpoint_pieces
+from dnslb.control import serializers
+from dnslb.control.serializers import endpoint_pieces
 from dnslb.control.why import why_message
 from dnslb.model.cluster import ClusterView
-from dnslb.model.operator import OperatorState, Pause
+from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import NO_PROVIDER, Status, ZoneView
 from dnslbctl.output import Terminal, plain
 from dnslbctl.pages.changes import changes_page
 from dnslbctl.pages.endpoints import endpoints_page
 from dnslbctl.pages.members import members_page
-from dnslbctl.pages.orders import orders_page
+from dnslbctl.pages.overrides import orders_page
 from dnslbctl.pages.status import check_page, published, status_page, summary_word
 from dnslbctl.pages.why import why_page
 from tests.dnslbctl.scenes import TROUBLE
@@ -46,7 +46,7 @@ WIDE = Terminal(width=100, colour=False, unicode=True)
 
 def status(of: Status = TROUBLE, cluster: ClusterView = ALONE, **info: object) -> Any:
     given = replace(INFO, **info)  # type: ignore[arg-type]
-    return views.status_message(given, of, cluster, NOW)
+    return serializers.status_message(given, of, cluster, NOW)
 
 
 def endpoints(of: Status = TROUBLE) -> Any:
@@ -152,9 +152,9 @@ def test_nothing_hostile_is_printed_from_any_field() -> None:
     lines = [
         *status_page(poisoned(status()), WIDE),
         *endpoints_page(poisoned(endpoints()), AT, WIDE),
-        *changes_page(poisoned([views.change_message(c) for c in TROUBLE.changes]), AT, WIDE),
-        *orders_page(poisoned(views.order_messages(TROUBLE)), AT, WIDE),
-        *members_page(poisoned(views.member_messages(ALONE)), WIDE),
+        *changes_page(poisoned([serializers.change_message(c) for c in TROUBLE.changes]), AT, WIDE),
+        *orders_page(poisoned(serializers.order_messages(TROUBLE)), AT, WIDE),
+        *members_page(poisoned(serializers.member_messages(ALONE)), WIDE),
         *why_page(poisoned(why), AT, WIDE),
     ]
     assert any("\\x1b[2J" in line for line in lines)

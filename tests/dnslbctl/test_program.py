@@ -20,7 +20,7 @@ import pytest
 
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.cluster import ClusterView
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from dnslbctl import cli
 from dnslbctl.__main__ import main
 from dnslbctl.raft_usage import DNSLBCTL, RAFTADMIN, RaftUsage, check_words

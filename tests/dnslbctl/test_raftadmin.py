@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from dnslb.cli.authority import CertificateRequest
+from dnslb.cli.ca import CertificateRequest
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles

@@ -9,7 +9,7 @@ import pytest
 
 from dnslb.api import messages
 from dnslb.control.handlers import Handlers
-from dnslb.model.operator import COMMAND_KINDS
+from dnslb.model.operator_commands import COMMAND_KINDS
 from dnslb.net.clock import FakeClock
 from dnslbctl import cli
 from dnslbctl.raft_usage import COMMANDS

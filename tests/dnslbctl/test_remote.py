@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.authority import CertificateRequest, Role
+from dnslb.cli.ca import CertificateRequest, Role
 from dnslb.model.cluster import ClusterReply
 from dnslb.net.tls import TlsFiles, server_context
 from dnslbctl.client import split_address

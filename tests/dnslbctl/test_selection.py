@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from dnslb.control.views import endpoint_pieces
-from dnslb.model.operator import Override
+from dnslb.control.serializers import endpoint_pieces
+from dnslb.model.operator_commands import Override
 from dnslb.model.status import Status
 from dnslbctl.errors import Refused
 from dnslbctl.name_matching import is_endpoint, name_meant

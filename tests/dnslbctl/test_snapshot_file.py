@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from dnslb.election.state_codec import Saved, to_bytes
-from dnslb.model.checkpoint import StoredState
-from dnslb.model.operator import Pause, SetPause
+from dnslb.model.operator_commands import Pause, SetPause
+from dnslb.model.stored_state import StoredState
 from dnslbctl import snapshot_file
 from dnslbctl.client import Failed
 

@@ -10,8 +10,8 @@ import pytest
 
 from dnslbctl.__main__ import main
 from dnslbctl.cli import Call
+from dnslbctl.read_commands import endpoints
 from dnslbctl.session import Session
-from dnslbctl.views import endpoints
 from tests.dnslbctl.daemon import running
 from tests.doubles.operations import ep, lb, picture
 

@@ -12,7 +12,7 @@ import pytest
 
 from dnslb.model.status import Status
 from dnslb.net.watchable import Watchable
-from dnslbctl import streams, watching
+from dnslbctl import streams, watch_mode
 from dnslbctl.__main__ import main
 from tests.dnslbctl.daemon import Daemon, running
 from tests.dnslbctl.test_program import Screen
@@ -81,9 +81,9 @@ def test_a_change_is_printed_below_its_time(
 
 def test_a_minute_that_passes_is_no_change() -> None:
     before, after = ({"state": "up", "history": text} for text in ("?99", "999"))
-    assert watching.without_ages([before]) == watching.without_ages([after])
+    assert watch_mode.without_ages([before]) == watch_mode.without_ages([after])
     decided: list[dict[str, object]] = [{"history": [{"rule": rule}]} for rule in ("a", "b")]
-    assert watching.without_ages(decided[0]) != watching.without_ages(decided[1])
+    assert watch_mode.without_ages(decided[0]) != watch_mode.without_ages(decided[1])
 
 
 def test_json_has_a_line_for_each_change(stage: Stage, capsys: pytest.CaptureFixture[str]) -> None:

@@ -11,8 +11,8 @@ from typing import Any
 
 import trio
 
-from dnslb.net.http_messages import TEXT, Request, Response
-from dnslb.net.http_server import HttpServer
+from dnslb.net.http.messages import TEXT, Request, Response
+from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import TlsFiles, TlsListener, server_context
 

@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
-from dnslb.control.views import InstanceInfo
+from dnslb.control.serializers import InstanceInfo
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report, Verdict, VerdictState
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
-from dnslb.model.operator import Command, CommandReply, OperatorState
+from dnslb.model.operator_commands import Command, CommandReply, OperatorState
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import (
     AgentView,

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from dnslb.election.kubernetes.state import KubernetesStateStore
+from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.status import Severity
 from dnslb.net.clock import FakeClock

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import random
 
-from dnslb.model.checkpoint import Flaps, GuardMemory, Member, Owned, RecordDecisions, Window
 from dnslb.model.records import RRsetKey
+from dnslb.model.stored_state import Flaps, GuardMemory, Member, Owned, RecordDecisions, Window
 
 SHARED = "192.0.2.1"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dnslb.election.giving_up import PAUSE_S_MAX, PAUSE_S_MIN, Resignations, was_clock_set
+from dnslb.election.resignation import PAUSE_S_MAX, PAUSE_S_MIN, Resignations, was_clock_set
 from dnslb.model.instant import Now
 
 

@@ -9,10 +9,10 @@ import trio
 import trio.lowlevel
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.advice import next_step
 from dnslb.election.kubernetes.client import KubernetesClient, connector
 from dnslb.election.kubernetes.codec import Kind
-from dnslb.election.kubernetes.state import NOTICE
+from dnslb.election.kubernetes.error_advice import next_step
+from dnslb.election.kubernetes.state_store import NOTICE
 from dnslb.errors import (
     DnslbError,
     KubernetesError,

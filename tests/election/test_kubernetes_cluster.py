@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.election.kubernetes.cluster import KubernetesCluster, name_of
+from dnslb.election.kubernetes.cluster_status import KubernetesCluster, name_of
 from dnslb.election.kubernetes.codec import Kind
 from dnslb.errors import CommandRefused
 from dnslb.model.cluster import ClusterCommand

@@ -30,7 +30,7 @@ SECRET = "c2VjcmV0-very-secret"
 def connect(*where: Path | None) -> object:
     """To load the package of Kubernetes takes as long as a dozen of these tests: only the process
     that runs them does it."""
-    from dnslb.election.kubernetes.api_server import Connection
+    from dnslb.election.kubernetes.connection import Connection
 
     return Connection(*where)
 

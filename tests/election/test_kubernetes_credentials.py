@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.kubernetes.advice import captured_root_log
 from dnslb.election.kubernetes.client import KubernetesClient, connector
 from dnslb.election.kubernetes.codec import Kind
+from dnslb.election.kubernetes.error_advice import captured_root_log
 from dnslb.errors import ConfigError, KubernetesRefusal
 from tests.doubles.kubernetes_api.place import NAME, NAMESPACE
 from tests.doubles.kubernetes_api.serving import World, serving
@@ -104,7 +104,7 @@ async def test_a_token_beside_a_failing_plug_in_is_used_with_a_warning(
         client = world.client(world.place.kubeconfig("both", plug_in("/nope/aws") | by_path))
         assert await client.read(Kind.LEASE, NAME) is None
         (record,) = caplog.records
-        assert record.name == "dnslb.election.kubernetes.api_server"
+        assert record.name == "dnslb.election.kubernetes.connection"
         assert "Its plug-in /nope/aws gave none" in record.getMessage()
 
 

@@ -8,7 +8,7 @@ import trio
 from dnslb.election.kubernetes.client import KubernetesClient, connector
 from dnslb.election.kubernetes.codec import Kind
 from dnslb.election.kubernetes.lease import Timing, from_spec
-from dnslb.election.kubernetes.state import KubernetesStateStore
+from dnslb.election.kubernetes.state_store import KubernetesStateStore
 from dnslb.errors import KubernetesConflict, KubernetesRefusal
 from dnslb.net.clock import Clock
 from tests.conformance.state_store import CHANGES, applied, running

@@ -9,14 +9,14 @@ from contextlib import asynccontextmanager
 import pytest
 import trio
 
-from dnslb.election.kubernetes.advice import next_step
 from dnslb.election.kubernetes.client import KubernetesClient, connector
 from dnslb.election.kubernetes.codec import Kind
-from dnslb.election.kubernetes.configmap import STATE
-from dnslb.election.kubernetes.state import NOTICE, KubernetesStateStore
+from dnslb.election.kubernetes.configmap_codec import STATE
+from dnslb.election.kubernetes.error_advice import next_step
+from dnslb.election.kubernetes.state_store import NOTICE, KubernetesStateStore
 from dnslb.errors import KubernetesRefusal, StoreError
-from dnslb.model.checkpoint import StoredState
 from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.stored_state import StoredState
 from dnslb.net.clock import Clock
 from tests.conformance.state_store import DRAIN, PAUSE, Published, applied, running
 from tests.election.kubernetes_ground import Alerts

@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.election.kubernetes.codec import Kind, KubernetesObject
-from dnslb.election.kubernetes.configmap import (
+from dnslb.election.kubernetes.configmap_codec import (
     ADDITIONS,
     CLAIM,
     PACKED,
@@ -20,7 +20,7 @@ from dnslb.election.kubernetes.configmap import (
     from_object,
     to_data,
 )
-from dnslb.election.kubernetes.state import NOTICE
+from dnslb.election.kubernetes.state_store import NOTICE
 from dnslb.election.state_codec import Saved
 from dnslb.errors import (
     KubernetesConflict,
@@ -31,8 +31,8 @@ from dnslb.errors import (
     StoreError,
     StoreUncertain,
 )
-from dnslb.model.checkpoint import Flaps, GuardMemory, Owned, RecordDecisions, StoredState
 from dnslb.model.records import RRsetKey
+from dnslb.model.stored_state import Flaps, GuardMemory, Owned, RecordDecisions, StoredState
 from tests.conformance.state_store import (
     APPROVAL,
     DECISIONS,

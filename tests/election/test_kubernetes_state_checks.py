@@ -7,7 +7,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.election.kubernetes.codec import Kind
-from dnslb.election.kubernetes.state import NOTICE
+from dnslb.election.kubernetes.state_store import NOTICE
 from dnslb.errors import KubernetesRefusal, KubernetesTemporary
 from tests.conformance.state_store import DRAIN, PAUSE, applied, running
 from tests.doubles.kubernetes_api.direct import Mishap

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.election.local import RUNS_MAX, SingletonElector, SlotFile, StateFileStore
-from dnslb.election.raft.store import SqliteStore
+from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.singleton import RUNS_MAX, SingletonElector, SlotFile, StateFileStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import LocalError
 from dnslb.model.lease import Lease, is_earlier_run

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election import local
-from dnslb.election.local import SlotFile, newest_slot
+from dnslb.election import singleton
+from dnslb.election.singleton import SlotFile, newest_slot
 
 OLD, NEW = b"old " * 300, b"the new one " * 150
 
@@ -155,7 +155,7 @@ def test_a_file_that_is_not_ours_any_more_is_never_overwritten(tmp_path: Path, h
 def test_no_more_is_written_than_is_read_back(tmp_path: Path) -> None:
     file = made(tmp_path, OLD)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(local, "VALUE_BYTES_MAX", 1000)
+        patch.setattr(singleton, "VALUE_BYTES_MAX", 1000)
         with pytest.raises(OSError, match="more than 1000 bytes"):
             file.write(NEW)
     assert SlotFile(tmp_path / "state").read() == OLD

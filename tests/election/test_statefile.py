@@ -10,11 +10,13 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election import local
-from dnslb.election.local import RunStart, StateFileStore
+from dnslb.election import singleton
+from dnslb.election.singleton import RunStart, StateFileStore
 from dnslb.election.state_codec import Saved, to_bytes
 from dnslb.errors import StoreError
-from dnslb.model.checkpoint import (
+from dnslb.model.operator_commands import Approval, Approve, Override, Pause, SetOverrides, SetPause
+from dnslb.model.records import RRsetKey
+from dnslb.model.stored_state import (
     Flaps,
     GuardMemory,
     Held,
@@ -24,8 +26,6 @@ from dnslb.model.checkpoint import (
     StoredState,
     Window,
 )
-from dnslb.model.operator import Approval, Approve, Override, Pause, SetOverrides, SetPause
-from dnslb.model.records import RRsetKey
 from dnslb.net.clock import FakeClock
 from tests.election.large_decision import all_withdrawn
 
@@ -76,7 +76,7 @@ async def test_a_large_installation_has_room_for_all_that_flapped(tmp_path: Path
     path, clock = tmp_path / "state.json", FakeClock()
     state = await StateFileStore(path, clock).propose((all_withdrawn(20_000),))
     assert (await loaded(path, clock))[0] == state
-    assert len(to_bytes(Saved(state))) < local.VALUE_BYTES_MAX / 4
+    assert len(to_bytes(Saved(state))) < singleton.VALUE_BYTES_MAX / 4
 
 
 async def test_a_clock_that_was_set_back_makes_nothing_younger(tmp_path: Path) -> None:
@@ -138,7 +138,7 @@ async def test_a_full_disk_at_any_step_leaves_the_old_state(tmp_path: Path, step
     path.write_bytes(to_bytes(Saved(StoredState().apply(CHANGES[0]))))
     store = StateFileStore(path, FakeClock())
     before = (await loaded(path, FakeClock()))[0]
-    where = os if step == "rename" else local
+    where = os if step == "rename" else singleton
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(where, step, full)
         with pytest.raises(StoreError, match="No space left on device"):

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.election.local import StateFileStore
+from dnslb.election.singleton import StateFileStore
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.store_watch import StoreWatch
 from dnslb.errors import CommandRefused, LocalError, StoreError
-from dnslb.model.operator import Pause, SetPause
+from dnslb.model.operator_commands import Pause, SetPause
 from dnslb.net.clock import FakeClock
 from tests.election.raft.daemons import RaftDaemon
 

@@ -14,16 +14,16 @@ from pathlib import Path
 import pytest
 
 from dnslb.election.kubernetes.codec import Kind, KubernetesObject
-from dnslb.election.kubernetes.configmap import ADDITIONS, STATE, from_object, to_data
-from dnslb.election.local import StateFileStore
+from dnslb.election.kubernetes.configmap_codec import ADDITIONS, STATE, from_object, to_data
 from dnslb.election.raft.log import COMMAND
-from dnslb.election.raft.state import DecisionMachine
-from dnslb.election.raft.store import SqliteStore
+from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.state_machine import DecisionMachine
+from dnslb.election.singleton import StateFileStore
 from dnslb.election.state_codec import Saved, from_bytes, to_bytes
 from dnslb.errors import StoreError
-from dnslb.model.checkpoint import GuardMemory, Owned, RecordDecisions, StoredState
-from dnslb.model.naming import PLACE_OF_ALL
 from dnslb.model.records import RRsetKey
+from dnslb.model.stored_state import GuardMemory, Owned, RecordDecisions, StoredState
+from dnslb.model.zone_holder import PLACE_OF_ALL
 from dnslb.net.clock import FakeClock
 
 STORED = Path(__file__).parent / "stored"

@@ -8,14 +8,14 @@ from pathlib import Path
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import Action, Committed, Event, LeaseChanged, LoopStalled, StateLoaded
 from dnslb.journal.files import JournalFiles
-from dnslb.journal.lines import FORMAT, Began, to_bytes
-from dnslb.journal.outputs import logged
+from dnslb.journal.line_format import FORMAT, Began, to_bytes
+from dnslb.journal.output_codec import logged
 from dnslb.journal.transcript import Transcript
-from dnslb.model.checkpoint import GuardMemory
+from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.records import Failure
-from dnslb.model.settings import Settings
 from dnslb.model.status import LogEntry, Status
+from dnslb.model.stored_state import GuardMemory
 from tests.decide.world import World
 
 DAY_S = 86400.0

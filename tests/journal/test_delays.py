@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.journal.delays import noticing, writing
+from dnslb.journal.failover_time import noticing, writing
 from dnslb.model.loadbalancer import Monitor
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView

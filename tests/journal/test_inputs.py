@@ -8,14 +8,13 @@ from typing import get_args
 import pytest
 
 from dnslb.decide import events
-from dnslb.journal.inputs import EventReader, EventWriter
-from dnslb.journal.lines import from_bytes, to_bytes
-from dnslb.model.checkpoint import GuardMemory, Owned, RecordDecisions, StoredState
+from dnslb.journal.input_codec import EventReader, EventWriter
+from dnslb.journal.line_format import from_bytes, to_bytes
 from dnslb.model.discovery import Target
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.operator import Command
+from dnslb.model.operator_commands import Command
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import (
     Change,
@@ -33,6 +32,7 @@ from dnslb.model.records import (
     WriteOutcome,
     ZoneReading,
 )
+from dnslb.model.stored_state import GuardMemory, Owned, RecordDecisions, StoredState
 from dnslb.model.wildcards import Wildcard
 from tests.decide.world import balancer, settings
 
@@ -160,7 +160,7 @@ def test_none_is_forgotten() -> None:
     ],
 )
 def test_a_new_field_has_to_be_written_too(kind, known) -> None:
-    """`journal/inputs.py` writes these field by field."""
+    """`journal/input_codec.py` writes these field by field."""
     assert [field.name for field in fields(kind)] == known.split()
 
 

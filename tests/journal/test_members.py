@@ -12,12 +12,12 @@ import trio
 
 from dnslb.api import messages
 from dnslb.api.codec import to_time
-from dnslb.control.availability import available, combined
-from dnslb.control.merging import KnownChanges, Recollection, merged_changes, merged_events
-from dnslb.control.past import PastAnswers
-from dnslb.control.views import change_message
+from dnslb.control.history.availability import available, combined
+from dnslb.control.history.merge import KnownChanges, Recollection, merged_changes, merged_events
+from dnslb.control.history.queries import PastAnswers
+from dnslb.control.serializers import change_message
 from dnslb.decide.events import LeaseChanged, StateLoaded
-from dnslb.journal.past import Past
+from dnslb.journal.queries import Past
 from dnslb.model.cluster import MemberAnswers
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView, LogEntry

@@ -13,9 +13,9 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from dnslb.control.availability import available
-from dnslb.control.past import PastAnswers
-from dnslb.control.views import change_message
+from dnslb.control.history.availability import available
+from dnslb.control.history.queries import PastAnswers
+from dnslb.control.serializers import change_message
 from dnslb.control.why import why_message
 from dnslb.decide.events import (
     EndpointsFound,
@@ -28,16 +28,16 @@ from dnslb.decide.events import (
 from dnslb.errors import NotKept
 from dnslb.journal import files as files_module
 from dnslb.journal.files import JournalFiles, files_in
-from dnslb.journal.past import Past
-from dnslb.journal.reading import records
+from dnslb.journal.queries import Past
+from dnslb.journal.reader import records
 from dnslb.model.availability import Availability
-from dnslb.model.checkpoint import Owned, StoredState
 from dnslb.model.cluster import MemberAnswers
 from dnslb.model.discovery import Target
 from dnslb.model.http_options import HttpOptions, Sourced
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Monitor
 from dnslb.model.records import Failure, Lag, RRsetKey, Sighting
 from dnslb.model.status import LogEntry
+from dnslb.model.stored_state import Owned, StoredState
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import record
 

@@ -11,8 +11,8 @@ from dnslb.decide.events import SettingsChanged
 from dnslb.errors import NotKept
 from dnslb.journal import recorder
 from dnslb.journal.files import JournalFiles, files_in
-from dnslb.journal.past import Past
-from dnslb.journal.reading import all_files
+from dnslb.journal.queries import Past
+from dnslb.journal.reader import all_files
 from dnslb.journal.recorder import Recorder
 from dnslb.model.instant import Now
 from dnslb.model.status import LogEntry

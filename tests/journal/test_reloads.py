@@ -9,10 +9,10 @@ import pytest
 
 from dnslb.control.why import why_message
 from dnslb.decide.events import EndpointsFound, SettingsChanged
-from dnslb.journal.outage import imagine
-from dnslb.journal.past import Past
+from dnslb.journal.outage_simulation import imagine
+from dnslb.journal.queries import Past
 from dnslb.journal.replay import replay
-from dnslb.journal.retelling import retell
+from dnslb.journal.what_if import retell
 from dnslb.model.discovery import Target
 from dnslb.model.loadbalancer import ANY_ADDRESS, Endpoint, EndpointSource, LoadBalancer, Monitor
 from tests.decide.world import World, balancer, settings

@@ -7,10 +7,10 @@ import random
 import pytest
 
 from dnslb.errors import NotKept
-from dnslb.journal.comparison import Compared, compare
-from dnslb.journal.past import Past
-from dnslb.journal.retelling import retell
-from dnslb.journal.simulation import Made
+from dnslb.journal.queries import Past
+from dnslb.journal.simulated_controller import Made
+from dnslb.journal.what_if import retell
+from dnslb.journal.what_if_diff import Compared, compare
 from dnslb.model.records import Change, RRset, RRsetKey
 from dnslb.model.status import ChangeView
 from tests.decide.world import World, balancer, settings

@@ -10,9 +10,12 @@ import pytest
 from dnslb.cli import plan, replay, simulate
 from dnslb.decide.controller import Controller
 from dnslb.errors import DnslbError
-from dnslb.journal import outage as outage_module, simulation as simulation_module
+from dnslb.journal import (
+    outage_simulation as outage_module,
+    simulated_controller as simulation_module,
+)
 from dnslb.journal.files import DIRECTORY
-from dnslb.journal.past import Past
+from dnslb.journal.queries import Past
 from tests.decide.world import World, balancer, settings
 from tests.journal.recorded import have_trouble, record
 

@@ -22,7 +22,7 @@ from dnslb.metrics.families import (
 )
 from dnslb.model.cluster import ClusterView
 from dnslb.model.lease import FencingToken, Lease
-from dnslb.model.operator import OperatorState, Pause
+from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import Lag
 from dnslb.model.status import Status, ZoneView
 from tests.doubles.operations import ALONE, NOW, WALL, change, ep, lb, picture, row

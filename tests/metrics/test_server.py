@@ -14,8 +14,8 @@ from dnslb.metrics.families import BuildInfo, Counters
 from dnslb.metrics.server import LIMITS, make_handler
 from dnslb.model.lease import Lease
 from dnslb.net.clock import FakeClock
-from dnslb.net.http_messages import Handler, HttpError, Request
-from dnslb.net.http_server import HttpServer
+from dnslb.net.http.messages import Handler, HttpError, Request
+from dnslb.net.http.server import HttpServer
 from dnslb.net.listeners import bound_port, open_tcp
 from tests.doubles.operations import ALONE, NOW, Shown, ep, lb, picture
 

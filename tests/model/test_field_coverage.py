@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from dnslb.config.keys import ENDPOINT_KEYS, LB_KEYS
+from dnslb.config.table_keys import ENDPOINT_KEYS, LB_KEYS
 from dnslb.model.discovery import Target, with_found
 from dnslb.model.http_options import HttpOptions, Sourced
 from dnslb.model.loadbalancer import (

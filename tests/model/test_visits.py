@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dnslb.model.http_options import HttpOptions, Sourced
-from dnslb.model.loadbalancer import Endpoint, LoadBalancer
-from dnslb.model.visits import (
+from dnslb.model.auto_checks import (
     HAS_SITE,
     LIVING,
     NO_SITE,
@@ -26,6 +24,8 @@ from dnslb.model.visits import (
     unlearned,
     with_ways,
 )
+from dnslb.model.http_options import HttpOptions, Sourced
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 
 NAME = "www.example.org"
 ELSEWHERE = (

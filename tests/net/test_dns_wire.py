@@ -18,7 +18,7 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
-from dnslb.net.dns_wire import (
+from dnslb.net.dns.wire import (
     CHAOS,
     IN,
     BadMessage,
@@ -32,8 +32,8 @@ from dnslb.net.dns_wire import (
     read,
     sign,
 )
-from dnslb.providers.bind.messages import Prerequisite, Update
 from dnslb.providers.bind.server import TsigKey
+from dnslb.providers.bind.update_messages import Prerequisite, Update
 from tests.system.named import ADMIN, KEY, Named, NamedZone, StartNamed, dns_key, named
 
 __all__ = ["named"]

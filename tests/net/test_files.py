@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.net import files
-from dnslb.net.files import in_time, read_file
+from dnslb.net import file_access
+from dnslb.net.file_access import in_time, read_file
 
 
 @pytest.fixture(autouse=True)
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(files, "FILE_S_MAX", 0.1)
+    monkeypatch.setattr(file_access, "FILE_S_MAX", 0.1)
 
 
 def test_a_file_is_read_to_one_byte_beyond_its_limit(tmp_path: Path) -> None:

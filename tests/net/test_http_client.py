@@ -13,13 +13,13 @@ import pytest
 import trio
 
 from dnslb.agent.upstream import Upstream
-from dnslb.daemon.delivery import WebReceiver
+from dnslb.daemon.notify.delivery import WebReceiver
 from dnslb.errors import ProviderTemporary, SourceError
-from dnslb.net.http_client import HttpAnswer, HttpClient, HttpFailure, TooLarge, TooSlow
+from dnslb.net.http.client import HttpAnswer, HttpClient, HttpFailure, TooLarge, TooSlow
 from dnslb.net.listeners import bound_port, open_tcp
 from dnslb.net.tls import TlsFiles
-from dnslb.providers.autodns.budget import CallBudget, Urgency
 from dnslb.providers.autodns.http import AutoDnsHttp, Call
+from dnslb.providers.autodns.rate_limit import CallBudget, Urgency
 from dnslb.sources.etcd.client import EtcdHttp
 from tests.patience import PATIENCE_S
 

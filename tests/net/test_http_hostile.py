@@ -11,7 +11,7 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from dnslb.net.http_connection import Refusal
+from dnslb.net.http.server_connection import Refusal
 from dnslb.net.listeners import Peer
 from tests.net.visitors import SMALL, GoodClient, House, assert_prompt, connect, read_all
 

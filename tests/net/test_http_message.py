@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from dnslb.net.http_messages import (
+from dnslb.net.http.messages import (
     HttpError,
     Request,
     Response,

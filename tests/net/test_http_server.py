@@ -7,9 +7,9 @@ import trio
 import trio.testing
 from trio.testing import MockClock, wait_all_tasks_blocked
 
-from dnslb.net.http_connection import Limits, Refusal
-from dnslb.net.http_messages import Request, Response
-from dnslb.net.http_server import HttpServer
+from dnslb.net.http.messages import Request, Response
+from dnslb.net.http.server import HttpServer
+from dnslb.net.http.server_connection import Limits, Refusal
 from dnslb.net.listeners import Peer, UnixCredentials
 from tests.net.visitors import GET, SMALL, GoodClient, House, assert_prompt, connect, read_all
 

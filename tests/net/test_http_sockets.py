@@ -17,7 +17,7 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from dnslb.net.http_connection import Refusal
+from dnslb.net.http.server_connection import Refusal
 from dnslb.net.listeners import bound_port, open_tcp, open_unix
 from dnslb.net.tls import ReloadingContext, TlsFiles, TlsListener, client_context, server_context
 from tests.net.certificates import Authority

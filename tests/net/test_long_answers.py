@@ -10,11 +10,11 @@ from collections.abc import Awaitable, Callable
 import pytest
 import trio
 
-from dnslb.net import dns_client, resolver as resolver_module
 from dnslb.net.clock import Clock
-from dnslb.net.lookup import Answer, Lookup, LookupFailed
-from dnslb.net.resolv_conf import ResolvConf
-from dnslb.net.resolver import SystemResolver
+from dnslb.net.dns import client, resolver as resolver_module
+from dnslb.net.dns.lookup import Answer, Lookup, LookupFailed
+from dnslb.net.dns.resolv_conf import ResolvConf
+from dnslb.net.dns.resolver import SystemResolver
 from tests.patience import PATIENCE_S
 from tests.verify.hostile import Hostile
 
@@ -61,7 +61,7 @@ async def test_messages_are_read_and_addresses_converted_in_turns(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     resolver, read, converted = await resolver_of(nursery, *MANY), Turns(), Turns()
-    real_read, real_convert = dns_client.read, ipaddress.ip_address
+    real_read, real_convert = client.read, ipaddress.ip_address
 
     def noting_read(wire: bytes, *arguments: object, **named: object) -> object:
         if len(wire) > len(MANY):
@@ -73,7 +73,7 @@ async def test_messages_are_read_and_addresses_converted_in_turns(
             converted.note()
         return real_convert(address)
 
-    monkeypatch.setattr(dns_client, "read", noting_read)
+    monkeypatch.setattr(client, "read", noting_read)
     monkeypatch.setattr(ipaddress, "ip_address", noting_convert)
 
     async def find() -> None:

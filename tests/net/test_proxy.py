@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.errors import ConfigError
-from dnslb.net.proxy import proxy_for
+from dnslb.net.http.proxy import proxy_for
 
 PROXY = "http://proxy.example.org:3128"
 IN_CONTAINERS = "localhost,127.0.0.1,10.0.0.0/8,fd00::/8,.svc,.cluster.local"

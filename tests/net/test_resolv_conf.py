@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.net.resolv_conf import ResolvConf, parse_resolv_conf, read_hosts, read_resolv_conf
+from dnslb.net.dns.resolv_conf import ResolvConf, parse_resolv_conf, read_hosts, read_resolv_conf
 
 POD = """search shop.svc.cluster.local svc.cluster.local cluster.local
 nameserver 10.96.0.10

@@ -12,10 +12,10 @@ import dns.rrset
 import pytest
 import trio
 
-from dnslb.net import resolver as resolver_module
-from dnslb.net.lookup import Answer, LookupFailed, Service
-from dnslb.net.resolv_conf import ResolvConf
-from dnslb.net.resolver import SystemResolver
+from dnslb.net.dns import resolver as resolver_module
+from dnslb.net.dns.lookup import Answer, LookupFailed, Service
+from dnslb.net.dns.resolv_conf import ResolvConf
+from dnslb.net.dns.resolver import SystemResolver
 from tests.patience import PATIENCE_S
 from tests.system.named import NamedZone, StartNamed, named
 from tests.verify.hostile import Hostile

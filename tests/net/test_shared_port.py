@@ -14,7 +14,7 @@ import trio
 import trio.testing
 from trio.testing import MockClock
 
-from dnslb.net.http_connection import Refusal
+from dnslb.net.http.server_connection import Refusal
 from dnslb.net.listeners import Peer, bound_port, open_tcp
 from dnslb.net.shared_port import PortLimits, SharedPort
 from dnslb.net.tls import TlsFiles, client_context, handshake_sentence, server_context

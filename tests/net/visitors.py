@@ -10,9 +10,9 @@ import h11
 import trio
 import trio.testing
 
-from dnslb.net.http_connection import Limits, Refusal
-from dnslb.net.http_messages import HttpError, Request, Response
-from dnslb.net.http_server import HttpServer
+from dnslb.net.http.messages import HttpError, Request, Response
+from dnslb.net.http.server import HttpServer
+from dnslb.net.http.server_connection import Limits, Refusal
 from dnslb.net.listeners import Peer
 
 MemoryStream: TypeAlias = (

@@ -15,7 +15,7 @@ import pytest
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Capabilities, RRset, RRsetKey, ZoneReading
 from dnslb.providers import marker
-from dnslb.providers.octodns.messages import ProviderClass
+from dnslb.providers.octodns.worker_protocol import ProviderClass
 from dnslb.providers.service import ServiceProvider
 from tests.conformance.provider import (
     ALIAS,

@@ -14,15 +14,15 @@ from dnslb.errors import DnslbError
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Capabilities, Change, Plan, Receipt, RRset, RRsetKey
 from dnslb.ports import PreparedWrite
-from dnslb.providers.octodns import messages
-from dnslb.providers.octodns.foreign import ForeignCodeFailed, SecretScrubber, to_failed
-from dnslb.providers.octodns.messages import Answer, ProviderClass, Task
-from dnslb.providers.octodns.process import Worker, WorkerPool, to_error
+from dnslb.providers.octodns import worker_protocol
+from dnslb.providers.octodns.class_loader import ForeignCodeFailed, SecretScrubber, to_failed
 from dnslb.providers.octodns.provider import OctodnsProvider, OctodnsService, OctodnsSession
 from dnslb.providers.octodns.worker import Pass
+from dnslb.providers.octodns.worker_pool import Worker, WorkerPool, to_error
+from dnslb.providers.octodns.worker_protocol import Answer, ProviderClass, Task
 from dnslb.providers.octodns.write_behaviour import WriteBehaviour
 from dnslb.providers.service import ServiceFence, ServiceProvider
-from dnslb.providers.view import Edit, Record, View
+from dnslb.providers.service_zone import Edit, Record, View
 from tests.doubles.octodns_shelf import NAME, Zone, change_zone, read_zone
 
 ZONE = "example.org"
@@ -125,7 +125,7 @@ class LocalJob:
         self._before_write = before_write
 
     async def ask(self, task: Task, expected: type[Answer], *_: object, **__: object) -> Answer:
-        if isinstance(task, messages.Change):
+        if isinstance(task, worker_protocol.Change):
             self._before_write()
         scrub = SecretScrubber((), {})
         try:
@@ -148,8 +148,10 @@ class LocalService(OctodnsService):
         self._hooks = hooks
 
     async def _ask_class(self) -> frozenset[str]:
-        answer = await LocalJob(self._provider).ask(messages.ListZones(), messages.Zones)
-        assert isinstance(answer, messages.Zones)
+        answer = await LocalJob(self._provider).ask(
+            worker_protocol.ListZones(), worker_protocol.Zones
+        )
+        assert isinstance(answer, worker_protocol.Zones)
         return answer.zones
 
     def session(self, purpose: str = "") -> OctodnsSession:

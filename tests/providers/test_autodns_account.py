@@ -10,7 +10,7 @@ import trio
 from dnslb.errors import ProviderRefusal
 from dnslb.model.status import Severity
 from dnslb.net.clock import FakeClock
-from dnslb.providers.autodns.account import FIRST_LOOK_S, LOOK_AGAIN_S, LOOK_EVERY_S
+from dnslb.providers.autodns.account_alerts import FIRST_LOOK_S, LOOK_AGAIN_S, LOOK_EVERY_S
 from tests.doubles.autodns.server import PASSWORD
 from tests.providers.autodns_stage import WWW, ZONE, Stage
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
-from dnslb.providers.autodns.answer import (
+from dnslb.providers.autodns.responses import (
     RETRY_AFTER_S_MAX,
     Answer,
     CredentialsRejected,

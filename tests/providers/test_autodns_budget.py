@@ -9,7 +9,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.providers.autodns.budget import LAPSE_S, CallBudget, Urgency
+from dnslb.providers.autodns.rate_limit import LAPSE_S, CallBudget, Urgency
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from dnslb.errors import ProviderError
-from dnslb.providers.autodns.account import PasswordExpiry
+from dnslb.providers.autodns.account_alerts import PasswordExpiry
 from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER
 from tests.providers.autodns_stage import WWW, ZONE, Stage
 

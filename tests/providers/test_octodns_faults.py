@@ -16,9 +16,9 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.net.clock import FakeClock
-from dnslb.providers.octodns import process, provider
-from dnslb.providers.octodns.messages import Change, Changed, PlanChange, Planned, Task
-from dnslb.providers.octodns.process import Worker
+from dnslb.providers.octodns import provider, worker_pool
+from dnslb.providers.octodns.worker_pool import Worker
+from dnslb.providers.octodns.worker_protocol import Change, Changed, PlanChange, Planned, Task
 from tests.patience import PATIENCE_S
 from tests.providers.octodns_stage import (
     BEFORE,
@@ -88,7 +88,7 @@ async def test_what_is_no_answer_is_not_taken_for_one(tmp_path: Path) -> None:
 async def test_an_answer_without_end_is_cut(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(process, "LINE_BYTES_MAX", 1_000_000)
+    monkeypatch.setattr(worker_pool, "LINE_BYTES_MAX", 1_000_000)
     said = await failure_of_reading(Stage(tmp_path, fault="never ends at populate"))
     assert "gave an answer without end" in said
 
@@ -140,7 +140,7 @@ async def test_a_zone_that_becomes_empty_is_not_believed(tmp_path: Path) -> None
 async def test_a_write_that_hangs_is_killed_when_it_is_cancelled(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(process, "CANCEL_GRACE_S", 0.05)
+    monkeypatch.setattr(worker_pool, "CANCEL_GRACE_S", 0.05)
     stage = Stage(tmp_path, fault="hangs at apply")
     async with prepared(stage) as write, trio.open_nursery() as nursery:
         worker = worker_of(write)

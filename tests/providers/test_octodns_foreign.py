@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
-from dnslb.providers.octodns import foreign
-from dnslb.providers.octodns.foreign import PACKAGED_PLACE, ForeignCodeFailed
-from dnslb.providers.octodns.messages import ListZones, ProviderClass
+from dnslb.providers.octodns import class_loader
+from dnslb.providers.octodns.class_loader import PACKAGED_PLACE, ForeignCodeFailed
 from dnslb.providers.octodns.worker import Pass
+from dnslb.providers.octodns.worker_protocol import ListZones, ProviderClass
 from tests.doubles.octodns_shelf import NAME
 from tests.providers.octodns_stage import WWW, Stage
 
@@ -101,7 +101,7 @@ def test_what_trying_again_cannot_help_is_told_from_the_rest(
     name: str, status: int | None, kind: str
 ) -> None:
     error = type(name, (Exception,), {"response": SimpleNamespace(status_code=status)})
-    with pytest.raises(ForeignCodeFailed) as raised, foreign.foreign_call("It failed"):
+    with pytest.raises(ForeignCodeFailed) as raised, class_loader.foreign_call("It failed"):
         raise error
     assert raised.value.failed.kind == kind
 
@@ -111,6 +111,6 @@ def test_an_exception_that_cannot_be_shown_has_its_type() -> None:
         def __str__(self) -> str:
             raise ValueError
 
-    with pytest.raises(ForeignCodeFailed) as raised, foreign.foreign_call("It failed"):
+    with pytest.raises(ForeignCodeFailed) as raised, class_loader.foreign_call("It failed"):
         raise Mute
     assert (raised.value.failed.sentence, raised.value.failed.detail) == ("It failed", "Mute")

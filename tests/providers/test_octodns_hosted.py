@@ -10,7 +10,7 @@ from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRsetKey
 from dnslb.providers.octodns.adapters.selection import with_defaults
-from dnslb.providers.octodns.foreign import load_class
+from dnslb.providers.octodns.class_loader import load_class
 from tests.conformance.provider import API, NEW, TOKEN, WWW, ZONE, carry_out, rrset
 from tests.doubles.hosted import cloudflare, hetzner, route53
 from tests.doubles.hosted.api import Fault, HostedApi, Reply

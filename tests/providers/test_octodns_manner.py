@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.providers.octodns.foreign import load_class, writer_of
+from dnslb.providers.octodns.class_loader import load_class, writer_of
 from dnslb.providers.octodns.write_behaviour import (
     KNOWN,
     WRITE_BEHAVIOURS,

@@ -17,11 +17,11 @@ from dnslb.errors import (
     ProviderError,
     ProviderTemporary,
 )
-from dnslb.providers.octodns import process
-from dnslb.providers.octodns.foreign import SecretScrubber
-from dnslb.providers.octodns.messages import ListZones, ProviderClass, Zones
-from dnslb.providers.octodns.process import PROCESSES_MAX, Job, Worker, WorkerPool
+from dnslb.providers.octodns import worker_pool as process
+from dnslb.providers.octodns.class_loader import SecretScrubber
 from dnslb.providers.octodns.provider import OctodnsProvider
+from dnslb.providers.octodns.worker_pool import PROCESSES_MAX, Job, Worker, WorkerPool
+from dnslb.providers.octodns.worker_protocol import ListZones, ProviderClass, Zones
 from tests.patience import PATIENCE_S
 from tests.providers.octodns_stage import (
     AFTER,

@@ -18,10 +18,10 @@ from dnslb.errors import (
 )
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
-from dnslb.net.files import SecretFile
+from dnslb.net.file_access import SecretFile
 from dnslb.providers import marker
-from dnslb.providers.powerdns import PowerDns, PowerDnsProvider
-from dnslb.providers.secrets import HIDDEN
+from dnslb.providers.powerdns.provider import PowerDns, PowerDnsProvider
+from dnslb.providers.redaction import HIDDEN
 from tests.system.pdns import KEY, Pdns, pdns, pdns_server, rrset
 
 __all__ = ["pdns", "pdns_server"]

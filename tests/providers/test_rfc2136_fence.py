@@ -23,9 +23,9 @@ from dnslb.model.records import RRsetKey
 from dnslb.ports import Fence
 from dnslb.providers import marker
 from dnslb.providers.bind.fence import Rfc2136Fence
-from dnslb.providers.bind.messages import Update
 from dnslb.providers.bind.provider import Rfc2136Provider
-from dnslb.providers.bind.reading import ZoneReader
+from dnslb.providers.bind.reader import ZoneReader
+from dnslb.providers.bind.update_messages import Update
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import (
     API,

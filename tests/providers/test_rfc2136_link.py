@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
-from dnslb.net.dns_wire import query
+from dnslb.net.dns.wire import query
 from dnslb.providers.bind.connections import (
     ANSWER_S_MAX,
     CONNECT_S_MAX,
@@ -19,8 +19,8 @@ from dnslb.providers.bind.connections import (
     UPDATE_S_MAX,
     ServerLink,
 )
-from dnslb.providers.bind.messages import Update
 from dnslb.providers.bind.server import Server, TsigKey
+from dnslb.providers.bind.update_messages import Update
 from tests.providers.rfc2136_peer import (
     HOST,
     PORT,

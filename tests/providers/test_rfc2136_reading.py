@@ -10,7 +10,7 @@ from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.records import RRsetKey
 from dnslb.providers.bind.connections import QUERIES_MAX, ServerLink
 from dnslb.providers.bind.provider import TRANSFER_NAMES_MIN, Rfc2136Provider
-from dnslb.providers.bind.reading import ZoneReader
+from dnslb.providers.bind.reader import ZoneReader
 from dnslb.providers.bind.server import Server, TsigKey
 from tests.providers.rfc2136_stage import TOKEN, a, change, fence_of, plan
 from tests.system.named import ADMIN, KEY, POLICY, Named, NamedZone, StartNamed

@@ -13,9 +13,9 @@ from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, Provide
 from dnslb.model.records import Change, Plan, RRset
 from dnslb.providers.bind import connections
 from dnslb.providers.bind.connections import ServerLink
-from dnslb.providers.bind.messages import Update, address_rdata
 from dnslb.providers.bind.provider import Rfc2136Provider
 from dnslb.providers.bind.server import Server, TsigKey, query_error, transfer_error, update_error
+from dnslb.providers.bind.update_messages import Update, address_rdata
 from tests.providers.rfc2136_peer import Peer, say
 from tests.providers.rfc2136_stage import (
     NEXT,

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderError
-from dnslb.net.dns_wire import query, sign
+from dnslb.net.dns.wire import query, sign
 from dnslb.providers.bind.connections import ServerLink
 from dnslb.providers.bind.provider import Rfc2136Provider
 from dnslb.providers.bind.server import Server, TsigKey, parse_key

@@ -19,7 +19,7 @@ import trio
 
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.records import RRsetKey
-from dnslb.net.dns_wire import BadMessage, Request, name_wire, query, sign
+from dnslb.net.dns.wire import BadMessage, Request, name_wire, query, sign
 from dnslb.providers.bind import provider as rfc2136
 from dnslb.providers.bind.connections import ServerLink
 from dnslb.providers.bind.provider import (
@@ -27,7 +27,7 @@ from dnslb.providers.bind.provider import (
     TRANSFER_BYTES_A_NAME,
     TRANSFER_NAMES_MIN,
 )
-from dnslb.providers.bind.reading import Observed, TransferReader, transfer
+from dnslb.providers.bind.reader import Observed, TransferReader, transfer
 from dnslb.providers.bind.server import Server, TsigKey
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import WWW, ZONE, ShiftedClock, change, provider_on

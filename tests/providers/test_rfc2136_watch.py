@@ -17,12 +17,12 @@ from hypothesis import given, strategies as st
 from dnslb.model.lease import Takeover
 from dnslb.model.records import RRsetKey
 from dnslb.net.clock import Backoff, Clock
-from dnslb.net.dns_wire import name_wire
-from dnslb.providers.bind import watch as watch_module
+from dnslb.net.dns.wire import name_wire
+from dnslb.providers.bind import soa_polling as watch_module
 from dnslb.providers.bind.connections import UPDATES_MAX, ServerLink
 from dnslb.providers.bind.provider import Rfc2136Provider
 from dnslb.providers.bind.server import Server
-from dnslb.providers.bind.watch import (
+from dnslb.providers.bind.soa_polling import (
     PAUSE_S_MAX,
     ROUND_S,
     Glance,

@@ -13,15 +13,15 @@ import dns.update
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.net.dns_wire import query, sign
-from dnslb.providers.bind.messages import (
+from dnslb.net.dns.wire import query, sign
+from dnslb.providers.bind.server import ALGORITHMS, TsigKey
+from dnslb.providers.bind.update_messages import (
     MessageTooLarge,
     Prerequisite,
     Update,
     address_rdata,
     text_rdata,
 )
-from dnslb.providers.bind.server import ALGORITHMS, TsigKey
 from tests.system.named import dns_key
 
 ZONE = "example.org"

@@ -16,7 +16,7 @@ import trio.testing
 
 from dnslb.errors import OutcomeUnknown, ProviderConflict, ProviderRefusal, ProviderTemporary
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
-from dnslb.net.dns_wire import query
+from dnslb.net.dns.wire import query
 from dnslb.providers.bind.connections import UPDATES_MAX
 from dnslb.providers.bind.provider import BATCH_MAX, PreparedUpdate, Rfc2136Provider
 from tests.patience import PATIENCE_S

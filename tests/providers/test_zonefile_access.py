@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.providers.zonefile.access import Server, running_servers, who_cannot_read
+from dnslb.providers.zonefile.permissions import Server, running_servers, who_cannot_read
 
 ME, MINE = os.getuid(), os.getgid()
 OTHER = Server(ME + 1, frozenset({MINE + 1}))

@@ -15,11 +15,11 @@ from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey, ServerSerial
 from dnslb.net.clock import FakeClock
 from dnslb.providers.zonefile import checkzone as checkzone_module
-from dnslb.providers.zonefile.access import Server
 from dnslb.providers.zonefile.checkzone import KIND, ROWS_MAX, ZoneCheck
-from dnslb.providers.zonefile.faults import crowded_rrsets, faults_of
+from dnslb.providers.zonefile.lint import crowded_rrsets, faults_of
+from dnslb.providers.zonefile.permissions import Server
 from dnslb.providers.zonefile.provider import ZoneFileProvider
-from dnslb.providers.zonefile.served import Ask
+from dnslb.providers.zonefile.reload_verification import Ask
 from tests.patience import PATIENCE_S
 from tests.providers.board import Board
 

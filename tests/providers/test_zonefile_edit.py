@@ -12,7 +12,7 @@ import pytest
 from dnslb.errors import ProviderConflict, ProviderRefusal
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from dnslb.providers.zonefile.edit import locate, raised_serial, revise, rrsets_of
-from dnslb.providers.zonefile.text import ZoneText, parse
+from dnslb.providers.zonefile.parser import ZoneText, parse
 
 ZONE = "example.org"
 CHECKZONE = shutil.which("named-checkzone", path="/usr/bin:/usr/sbin:/usr/local/sbin")

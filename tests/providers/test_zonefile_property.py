@@ -17,8 +17,8 @@ from hypothesis import event, given, settings, strategies as st
 from dnslb.errors import ProviderRefusal
 from dnslb.model.records import Change, Plan, RRset, RRsetKey
 from dnslb.providers.zonefile.edit import locate, revise, rrsets_of
-from dnslb.providers.zonefile.faults import faults_of
-from dnslb.providers.zonefile.text import Entry, ZoneText, parse
+from dnslb.providers.zonefile.lint import faults_of
+from dnslb.providers.zonefile.parser import Entry, ZoneText, parse
 from tests.providers.zones import ADDRESSES, UNREADABLE, ZONE, zone_texts
 
 NAMES = tuple(f"{label}{ZONE}" for label in ("www.", "api.", "new.", "deep.sub.", "www.sub.", ""))

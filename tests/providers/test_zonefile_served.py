@@ -12,9 +12,9 @@ import trio.testing
 from dnslb.model.lease import FencingToken
 from dnslb.model.records import Change, Plan, RRset, RRsetKey, ServerSerial, TakeBack
 from dnslb.net.clock import Clock
-from dnslb.providers.zonefile import served as served_module
+from dnslb.providers.zonefile import reload_verification as served_module
 from dnslb.providers.zonefile.provider import ZoneFileProvider
-from dnslb.providers.zonefile.served import LoadedWatch, RefusalRows, ServedCheck
+from dnslb.providers.zonefile.reload_verification import LoadedWatch, RefusalRows, ServedCheck
 from tests.providers.board import Board
 
 ZONE = "example.org"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.errors import ProviderRefusal
-from dnslb.providers.zonefile.text import Include, Record, ZoneText, parse
+from dnslb.providers.zonefile.parser import Include, Record, ZoneText, parse
 
 SOA = "@ 60 SOA ns1 hostmaster 7 3600 900 1w 300\n@ 60 NS ns1\n"
 WWW = "www 60 A 192.0.2.1\n"

@@ -14,14 +14,14 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.control.views import change_message, status_message, to_json
+from dnslb.control.serializers import change_message, status_message, to_json
 from dnslb.decide.events import LoopStalled, MembersCompared, SettingsChanged, ZonesTouched
-from dnslb.journal.lines import Changed, Listed, to_bytes
-from dnslb.journal.outputs import OPEN
+from dnslb.journal.line_format import Changed, Listed, to_bytes
+from dnslb.journal.output_codec import OPEN
+from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import LoadBalancer
 from dnslb.model.records import Failure
-from dnslb.model.settings import Settings
 from tests.decide.visitors import REFUSED, report, visited
 from tests.decide.world import World, balancer, endpoint, settings
 from tests.doubles.operations import ALONE, INFO

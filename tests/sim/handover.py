@@ -13,9 +13,10 @@ import trio
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.handover.context import HandoverContext
 from dnslb.daemon.handover.leader import Handover
-from dnslb.daemon.publication import Publication
+from dnslb.daemon.publish.provider_bundle import Publication
 from dnslb.decide.events import WriteEnded, ZoneRead
 from dnslb.errors import CommandRefused, ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.model.decision_settings import ProviderSettings, Settings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
 from dnslb.model.records import (
     Capabilities,
@@ -25,7 +26,6 @@ from dnslb.model.records import (
     WriteOutcome,
     ZoneReading,
 )
-from dnslb.model.settings import ProviderSettings, Settings
 
 OK, DOWN, HANGS, DENIED, THROTTLED = "ok", "down", "hangs", "denied", "throttled"
 ENDPOINTS = (Endpoint(Monitor("tcp", "192.0.2.1", 80), "192.0.2.1"),)

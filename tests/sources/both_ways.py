@@ -7,7 +7,7 @@ from collections.abc import Collection
 import trio
 
 from dnslb.model.loadbalancer import Monitor
-from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.check_runner import Checker
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import Trust
 from dnslb.sources.prober.result import CheckResult

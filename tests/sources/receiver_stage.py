@@ -17,7 +17,7 @@ from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.model.health import Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import Clock
-from dnslb.net.http_connection import Limits, Refusal
+from dnslb.net.http.server_connection import Limits, Refusal
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.net.watchable import Watchable
 from dnslb.sources.receiver.receiver import LIMITS, HealthdReceiver

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given, strategies as st
 
-from dnslb.sources.prober.probe import Cadence, phase
+from dnslb.sources.prober.monitor_state import Cadence, phase
 
 
 @pytest.mark.parametrize("count", [2, 3, 7, 10, 100, 1000, 5000])

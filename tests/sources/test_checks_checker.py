@@ -13,7 +13,7 @@ from trio.testing import MockClock
 
 from dnslb.errors import LocalError
 from dnslb.model.loadbalancer import Monitor
-from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.check_runner import Checker
 from dnslb.sources.prober.checks.http import Trust
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, RunningCheck

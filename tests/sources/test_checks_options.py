@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 import trustme
 
+from dnslb.model.auto_checks import NO_SITE, questions, to_visit
 from dnslb.model.http_options import HttpOptions, Sourced
 from dnslb.model.loadbalancer import Monitor
-from dnslb.model.visits import NO_SITE, questions, to_visit
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import Trust
 from tests.sources import both_ways, endpoints

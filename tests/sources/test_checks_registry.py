@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 import trio
 
-from dnslb.cli import endpoint_trial
+from dnslb.cli.check import endpoints as endpoint_trial
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
-from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.check_runner import Checker
 from dnslb.sources.prober.checks.http import Trust
 from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
 from dnslb.sources.prober.result import CheckResult

@@ -16,7 +16,7 @@ from trio.testing import MockClock
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.errors import SourceError
 from dnslb.net.clock import FakeClock
-from dnslb.net.http_client import HttpAnswer
+from dnslb.net.http.client import HttpAnswer
 from dnslb.sources.etcd import source
 from dnslb.sources.etcd.apis import EtcdV2, EtcdV3
 from dnslb.sources.etcd.client import NOBODY, AnswerTooLarge, EtcdHttp, Login

@@ -10,7 +10,7 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.health import UP
-from dnslb.net.http_connection import Refusal
+from dnslb.net.http.server_connection import Refusal
 from dnslb.net.tls import client_context
 from dnslb.sources.receiver.receiver import LIMITS
 from tests.sources.receiver_stage import HTTP, Stage, running, status

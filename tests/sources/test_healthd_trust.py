@@ -11,8 +11,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.authority import Authority as OwnAuthority, CertificateRequest, Role, make_authority
-from dnslb.net.http_connection import Refusal
+from dnslb.cli.ca import Authority as OwnAuthority, CertificateRequest, Role, make_authority
+from dnslb.net.http.server_connection import Refusal
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.sources.receiver import refusals
 from tests.patience import PATIENCE_S

@@ -26,9 +26,9 @@ from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.tls import TlsFiles
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober import farewells, held
+from dnslb.sources.prober import graceful_close, idle_connections
 from dnslb.sources.prober.checks.http import Trust
-from dnslb.sources.prober.held import (
+from dnslb.sources.prober.idle_connections import (
     CLOSINGS_MAX,
     DROPPED_MAX,
     PATIENCE_S,
@@ -110,7 +110,7 @@ async def watching(
 ) -> AsyncIterator[Watching]:
     """``patience_s``: long, since these servers are slow when the machine is busy."""
     it = Watching(Prober("fra-1", trust=trust))
-    with mock.patch.multiple(held, PATIENCE_S=patience_s, TRIAL_S=patience_s):
+    with mock.patch.multiple(idle_connections, PATIENCE_S=patience_s, TRIAL_S=patience_s):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(it.prober.run, it.deliver, Watchable(MonitorList(monitors)))
             yield it
@@ -305,7 +305,7 @@ async def test_a_server_can_write_the_rest_of_an_answer_that_has_decided(
     protocol: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It would log an error for each check."""
-    monkeypatch.setattr(farewells, "PATIENCE_S", TEST_S)
+    monkeypatch.setattr(graceful_close, "PATIENCE_S", TEST_S)
     wrote = trio.Event()
 
     async def serve(stream: trio.abc.Stream) -> None:
@@ -379,10 +379,10 @@ class Bench:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, count_max: int = 100) -> None:
         self.now = 0.0
-        for module in (held, farewells):
+        for module in (idle_connections, graceful_close):
             monkeypatch.setattr(module, "mono_s", lambda: self.now)
-        monkeypatch.setattr(farewells, "PORTS_RATE", math.inf)  # these sockets have no ports
-        monkeypatch.setattr(held, "SPARE", 0)
+        monkeypatch.setattr(graceful_close, "PORTS_RATE", math.inf)  # these sockets have no ports
+        monkeypatch.setattr(idle_connections, "SPARE", 0)
         self.epoll = select.epoll()
         self.held = HeldConnections[str](self.epoll, count_max)
         self.theirs: list[socket.socket] = []

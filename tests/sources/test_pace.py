@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.sources.prober.pace import AT_ONCE_MIN, Pace, Place
+from dnslb.sources.prober.https_limiter import AT_ONCE_MIN, Pace, Place
 
 TIMEOUT_S = 1.0
 CLIENTS = 2000

@@ -17,9 +17,9 @@ from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.checker import Checker
+from dnslb.sources.prober.check_runner import Checker
 from dnslb.sources.prober.checks.http import Trust
-from dnslb.sources.prober.probe import NOT_CHECKED_LATELY, NOT_CHECKED_YET, Probe
+from dnslb.sources.prober.monitor_state import NOT_CHECKED_LATELY, NOT_CHECKED_YET, Probe
 from dnslb.sources.prober.prober import KEEP_ALIVE_S, NEWS_RATE, Prober
 from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck, not_checked
 from dnslb.sources.prober.schedule import (

@@ -13,7 +13,7 @@ import pytest
 
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.loadbalancer import Monitor, MonitorList
-from dnslb.sources.prober.probe import (
+from dnslb.sources.prober.monitor_state import (
     APART_S,
     EARLY_S,
     GRID_S,

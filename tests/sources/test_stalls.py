@@ -21,7 +21,7 @@ from dnslb.model.health import DOWN, LONG_STALL_S, STALL_S, Report
 from dnslb.model.loadbalancer import Monitor
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
-from dnslb.sources.prober.probe import Probe
+from dnslb.sources.prober.monitor_state import Probe
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import SUCCESS, CheckResult, RunningCheck
 from tests.decide.world import World, balancer, settings

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.model.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.probe import Streak
+from dnslb.sources.prober.monitor_state import Streak
 
 
 def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:

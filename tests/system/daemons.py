@@ -29,11 +29,11 @@ from tests.system.network import HERE, Place, enter
 ROOT = Path(__file__).resolve().parents[2]
 LOADED = (
     "dnslb.agent.main",
-    "dnslb.cli.authority",
-    "dnslb.daemon.kubernetes_coordinator",
+    "dnslb.cli.ca",
+    "dnslb.daemon.coordinators.kubernetes",
     "dnslb.daemon.process",
-    "dnslb.daemon.raft_coordinator",
-    "dnslb.election.kubernetes.api_server",
+    "dnslb.daemon.coordinators.raft",
+    "dnslb.election.kubernetes.connection",
     "dnslb.providers.autodns.provider",
     "dnslb.providers.bind.provider",
     "dnslb.providers.zonefile.provider",
@@ -242,9 +242,9 @@ def steady() -> None:
 
 def unhurried() -> None:
     """AutoDNS is called as often as one likes."""
-    from dnslb.daemon import registry
+    from dnslb.daemon import factory
 
-    registry.AUTODNS_CALLS_PER_S_BESIDE = 1000.0
+    factory.AUTODNS_CALLS_PER_S_BESIDE = 1000.0
 
 
 MOODS: dict[str, Callable[[], None]] = {"steady": steady, "unhurried": unhurried}

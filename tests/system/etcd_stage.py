@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import pytest
 import trio
 
-from dnslb.config.values import Secret
+from dnslb.config.value_parsing import Secret
 from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.logs import file_of
 from dnslb.model.health import VOTE_WORDS, Report

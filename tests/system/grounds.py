@@ -20,7 +20,7 @@ import dns.zone
 import pytest
 import trio
 
-from dnslb.daemon import registry
+from dnslb.daemon import factory
 from dnslb.model.names import marker_name
 from tests.doubles.autodns.server import CONTEXT, PASSWORD, USER, AutoDns
 from tests.doubles.autodns.zones import record
@@ -211,7 +211,7 @@ class AutoDnsGround:
 def unhurried(monkeypatch: pytest.MonkeyPatch) -> None:
     """Calls of this process come as fast as they can: for tests of what is said, not of pace."""
     monkeypatch.setattr(AutoDns, "limiter_at_start", False)
-    monkeypatch.setattr(registry, "AUTODNS_CALLS_PER_S_BESIDE", 1000.0)
+    monkeypatch.setattr(factory, "AUTODNS_CALLS_PER_S_BESIDE", 1000.0)
 
 
 @pytest.fixture(params=["bind", "autodns"])

@@ -10,8 +10,8 @@ import os
 import pytest
 import trio
 
-from dnslb.providers.octodns import process
-from dnslb.providers.octodns.foreign import SecretScrubber
+from dnslb.providers.octodns import worker_pool
+from dnslb.providers.octodns.class_loader import SecretScrubber
 from tests.system import daemons
 
 
@@ -46,8 +46,8 @@ class Forked:
 def loaded_workers(monkeypatch: pytest.MonkeyPatch) -> None:
     """Workers of this process start at once."""
 
-    async def start(scrub: SecretScrubber) -> process.Worker:
+    async def start(scrub: SecretScrubber) -> worker_pool.Worker:
         await trio.lowlevel.checkpoint()
-        return process.Worker(Forked(), scrub)  # type: ignore[arg-type]
+        return worker_pool.Worker(Forked(), scrub)  # type: ignore[arg-type]
 
-    monkeypatch.setattr(process.Worker, "start", start)
+    monkeypatch.setattr(worker_pool.Worker, "start", start)

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import trio
 
-from dnslb.cli import canary, check_provider
-from dnslb.cli.canary import Canary
+from dnslb.cli.check import provider, provider_canary as canary
+from dnslb.cli.check.provider_canary import Canary
 from dnslb.cli.main import run
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken
@@ -298,7 +298,7 @@ def test_a_canary_that_takes_too_long_is_removed(
         await trio.sleep_forever()
 
     monkeypatch.setattr(Canary, "_try_fence", hang)
-    monkeypatch.setattr(check_provider, "LOOK_S_MAX", 1.0)
+    monkeypatch.setattr(provider, "LOOK_S_MAX", 1.0)
     code, out = check.text("--canary", CANARY)
     assert code == 1
     assert "took longer than 1 s" in check.err

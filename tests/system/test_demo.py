@@ -14,8 +14,8 @@ from typing import IO
 import pytest
 import trio
 
+from dnslb.cli.demo.environment import DemoFiles, Endpoint
 from dnslb.cli.demo.members import Member
-from dnslb.cli.demo.stage import DemoFiles, Endpoint
 from dnslb.errors import DnslbError
 from tests.patience import PATIENCE_S, looks
 from tests.system import daemons

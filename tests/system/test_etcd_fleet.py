@@ -15,7 +15,7 @@ import httpx
 import pytest
 import trio
 
-from dnslb.net.http_messages import Request, Response
+from dnslb.net.http.messages import Request, Response
 from dnslb.net.tls import TlsFiles, client_context
 from tests.doubles.healthd import GoHealthd
 from tests.doubles.pki import Authority

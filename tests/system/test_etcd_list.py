@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.config.values import read_secret
+from dnslb.config.value_parsing import read_secret
 from dnslb.errors import SourceError
 from dnslb.model.loadbalancer import MonitorList
 from tests.doubles.pki import Authority

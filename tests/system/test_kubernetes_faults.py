@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from dnslb.election.kubernetes.configmap import STATE
+from dnslb.election.kubernetes.configmap_codec import STATE
 from tests.system.grounds import ZONE, BindGround
 from tests.system.kube_namespace import Namespace
 from tests.system.kubernetes_stage import LEASE_S, Fleet

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from dnslb.election import state_codec
-from dnslb.election.local import STATE_NAME
+from dnslb.election.singleton import STATE_NAME
 from dnslb.model.lease import FencingToken
 from dnslb.providers import marker
 from tests.system import daemons

@@ -8,7 +8,7 @@ import ssl
 from collections.abc import Callable
 from pathlib import Path
 
-from dnslb.cli.authority import Authority, CertificateRequest
+from dnslb.cli.ca import Authority, CertificateRequest
 from dnslb.election.raft.handshake import (
     HELLO_BYTES_MAX,
     MAGIC,

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 import trio
 
-from dnslb.verify.exchange import Server
+from dnslb.verify.dns_query import Server
 from tests.system.named import named
 from tests.verify.stage import Stage
 

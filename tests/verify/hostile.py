@@ -8,7 +8,7 @@ from collections.abc import Callable
 import dns.message
 import trio
 
-from dnslb.verify.exchange import Server
+from dnslb.verify.dns_query import Server
 
 Reply = Callable[[bytes], list[bytes]]
 """What is sent back, message by message."""

@@ -10,10 +10,10 @@ import trio
 
 from dnslb.model.records import Expected, Lag, RRset, RRsetKey, Sighting
 from dnslb.net.clock import FakeClock
-from dnslb.net.dns_wire import Response
-from dnslb.verify.exchange import Answer, Exchange, Question, Records, Server, Silence
+from dnslb.net.dns.wire import Response
+from dnslb.verify.dns_query import Answer, Exchange, Question, Records, Server, Silence
+from dnslb.verify.propagation import Watch
 from dnslb.verify.servers import Found, NotKnown, ServerFinder
-from dnslb.verify.watch import Watch
 from tests.verify.test_answer import response
 
 ZONE = "example.org"

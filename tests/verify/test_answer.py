@@ -6,8 +6,8 @@ import dns.message
 import dns.name
 import pytest
 
-from dnslb.net.dns_wire import Request, Response, query, read
-from dnslb.verify.exchange import Answer, Question, Records, Silence, to_answer, to_targets
+from dnslb.net.dns.wire import Request, Response, query, read
+from dnslb.verify.dns_query import Answer, Question, Records, Silence, to_answer, to_targets
 
 NAME = "www.example.org"
 

@@ -14,8 +14,8 @@ import pytest
 import trio
 
 from dnslb.providers.bind.server import TsigKey
-from dnslb.verify import exchange
-from dnslb.verify.exchange import (
+from dnslb.verify import dns_query
+from dnslb.verify.dns_query import (
     SERVER_SOCKETS_MAX,
     Answer,
     Exchange,
@@ -145,7 +145,7 @@ async def test_a_way_that_does_not_exist_is_no_fault_of_the_server(
     async def no_way(*_: object) -> None:
         raise OSError(errno.ENETUNREACH, "Network is unreachable")
 
-    monkeypatch.setattr(exchange, "_exchange", no_way)
+    monkeypatch.setattr(dns_query, "_exchange", no_way)
     found = await ask(Server("2001:db8::53"))
     assert found == Silence("cannot be reached from here: network is unreachable", True)
 
@@ -164,7 +164,7 @@ async def test_few_questions_are_open_at_one_server_at_a_time(nursery: trio.Nurs
 
     shared = Exchange()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(exchange, "_exchange", slow)
+        patch.setattr(dns_query, "_exchange", slow)
         async with trio.open_nursery() as askers:
             for port in (53, 54):
                 for _ in range(2 * SERVER_SOCKETS_MAX):

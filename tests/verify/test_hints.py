@@ -7,9 +7,9 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from dnslb.net.dns_wire import Response
-from dnslb.verify.exchange import Question, Server, Silence
-from dnslb.verify.hints import DEAD_HINT, Hints, hints_in
+from dnslb.net.dns.wire import Response
+from dnslb.verify.dns_query import Question, Server, Silence
+from dnslb.verify.https_hints import DEAD_HINT, Hints, hints_in
 from tests.providers.board import Board
 from tests.verify.stage import ZONE, key
 from tests.verify.test_answer import response

@@ -12,10 +12,10 @@ import trio
 
 from dnslb.model.records import Expected, RRset, RRsetKey, Sighting
 from dnslb.net.clock import Clock
-from dnslb.verify import watch
-from dnslb.verify.exchange import Exchange
+from dnslb.verify import propagation
+from dnslb.verify.dns_query import Exchange
+from dnslb.verify.propagation import Watch
 from dnslb.verify.servers import ServerFinder
-from dnslb.verify.watch import Watch
 from tests.patience import PATIENCE_S
 from tests.system.named import Named, NamedZone, StartNamed
 
@@ -27,7 +27,7 @@ OPEN = "allow-transfer { any; };"
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lags are told at once: nobody waits for real seconds here."""
-    monkeypatch.setattr(watch, "TOLD_AFTER_S", 0.0)
+    monkeypatch.setattr(propagation, "TOLD_AFTER_S", 0.0)
 
 
 async def no_addresses(host: str) -> tuple[str, ...]:

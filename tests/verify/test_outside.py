@@ -7,9 +7,9 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.net.clock import FakeClock
-from dnslb.net.dns_wire import Response
-from dnslb.verify.exchange import Question, Server
-from dnslb.verify.outside import DELEGATED, EVERY_S, FIRST_S, SIGNATURES, Outside
+from dnslb.net.dns.wire import Response
+from dnslb.verify.delegation import DELEGATED, EVERY_S, FIRST_S, SIGNATURES, Outside
+from dnslb.verify.dns_query import Question, Server
 from tests.providers.board import Board
 from tests.verify.stage import NEW, OLD, ZONE, key
 from tests.verify.test_answer import response

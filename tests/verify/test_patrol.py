@@ -10,7 +10,7 @@ from trio.testing import MockClock
 
 from dnslb.model.records import RRsetKey
 from dnslb.net.clock import FakeClock
-from dnslb.verify.patrol import NAME_S_MIN, QUICK_ROUND_S, ROUND_S, Patrol
+from dnslb.verify.periodic import NAME_S_MIN, QUICK_ROUND_S, ROUND_S, Patrol
 from tests.verify.stage import DOWN, NEW, NS1, NS2, OLD, ZONE, Stage, key
 
 WWW = key().name

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dnslb.model.records import is_newer, steps
-from dnslb.verify.exchange import Exchange
+from dnslb.verify.dns_query import Exchange
 from dnslb.verify.servers import NotKnown, ServedSerials, ServerFinder
 from tests.system.named import NamedZone, StartNamed
 from tests.system.ports import free_port

@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderTemporary
-from dnslb.net.dns_wire import CHAOS, Response
-from dnslb.verify.exchange import Answer, Exchange, Question, Server, to_answer
+from dnslb.net.dns.wire import CHAOS, Response
+from dnslb.verify.dns_query import Answer, Exchange, Question, Server, to_answer
 from dnslb.verify.servers import HERE, SERVERS_MAX, Found, NotKnown, ServerFinder, resolve_addresses
 from tests.verify.test_answer import response
 

@@ -9,11 +9,11 @@ import dns.tsig
 import pytest
 import trio
 
-from dnslb.decide.people.messages import of_lag, way_to_the_newest
+from dnslb.decide.phrases import of_lag, way_to_the_newest
 from dnslb.model.records import Lag
 from dnslb.providers.bind.server import TsigKey
-from dnslb.verify import watch
-from dnslb.verify.exchange import Answer, Exchange, Question, Records, Server, Silence
+from dnslb.verify import propagation
+from dnslb.verify.dns_query import Answer, Exchange, Question, Records, Server, Silence
 from dnslb.verify.servers import ServerFinder
 from tests.system.named import ADMIN, HEAD, KEY, Named, StartNamed
 from tests.verify.hostile import Hostile, good
@@ -167,7 +167,7 @@ async def test_another_view_is_told_from_a_server_that_lags(
     second: str,
     other_view: bool,
 ) -> None:
-    monkeypatch.setattr(watch, "TOLD_AFTER_S", 0.0)
+    monkeypatch.setattr(propagation, "TOLD_AFTER_S", 0.0)
     primary, other = named(), named(keys=(ADMIN,))
     serve_views(primary, outer=(BY_KEY, OUTER), inner=(BY_ADDRESS, INNER))
     serve_views(other, only=(BY_ADDRESS, second))

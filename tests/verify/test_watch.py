@@ -5,7 +5,7 @@ from __future__ import annotations
 import trio
 from trio.testing import MockClock
 
-from dnslb.verify.exchange import Records
+from dnslb.verify.dns_query import Records
 from tests.verify.conftest import StartStage
 from tests.verify.stage import DOWN, NEW, NS1, NS2, NS3, OLD, ZONE, key
 

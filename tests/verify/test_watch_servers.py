@@ -7,9 +7,9 @@ import trio
 from trio.testing import MockClock
 
 from dnslb.model.records import Serials, Sighting
-from dnslb.verify.exchange import Silence
+from dnslb.verify.dns_query import Silence
+from dnslb.verify.propagation import ANSWER_S, GUESS_TRIES, SERVERS_S_MAX
 from dnslb.verify.servers import Found
-from dnslb.verify.watch import ANSWER_S, GUESS_TRIES, SERVERS_S_MAX
 from tests.verify.conftest import StartStage
 from tests.verify.stage import DOWN, NEW, NO_ROUTE, NS1, NS2, OLD, ZONE, key
 

@@ -10,9 +10,9 @@ from typing import Literal
 
 import msgspec
 
-from dnslb.config.values import is_open_to_all
+from dnslb.config.value_parsing import is_open_to_all
 from dnslb.errors import DnslbError, LocalError
-from dnslb.net.files import read_file
+from dnslb.net.file_access import read_file
 
 FORMAT = 1
 FILE_BYTES_MAX = 16 << 20

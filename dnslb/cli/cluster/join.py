@@ -18,23 +18,23 @@ import trio
 from dnslb.api.codec import to_time
 from dnslb.api.messages import Status
 from dnslb.cli.cluster import host_file, renewal, this_host
+from dnslb.cli.cluster.host_config import ETC, STATE, Settings, compose
 from dnslb.cli.cluster.host_file import SECRETS, SETTINGS, HostFile
-from dnslb.cli.cluster.make import REPORT_PORT
-from dnslb.cli.cluster.placing import NewFile, is_unwritten, read_installed, replace_files
+from dnslb.cli.cluster.install_files import NewFile, is_unwritten, read_installed, replace_files
+from dnslb.cli.cluster.manage_hosts import REPORT_PORT
 from dnslb.cli.cluster.renewal import CA_FILES, Update
-from dnslb.cli.cluster.settings import ETC, STATE, Settings, compose
 from dnslb.cli.cluster.single_instance import release_zones
 from dnslb.cli.cluster.this_host import Readers, Service
 from dnslb.cli.control_client import ask
-from dnslb.config.findings import ConfigProblems, found
-from dnslb.config.kinds import Address, host_port
+from dnslb.config.errors import ConfigProblems, found
+from dnslb.config.flag_types import Address, host_port
 from dnslb.config.load import default_control_socket, load_config
-from dnslb.election.raft.neighbours import Neighbour, neighbours
+from dnslb.election.raft.sibling_directories import Neighbour, neighbours
 from dnslb.election.raft.status import WAITING
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.clock import wall_s
-from dnslb.net.files import check_makeable, to_text
+from dnslb.net.file_access import check_makeable, to_text
 from dnslb.net.listeners import join_address, split_address
 
 CLOCK_S_MAX = 60.0

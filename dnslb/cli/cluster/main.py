@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from dnslb.cli.arguments import Arguments, Options, split
-from dnslb.cli.cluster import make
+from dnslb.cli.cluster import manage_hosts
 from dnslb.cli.cluster.join import join
 from dnslb.config.arguments import asks_for_help, option_lines
-from dnslb.config.findings import found, similar
-from dnslb.config.kinds import PATH, TEXT, Flag, repeated
+from dnslb.config.errors import found, similar
+from dnslb.config.flag_types import PATH, TEXT, Flag, repeated
 from dnslb.errors import DnslbError
 
 SETTINGS: Flag[Path | None] = Flag(
@@ -84,14 +84,14 @@ def _do(verb: str, given: Arguments, usage: str) -> None:
     if verb == "join":
         join(Path(given.one_word("file", usage)), given[DIRECTORY], given[LISTEN])
     elif verb == "renew":
-        make.renew(given.words, settings, directory)
+        manage_hosts.renew(given.words, settings, directory)
     elif verb == "move":
-        make.move(given.words, settings, directory)
+        manage_hosts.move(given.words, settings, directory)
     elif verb == "remove":
-        make.remove(given.words, directory)
+        manage_hosts.remove(given.words, directory)
     elif verb == "add":
-        make.add(given.words, agents, settings, directory)
+        manage_hosts.add(given.words, agents, settings, directory)
     elif settings is None:
         raise DnslbError(f"-cfg F is needed: the configuration that all members share; {usage}")
     else:
-        make.new(given.words, agents, settings, directory)
+        manage_hosts.new(given.words, agents, settings, directory)

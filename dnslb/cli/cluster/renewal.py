@@ -14,13 +14,13 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
-from dnslb.cli.authority import have_same_subject
+from dnslb.cli.ca import have_same_subject
+from dnslb.cli.cluster.host_config import Settings, compose
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
-from dnslb.cli.cluster.placing import read_installed
-from dnslb.cli.cluster.settings import Settings, compose
-from dnslb.config.kinds import Address, host_port
+from dnslb.cli.cluster.install_files import read_installed
+from dnslb.config.flag_types import Address, host_port
 from dnslb.errors import DnslbError
-from dnslb.net.files import to_text
+from dnslb.net.file_access import to_text
 from dnslb.net.tls import RefusedByPeers, TlsError, TlsFiles, read_own
 
 CA_FILES = {"member": f"{SECRETS}/ca.crt", "agent": f"{AGENT}/ca.crt"}

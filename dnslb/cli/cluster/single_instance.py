@@ -12,8 +12,8 @@ from dnslb.cli.cluster.this_host import Service
 from dnslb.cli.markers import Survey, act_on, look_at_all, reset
 from dnslb.cli.provider_access import load, with_provider
 from dnslb.config.config import Config
-from dnslb.daemon.publication import Publication
-from dnslb.election.local import STATE_NAME
+from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.election.singleton import STATE_NAME
 from dnslb.election.state_directory import is_in_use
 from dnslb.errors import DnslbError
 from dnslb.net.clock import Clock

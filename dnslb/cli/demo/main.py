@@ -22,9 +22,8 @@ import dns.zone
 import trio
 
 from dnslb.cli.arguments import split
-from dnslb.cli.demo.members import Member, Members, free_ports, members
-from dnslb.cli.demo.script import OF_ENDPOINTS, OF_MEMBERS, Demo, Script, perform
-from dnslb.cli.demo.stage import (
+from dnslb.cli.async_runner import run_verb
+from dnslb.cli.demo.environment import (
     ADDRESSES,
     AGENTS,
     NAME,
@@ -34,10 +33,11 @@ from dnslb.cli.demo.stage import (
     Screen,
     loadbalancer,
 )
-from dnslb.cli.running import run_verb
+from dnslb.cli.demo.members import Member, Members, free_ports, members
+from dnslb.cli.demo.scenario import OF_ENDPOINTS, OF_MEMBERS, Demo, Script, perform
 from dnslb.config.arguments import asks_for_help, expand_abbreviations, option_lines
-from dnslb.config.kinds import SWITCH, Flag, Kind
-from dnslb.config.values import EXPECTED_DURATION, parse_duration
+from dnslb.config.flag_types import SWITCH, Flag, Kind
+from dnslb.config.value_parsing import EXPECTED_DURATION, parse_duration
 from dnslb.errors import DnslbError
 from dnslb.net.clock import mono_s
 

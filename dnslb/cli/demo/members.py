@@ -23,18 +23,18 @@ from typing import Any
 import trio
 
 from dnslb.cli.control_client import ask
-from dnslb.cli.demo.child import run_daemon
-from dnslb.cli.demo.stage import AGENT_VARIABLE, AGENTS, DemoFiles
+from dnslb.cli.demo.environment import AGENT_VARIABLE, AGENTS, DemoFiles
+from dnslb.cli.demo.member_process import run_daemon
 from dnslb.errors import DnslbError
 from dnslb.net.listeners import LOOPBACK
 
 FORK, SPAWN = ForkContext(), SpawnContext()
 PARTS = (
     "dnslb.daemon.process",
-    "dnslb.daemon.raft_coordinator",
+    "dnslb.daemon.coordinators.raft",
     "dnslb.providers.zonefile.provider",
     "dnslb.sources.prober.prober",
-    "dnslb.verify.watch",
+    "dnslb.verify.propagation",
 )
 """What each member needs. To load it takes a second, so it is done once for all."""
 START_S_MAX = 90.0

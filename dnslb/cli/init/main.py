@@ -16,31 +16,31 @@ from functools import partial
 from pathlib import Path
 
 from dnslb.cli.arguments import split
+from dnslb.cli.async_runner import run_verb
 from dnslb.cli.cluster.host_file import SECRETS
-from dnslb.cli.cluster.placing import is_unwritten
-from dnslb.cli.init.composing import about_owner, compose, remark
-from dnslb.cli.init.machine import look_around
-from dnslb.cli.init.packaged import (
+from dnslb.cli.cluster.install_files import is_unwritten
+from dnslb.cli.init.debian_package import (
     check_file,
     is_for_service,
     next_command,
     with_copied_keys,
 )
-from dnslb.cli.init.place import Chosen, is_address
-from dnslb.cli.init.questions import (
+from dnslb.cli.init.local_servers import look_around
+from dnslb.cli.init.prompts import (
     is_anybody_there,
     is_port,
     with_acceptance,
     with_addresses,
     with_answers,
 )
-from dnslb.cli.init.reading import FOR_NOW
+from dnslb.cli.init.provider_read import FOR_NOW
+from dnslb.cli.init.render import about_owner, compose, remark
 from dnslb.cli.init.survey import Wanted, find_sites, visit_sites
-from dnslb.cli.running import run_verb
+from dnslb.cli.init.zone_location import Chosen, is_address
 from dnslb.config.arguments import asks_for_help, option_lines, scan
 from dnslb.config.config import FLAGS_BY_NAME, Config
-from dnslb.config.findings import ConfigProblems
-from dnslb.config.kinds import PATH, SECRET, TEXT, Flag
+from dnslb.config.errors import ConfigProblems
+from dnslb.config.flag_types import PATH, SECRET, TEXT, Flag
 from dnslb.config.load import load_config
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name

@@ -8,12 +8,12 @@ from typing import Literal, NamedTuple
 
 import trio
 
-from dnslb.cli.init.asking import Standing, ZoneQuestions
-from dnslb.cli.init.machine import Machine
-from dnslb.cli.init.place import Chosen, Place, find_place
-from dnslb.cli.init.reading import read_names
-from dnslb.cli.init.services import Service
-from dnslb.cli.init.visits import Visit, Visitor
+from dnslb.cli.init.dns_queries import Standing, ZoneQuestions
+from dnslb.cli.init.hosted_services import Service
+from dnslb.cli.init.local_servers import Machine
+from dnslb.cli.init.provider_read import read_names
+from dnslb.cli.init.web_probe import Visit, Visitor
+from dnslb.cli.init.zone_location import Chosen, Place, find_place
 from dnslb.errors import DnslbError
 
 FIND_S_MAX = 60.0

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 
-from dnslb.daemon.publication import Publication
-from dnslb.election.surroundings import Note
-from dnslb.model.settings import Settings
+from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.election.interfaces import Note
+from dnslb.model.decision_settings import Settings
 from dnslb.model.status import ChangeView
 from dnslb.ports import Alerts
 

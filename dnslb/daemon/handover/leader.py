@@ -21,7 +21,7 @@ from dnslb.daemon.handover.follower import TICK_S, Follower
 from dnslb.daemon.handover.probe import ProviderProbe, ProviderProbes
 from dnslb.decide.events import Event, FenceTaken, MarkerRead, WriteEnded, ZoneFound, ZoneRead
 from dnslb.election.handover import HandoverPolicy
-from dnslb.election.surroundings import Successors
+from dnslb.election.interfaces import Successors
 from dnslb.errors import CommandRefused
 from dnslb.model.handover import ROUND_S, ProbeReply, ProbeRequest, ProbeTarget
 from dnslb.model.records import Failure, Receipt, ZoneReading

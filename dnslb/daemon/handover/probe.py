@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterable, Mapping
 
 import trio
 
-from dnslb.daemon.publication import Publication
-from dnslb.daemon.zone_worker import READ_S_MAX
+from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.daemon.publish.zone_worker import READ_S_MAX
 from dnslb.election.handover import SUCCESSES_MAX
 from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.handover import ProbeTarget

@@ -12,28 +12,17 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
-from dnslb.decide.endpoint import Balancer
+from dnslb.decide.balancer import Balancer
 from dnslb.decide.events import Action, Commit
-from dnslb.decide.guard import APPROVAL_S_MAX, Guard
-from dnslb.decide.people.commands import Accepted
-from dnslb.decide.state.expiry import OrderEnds
-from dnslb.decide.state.newcomers import inherited_overrides
-from dnslb.decide.zones.quarantine import Backoff
-from dnslb.model.checkpoint import (
-    Checkpoint,
-    Flaps,
-    Member,
-    Owned,
-    Precedent,
-    PutInForce,
-    RecordDecisions,
-    StateChange,
-    StoredState,
-)
+from dnslb.decide.state.inherited_drains import inherited_overrides
+from dnslb.decide.state.operator_commands import Accepted
+from dnslb.decide.state.override_expiry import OrderEnds
+from dnslb.decide.withdrawal_guard import APPROVAL_S_MAX, Guard
+from dnslb.decide.zones.failure_backoff import Backoff
+from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.names import of_closest_zone, plain_name
-from dnslb.model.naming import PLACE_OF_ALL, stored_naming, with_naming
-from dnslb.model.operator import (
+from dnslb.model.operator_commands import (
     Approve,
     ClearOverrides,
     ClearPauses,
@@ -45,7 +34,18 @@ from dnslb.model.operator import (
     Settle,
 )
 from dnslb.model.records import RRsetKey
-from dnslb.model.settings import Settings
+from dnslb.model.stored_state import (
+    Checkpoint,
+    Flaps,
+    Member,
+    Owned,
+    Precedent,
+    PutInForce,
+    RecordDecisions,
+    StateChange,
+    StoredState,
+)
+from dnslb.model.zone_holder import PLACE_OF_ALL, stored_naming, with_naming
 
 _RETRY_S = 1.0
 _RETRY_S_MAX = 60.0

@@ -15,9 +15,9 @@ from collections.abc import Collection, Sequence
 from enum import IntEnum
 from typing import NamedTuple
 
+from dnslb.model.decision_settings import Settings
 from dnslb.model.rate_limit import CallLimits, Cost, RoutineBudget
 from dnslb.model.records import Change
-from dnslb.model.settings import Settings
 
 WAITS_FOR_BUDGET = "drift repair is waiting, to stay within half of the provider's rate limit"
 _GRANT_S = 10.0

@@ -6,7 +6,8 @@ from collections.abc import Mapping, Set as AbstractSet
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from dnslb.decide.zones.quarantine import FailureStreak, Quarantine, add_failure, backoff_s
+from dnslb.decide.zones.failure_backoff import FailureStreak, Quarantine, add_failure, backoff_s
+from dnslb.model.decision_settings import ProviderSettings
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
 from dnslb.model.names import is_within, plain_name
@@ -22,7 +23,6 @@ from dnslb.model.records import (
     RRsetKey,
     ZoneReading,
 )
-from dnslb.model.settings import ProviderSettings
 from dnslb.model.status import ZoneView
 from dnslb.model.wildcards import Wildcard
 

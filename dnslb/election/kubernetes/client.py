@@ -42,7 +42,7 @@ from dnslb.errors import (
 from dnslb.net.clock import Backoff, mono_s
 
 if TYPE_CHECKING:
-    from dnslb.election.kubernetes.api_server import Connection, WatchLines
+    from dnslb.election.kubernetes.connection import Connection, WatchLines
 
 CALLS_MAX = 8
 """Threads in calls, those included that nobody waits for."""
@@ -264,7 +264,7 @@ def connector(kubeconfig: Path | None) -> Callable[[], Connection]:
         )
 
     def connect() -> Connection:
-        from dnslb.election.kubernetes.api_server import Connection  # noqa: PLC0415 - lazy
+        from dnslb.election.kubernetes.connection import Connection  # noqa: PLC0415 - lazy
 
         return Connection(kubeconfig)
 

@@ -14,9 +14,9 @@ from typing import Protocol
 
 import trio
 
-from dnslb.election.giving_up import PAUSE_S_MIN, Resignations, was_clock_set
-from dnslb.election.kubernetes.advice import next_step
+from dnslb.election.interfaces import Note, Workers
 from dnslb.election.kubernetes.codec import Kind, KubernetesObject, KubernetesObjects
+from dnslb.election.kubernetes.error_advice import next_step
 from dnslb.election.kubernetes.lease import (
     PAUSE_S_MAX,
     Holding,
@@ -26,7 +26,7 @@ from dnslb.election.kubernetes.lease import (
     Wait,
     WriteLease,
 )
-from dnslb.election.surroundings import Note, Workers
+from dnslb.election.resignation import PAUSE_S_MIN, Resignations, was_clock_set
 from dnslb.errors import (
     CommandRefused,
     InvalidValue,

@@ -19,10 +19,10 @@ from typing import TypeVar
 import msgspec
 import trio
 
-from dnslb.election.kubernetes.cluster import name_of
+from dnslb.election.interfaces import Probe
+from dnslb.election.kubernetes.cluster_status import name_of
 from dnslb.election.kubernetes.codec import JsonValue, Kind, KubernetesObject, KubernetesObjects
 from dnslb.election.kubernetes.elector import KubernetesElector, LeaseIdentity
-from dnslb.election.surroundings import Probe
 from dnslb.errors import KubernetesConflict, KubernetesError
 from dnslb.model.handover import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
 
@@ -52,7 +52,7 @@ class _Reply:
 
 
 class LeaseSuccessors:
-    """Implements `dnslb.election.surroundings.Successors`. Run `serve` on every replica."""
+    """Implements `dnslb.election.interfaces.Successors`. Run `serve` on every replica."""
 
     others = _OTHERS_ASSUMED
     """Replicas are unknown until they reply, so the probe budget assumes three in all."""

@@ -12,12 +12,12 @@ from dataclasses import dataclass, field, replace
 import msgspec
 import trio
 
+from dnslb.election.interfaces import Note
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.log import Configuration, Member, Suffrage, majority
 from dnslb.election.raft.node import RaftNode, await_outcome
 from dnslb.election.raft.removals import RemovalNotices
-from dnslb.election.surroundings import Note
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader
 from dnslb.model.cluster import ClusterCommand, ClusterReply, Role
 from dnslb.net.clock import Clock, mono_s

@@ -8,12 +8,12 @@ import trio
 
 from dnslb.election import state_codec
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.raft.state import DecisionMachine
+from dnslb.election.raft.state_machine import DecisionMachine
 from dnslb.election.state_codec import Saved
 from dnslb.errors import CommandRefused
-from dnslb.model.checkpoint import StoredState
 from dnslb.model.cluster import Backup, ClusterCommand, ClusterReply
-from dnslb.model.operator import OperatorState
+from dnslb.model.operator_commands import OperatorState
+from dnslb.model.stored_state import StoredState
 from dnslb.net.clock import Clock
 
 CONFIRM_S_MAX = 3.0

@@ -11,10 +11,10 @@ from collections import deque
 
 import trio
 
-from dnslb.election.giving_up import Resignations
+from dnslb.election.interfaces import Note, Workers
 from dnslb.election.raft.core import RaftMember
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.surroundings import Note, Workers
+from dnslb.election.resignation import Resignations
 from dnslb.errors import CommandRefused, NoLeader
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.net.clock import Clock

@@ -14,10 +14,11 @@ from typing import Protocol, TypeVar
 import trio
 
 from dnslb.api.version import HERE
+from dnslb.election.interfaces import Note
 from dnslb.election.raft import peers
-from dnslb.election.raft.inquiries import QUESTIONS
 from dnslb.election.raft.messages import PEER_PAYLOAD_BYTES_MAX, PeerPayload
 from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peer_queries import QUESTIONS
 from dnslb.election.raft.peers import (
     LeaderReply,
     LeaderRequest,
@@ -26,10 +27,9 @@ from dnslb.election.raft.peers import (
     RaftCommandRequest,
     ReadRequest,
 )
-from dnslb.election.surroundings import Note
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterCommand, ClusterReply, MemberAnswers
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.net.clock import mono_s
 
 UNDER_WAY_MAX = 100

@@ -19,8 +19,8 @@ import msgspec
 import trio
 from msgspec import Meta, Struct
 
-from dnslb.election.raft.advice import OTHER_CLUSTER, PLACE, add, parted, replace
 from dnslb.election.raft.log import Configuration, decode
+from dnslb.election.raft.message_text import OTHER_CLUSTER, PLACE, add, parted, replace
 from dnslb.errors import InvalidValue
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -14,6 +14,7 @@ from pathlib import Path
 
 import trio
 
+from dnslb.election.interfaces import Surroundings
 from dnslb.election.raft import peers
 from dnslb.election.raft.admin import (
     READ_ONLY,
@@ -22,17 +23,16 @@ from dnslb.election.raft.admin import (
     RaftCommands,
 )
 from dnslb.election.raft.backup import take_backup
+from dnslb.election.raft.bootstrap import FirstStart
 from dnslb.election.raft.core import RaftMember, Settings, bootstrap_cluster
-from dnslb.election.raft.directory import RESTART_ADVICE, MemberFiles, hand_over_while_taken
+from dnslb.election.raft.directory_watch import RESTART_ADVICE, MemberFiles, hand_over_while_taken
 from dnslb.election.raft.elector import RaftElector
-from dnslb.election.raft.first_start import FirstStart
 from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.handshake import ConnectionFailure
-from dnslb.election.raft.inquiries import PROBE, QUESTIONS, OwnAlerts, Parts
 from dnslb.election.raft.lease import PROFILES
 from dnslb.election.raft.log import UNDATED, Configuration, Journal
-from dnslb.election.raft.neighbours import left_behind
 from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peer_queries import PROBE, QUESTIONS, OwnAlerts, Parts
 from dnslb.election.raft.peers import (
     ClusterProgress,
     LeaderAlerts,
@@ -48,24 +48,24 @@ from dnslb.election.raft.peers import (
     SoftwareInfo,
 )
 from dnslb.election.raft.removals import RemovalNotices
-from dnslb.election.raft.state import (
+from dnslb.election.raft.sibling_directories import left_behind
+from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.raft.state_machine import (
     COMMAND_VERSION,
     DecisionMachine,
     RaftStateStore,
     RecordMarkers,
 )
 from dnslb.election.raft.status import Beside, ClusterStatus, MemberInfo
-from dnslb.election.raft.store import SqliteStore
 from dnslb.election.raft.successors import RaftSuccessors
 from dnslb.election.raft.transport import Dial, VerifyPeer
 from dnslb.election.state_directory import StateDirectory
 from dnslb.election.store_watch import StoreWatch, WatchedElector
-from dnslb.election.surroundings import Surroundings
 from dnslb.errors import CommandRefused, InvalidValue, NoLeader, StoreError
 from dnslb.model.cluster import Backup, ClusterCommand, ClusterReply, ClusterView, MemberAnswers
 from dnslb.model.health import Report
 from dnslb.model.lease import EPOCH_MAX, next_epoch
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.status import Attention
 from dnslb.net.clock import Clock
 

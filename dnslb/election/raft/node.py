@@ -14,7 +14,6 @@ from itertools import accumulate
 
 import trio
 
-from dnslb.election.giving_up import was_clock_set
 from dnslb.election.raft.core import (
     Effects,
     ProposalResult,
@@ -43,6 +42,7 @@ from dnslb.election.raft.transport import (
     accept_any_peer,
     dial_tcp,
 )
+from dnslb.election.resignation import was_clock_set
 from dnslb.errors import CommandRefused, StoreError
 from dnslb.model.instant import Now
 from dnslb.net.clock import Clock

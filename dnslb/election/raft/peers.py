@@ -20,7 +20,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.cluster import ClusterCommand, ClusterReply
 from dnslb.model.health import UNKNOWN, VOTE_WORDS, Report, bounded_message
 from dnslb.model.loadbalancer import MonitorList
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.ports import Deliver, Watched

@@ -24,7 +24,7 @@ from dnslb.election.raft.log import (
     configuration_change,
     configuration_command,
 )
-from dnslb.election.raft.state import DELTA_SINCE, DecisionMachine
+from dnslb.election.raft.state_machine import DELTA_SINCE, DecisionMachine
 from dnslb.election.state_codec import Saved
 from dnslb.errors import CommandRefused
 

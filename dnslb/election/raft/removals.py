@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from dnslb.api.codec import to_time
+from dnslb.election.interfaces import Note
 from dnslb.election.raft.handshake import ConnectionFailure
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peers import MemberRemoved, PeerMessage
-from dnslb.election.surroundings import Note
 from dnslb.net.clock import Clock
 
 REMEMBERED_MAX = 64

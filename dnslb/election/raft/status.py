@@ -13,17 +13,17 @@ from itertools import combinations
 
 import trio
 
-from dnslb.election.raft import advice
+from dnslb.election.interfaces import Note
+from dnslb.election.raft import message_text
 from dnslb.election.raft.admin import MembershipChanges
-from dnslb.election.raft.advice import Advice
-from dnslb.election.raft.first_start import FirstStart
+from dnslb.election.raft.bootstrap import FirstStart
 from dnslb.election.raft.forwarding import LeaderForwarding
 from dnslb.election.raft.handshake import ConnectionFailure
-from dnslb.election.raft.inquiries import ASK_EVERY_S, Inquiries
 from dnslb.election.raft.lease import WAN
 from dnslb.election.raft.log import Member, majority
-from dnslb.election.raft.neighbours import Neighbour
+from dnslb.election.raft.message_text import Advice
 from dnslb.election.raft.node import RaftNode
+from dnslb.election.raft.peer_queries import ASK_EVERY_S, Inquiries
 from dnslb.election.raft.peers import (
     ALERTS_MAX,
     REACHABLE_PEERS_SINCE,
@@ -36,7 +36,7 @@ from dnslb.election.raft.peers import (
     SoftwareInfo,
 )
 from dnslb.election.raft.removals import RemovalNotices
-from dnslb.election.surroundings import Note
+from dnslb.election.raft.sibling_directories import Neighbour
 from dnslb.model.cluster import ClusterView, MemberView, Role, Suffrage
 from dnslb.model.long_ttl import LONG_TTL
 from dnslb.model.status import DRIFT_RESTORED, Attention
@@ -504,10 +504,14 @@ class ClusterStatus:
         self._add_reserve_alert(rows, now)
         if self._is_unsteady():
             lease_s = member.settings.timings.lease_s
-            rows[UNSTEADY, me.id] = advice.no_steady_lease(me.id, lease_s, is_wan=self._is_wan)
+            rows[UNSTEADY, me.id] = message_text.no_steady_lease(
+                me.id, lease_s, is_wan=self._is_wan
+            )
         self._terms.append(member.term)
         if (terms := len({*self._terms})) > TERMS_MAX:
-            rows[UNSTEADY, me.id] = advice.no_steady_leader(terms, TERMS_S, is_wan=self._is_wan)
+            rows[UNSTEADY, me.id] = message_text.no_steady_leader(
+                terms, TERMS_S, is_wan=self._is_wan
+            )
         leader, theirs = self._leader_alerts
         if member.role != "leader" and leader == member.leader:
             for alert in theirs.rows:
@@ -531,7 +535,7 @@ class ClusterStatus:
     @property
     def _command_to_add(self) -> str:
         """Adds this member, or records its new address."""
-        return f"{advice.add(self._me.id, self._me.address)} 0"
+        return f"{message_text.add(self._me.id, self._me.address)} 0"
 
     def _waiting_row(self) -> Advice | None:
         me, beside = self._me, self._beside
@@ -560,7 +564,7 @@ class ClusterStatus:
         # A leader's own address cannot be changed while others vote.
         is_alone = member.configuration.voters == {me.id}
         hands_over = member.role == "leader" and not is_alone
-        before = f"{advice.RAFT} leadership_transfer; then " if hands_over else ""
+        before = f"{message_text.RAFT} leadership_transfer; then " if hands_over else ""
         return f"{before}{self._command_to_add}"
 
     def _add_member_alerts(self, rows: _AlertRows, now: float) -> None:
@@ -596,7 +600,7 @@ class ClusterStatus:
             since = max(self._leader_since, -math.inf if heard_at is None else heard_at)
             if not failure.spoken and now - since > SILENT_S:
                 _, _, why = failure.sentence.removesuffix(".").partition("cannot be reached: ")
-                rows[SILENT, one.id] = advice.silent(
+                rows[SILENT, one.id] = message_text.silent(
                     one.id,
                     one.address,
                     why or "no answer",
@@ -610,7 +614,10 @@ class ClusterStatus:
             rows[COPY, peer] = Advice("warning", sentence, step)
         for peer, (_, failure) in self._refusals.items():
             if (SILENT, peer) not in rows and peer not in self._node.transport.peers:
-                step, known = failure.step or advice.look_at(peer), member.configuration.find(peer)
+                step, known = (
+                    failure.step or message_text.look_at(peer),
+                    member.configuration.find(peer),
+                )
                 lost = failure.spoken and known is not None
                 if known is not None and known.suffrage == "nonvoter":
                     step = step.replace("add_voter", "add_nonvoter")
@@ -636,7 +643,7 @@ class ClusterStatus:
             self._reserve_missing_at = now
         elif now - self._reserve_missing_at > RESERVE_S:
             pairs = sorted(" and ".join(sorted(pair)) for pair in unreached)
-            rows[RESERVE, "cluster"] = advice.no_reserve(
+            rows[RESERVE, "cluster"] = message_text.no_reserve(
                 needed, len(voters), majority(len(voters)), pairs
             )
 
@@ -663,13 +670,13 @@ class ClusterStatus:
             how = "connected, and says nothing" if one in peers else "not connected"
             _, failure = self._refusals.get(one, (0.0, ConnectionFailure(f"{one} is {how}")))
             missing[one] = failure.sentence.removesuffix(".")
-            is_left_behind |= failure.step == advice.OTHER_CLUSTER
-            if failure.step in advice.about_tls(one, addresses[one]):
+            is_left_behind |= failure.step == message_text.OTHER_CLUSTER
+            if failure.step in message_text.about_tls(one, addresses[one]):
                 untrusted.append(one)
-            elif advice.is_replaced(failure.step):
+            elif message_text.is_replaced(failure.step):
                 replaced.append(one)
         needed = majority(len(voters))
-        row = advice.no_leader(
+        row = message_text.no_leader(
             self._me.id,
             len(reached),
             len(voters),
@@ -680,9 +687,9 @@ class ClusterStatus:
         )
         if is_left_behind:
             # The others may have made a new cluster: this one must not come to life beside it.
-            return row._replace(step=advice.OTHER_CLUSTER)
+            return row._replace(step=message_text.OTHER_CLUSTER)
         if untrusted and len(reached) + len(untrusted) >= needed:
-            certificates = advice.valid_certificates(" and ".join(untrusted))
+            certificates = message_text.valid_certificates(" and ".join(untrusted))
             return row._replace(step=f"{certificates}; else {row.step}")
         ours = self._node.member.configuration.find(self._me.id)
         if ours is None or ours.address == self._me.address:

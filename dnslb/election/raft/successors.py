@@ -8,11 +8,11 @@ from collections.abc import Mapping
 import msgspec
 import trio
 
+from dnslb.election.interfaces import Probe
 from dnslb.election.raft.elector import RaftElector
 from dnslb.election.raft.forwarding import LeaderForwarding
-from dnslb.election.raft.inquiries import PROBE
 from dnslb.election.raft.node import RaftNode
-from dnslb.election.surroundings import Probe
+from dnslb.election.raft.peer_queries import PROBE
 from dnslb.errors import CommandRefused
 from dnslb.model.handover import ROUND_S, ProbeReply, ProbeRequest
 
@@ -21,7 +21,7 @@ _REQUEST = "request"
 
 
 class RaftSuccessors:
-    """Implements `dnslb.election.surroundings.Successors`."""
+    """Implements `dnslb.election.interfaces.Successors`."""
 
     def __init__(
         self, node: RaftNode, forwarding: LeaderForwarding, elector: RaftElector, probe: Probe

@@ -17,7 +17,6 @@ from typing import Protocol
 
 import trio
 
-from dnslb.election.raft.advice import certificate, valid_certificates, with_tls, without_tls
 from dnslb.election.raft.handshake import (
     BROKEN_STREAM,
     HELLO_BYTES_MAX,
@@ -41,6 +40,7 @@ from dnslb.election.raft.handshake import (
     read_some,
     why_refused,
 )
+from dnslb.election.raft.message_text import certificate, valid_certificates, with_tls, without_tls
 from dnslb.election.raft.messages import (
     MESSAGE_BYTES_MAX,
     Message,

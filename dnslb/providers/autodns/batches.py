@@ -28,20 +28,20 @@ from dnslb.model.records import Receipt
 from dnslb.net.clock import mono_s
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Alerts, PreparedWrite
-from dnslb.providers.autodns.answer import (
+from dnslb.providers.autodns.http import WRITE_S_MAX
+from dnslb.providers.autodns.rate_limit import Urgency
+from dnslb.providers.autodns.responses import (
     Answer,
     CredentialsRejected,
     ZoneMissing,
     with_envelope,
     write_error,
 )
-from dnslb.providers.autodns.budget import Urgency
-from dnslb.providers.autodns.http import WRITE_S_MAX
-from dnslb.providers.autodns.readings import Readings
 from dnslb.providers.autodns.service import AutoDnsService, AutoDnsSession
 from dnslb.providers.autodns.zone import head_of, patch_body
+from dnslb.providers.autodns.zone_cache import Readings
 from dnslb.providers.service import Compared, PlanWrite, PreparedChange, Session, Work, Write
-from dnslb.providers.view import View
+from dnslb.providers.service_zone import View
 
 PATH = "/bulk/zone"
 

@@ -18,8 +18,8 @@ from dnslb.model.loadbalancer import address_of
 from dnslb.model.names import is_within, marker_name, to_name
 from dnslb.model.readiness import Blocker
 from dnslb.model.wildcards import find_wildcards
-from dnslb.providers.autodns.answer import Answer
-from dnslb.providers.view import Contents, Edit, Record
+from dnslb.providers.autodns.responses import Answer
+from dnslb.providers.service_zone import Contents, Edit, Record
 
 Raw = Mapping[str, object]
 PAGE = 1000

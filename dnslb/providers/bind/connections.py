@@ -27,8 +27,8 @@ from dnslb.errors import (
     ProviderTemporary,
 )
 from dnslb.net.clock import Clock
-from dnslb.net.dns_client import ClosedByServer, MessageStream
-from dnslb.net.dns_wire import BadMessage, NotSigned, Request, Response, Signer, read, sign
+from dnslb.net.dns.client import ClosedByServer, MessageStream
+from dnslb.net.dns.wire import BadMessage, NotSigned, Request, Response, Signer, read, sign
 from dnslb.providers.bind.server import (
     NO_UPDATES,
     KeyRefused,

@@ -20,18 +20,18 @@ from dnslb.errors import (
 )
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.names import marker_name
-from dnslb.net.dns_wire import Response, query
+from dnslb.net.dns.wire import Response, query
 from dnslb.providers import marker
 from dnslb.providers.bind.connections import AT_ONCE, Checkout, ServerLink
-from dnslb.providers.bind.messages import (
+from dnslb.providers.bind.reader import ADDRESS_TYPES, Observed, Records, ZoneReader, found_at
+from dnslb.providers.bind.server import UNMET, update_error
+from dnslb.providers.bind.soa_polling import Look, ZoneWatch
+from dnslb.providers.bind.update_messages import (
     MessageTooLarge,
     Prerequisite,
     Update,
     text_rdata,
 )
-from dnslb.providers.bind.reading import ADDRESS_TYPES, Observed, Records, ZoneReader, found_at
-from dnslb.providers.bind.server import UNMET, update_error
-from dnslb.providers.bind.watch import Look, ZoneWatch
 
 MARKER_TTL_S = 60
 NAMES_ALONG_MAX = (AT_ONCE - 2) // len(ADDRESS_TYPES)

@@ -17,8 +17,8 @@ from dnslb.model.names import marker_name
 from dnslb.model.readiness import Blocker, blocker_of
 from dnslb.model.records import RRsetKey
 from dnslb.providers.bind.connections import ServerLink
-from dnslb.providers.bind.messages import Prerequisite, Update, address_rdata, text_rdata
 from dnslb.providers.bind.server import UNMET, KeyRefused, update_error
+from dnslb.providers.bind.update_messages import Prerequisite, Update, address_rdata, text_rdata
 
 NAMES_MAX = 200
 RRSETS_MAX = 2 * NAMES_MAX

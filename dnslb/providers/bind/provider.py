@@ -28,19 +28,13 @@ from dnslb.model.lease import FencingToken
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import Capabilities, Change, Plan, Receipt, RRset, RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
-from dnslb.net.dns_wire import Request, Signer, query
+from dnslb.net.dns.wire import Request, Signer, query
 from dnslb.ports import Fence, ZoneNews
 from dnslb.providers import marker
 from dnslb.providers.bind.connections import UPDATE_S_MAX, Checkout, Connect, ServerLink
 from dnslb.providers.bind.fence import Rfc2136Fence
-from dnslb.providers.bind.messages import (
-    MessageTooLarge,
-    Prerequisite,
-    Update,
-    address_rdata,
-)
 from dnslb.providers.bind.permissions import check_permission, denied_rrsets
-from dnslb.providers.bind.reading import (
+from dnslb.providers.bind.reader import (
     ADDRESS_TYPES,
     Observed,
     Rtypes,
@@ -57,7 +51,13 @@ from dnslb.providers.bind.server import (
     no_host,
     update_error,
 )
-from dnslb.providers.bind.watch import ZoneWatch
+from dnslb.providers.bind.soa_polling import ZoneWatch
+from dnslb.providers.bind.update_messages import (
+    MessageTooLarge,
+    Prerequisite,
+    Update,
+    address_rdata,
+)
 from dnslb.providers.bind.wildcards import WildcardFinder
 from dnslb.providers.readiness import at_names
 

@@ -17,8 +17,8 @@ import dns.rcode
 
 from dnslb.errors import ConfigError, ProviderError, ProviderRefusal, ProviderTemporary
 from dnslb.model.names import marker_name
-from dnslb.net.dns_wire import FUDGE_S, PeerRefusal, Signer, make_signer
-from dnslb.net.files import dated, read_file, to_text
+from dnslb.net.dns.wire import FUDGE_S, PeerRefusal, Signer, make_signer
+from dnslb.net.file_access import dated, read_file, to_text
 
 ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
 FILE_BYTES_MAX = 65_536

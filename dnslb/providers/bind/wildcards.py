@@ -14,11 +14,11 @@ import dns.rcode
 import dns.rdatatype
 
 from dnslb.model.wildcards import SIGNING_TYPES, Wildcard, wildcards_above
-from dnslb.net.dns_wire import RTYPES, name_wire, query
+from dnslb.net.dns.wire import RTYPES, name_wire, query
 from dnslb.providers.bind.connections import AT_ONCE, ServerLink
-from dnslb.providers.bind.messages import Prerequisite
-from dnslb.providers.bind.reading import NAMES_AT_ONCE, ZoneReader
+from dnslb.providers.bind.reader import NAMES_AT_ONCE, ZoneReader
 from dnslb.providers.bind.server import query_error
+from dnslb.providers.bind.update_messages import Prerequisite
 
 _ASKED_TYPES = ("ANY", "A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
 """Some servers answer ANY with one RRset only (RFC 8482), so the usual types are asked for, too."""

@@ -14,7 +14,7 @@ from dnslb.model.readiness import Blocker, WriteBlocked, blocker_of
 from dnslb.model.records import RRsetKey
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.zone import absolute, relative, values_of
-from dnslb.providers.view import Edit
+from dnslb.providers.service_zone import Edit
 
 THRESHOLDS = ("update_pcent_threshold", "delete_pcent_threshold")
 """The share of a zone's RRsets that octoDNS lets one plan update or delete. Its default of 30 %

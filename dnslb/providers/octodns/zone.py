@@ -8,7 +8,7 @@ from typing import Any
 from dnslb.model.loadbalancer import address_of
 from dnslb.model.readiness import Blocker
 from dnslb.model.wildcards import find_wildcards
-from dnslb.providers.view import Contents, Record
+from dnslb.providers.service_zone import Contents, Record
 
 
 def to_contents(populated: Any, zone: str, names: Collection[str]) -> Contents:

@@ -26,10 +26,10 @@ from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 from dnslb.providers.zonefile import disk
-from dnslb.providers.zonefile.access import running_servers, who_cannot_read
 from dnslb.providers.zonefile.disk import Signatures
-from dnslb.providers.zonefile.faults import crowded_rrsets, faults_of
-from dnslb.providers.zonefile.served import Ask
+from dnslb.providers.zonefile.lint import crowded_rrsets, faults_of
+from dnslb.providers.zonefile.permissions import running_servers, who_cannot_read
+from dnslb.providers.zonefile.reload_verification import Ask
 from dnslb.providers.zonefile.versions import Zones
 
 AT_ONCE_MAX = 2

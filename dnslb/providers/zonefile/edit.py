@@ -19,7 +19,7 @@ from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.readiness import Blocker, WriteBlocked
 from dnslb.model.records import Change, Plan, RRset, RRsetKey, is_newer
 from dnslb.providers.zonefile import disk
-from dnslb.providers.zonefile.text import (
+from dnslb.providers.zonefile.parser import (
     ADDRESS_TYPES,
     DEFAULT_TTL,
     NO_TTL,

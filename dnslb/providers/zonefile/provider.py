@@ -41,10 +41,10 @@ from dnslb.providers.zonefile.edit import (
     serial_of,
     with_notes,
 )
-from dnslb.providers.zonefile.finding import ZoneSearch
+from dnslb.providers.zonefile.parser import ZoneText, parse
 from dnslb.providers.zonefile.readiness import text_blockers
 from dnslb.providers.zonefile.reload import ReloadCommand, ReloadQueue
-from dnslb.providers.zonefile.served import (
+from dnslb.providers.zonefile.reload_verification import (
     OTHERS_S,
     OURS_S,
     Ask,
@@ -56,9 +56,9 @@ from dnslb.providers.zonefile.served import (
     risky_changes,
     to_take_back,
 )
-from dnslb.providers.zonefile.text import ZoneText, parse
 from dnslb.providers.zonefile.versions import IgnoredFiles, Versions
 from dnslb.providers.zonefile.wildcards import wildcards_of
+from dnslb.providers.zonefile.zone_lookup import ZoneSearch
 
 FULL_CHECK_BYTES_MAX = 256 * 1024
 """Up to this size the new text is parsed whole again, which takes 10 ms. Beyond it the new lines

@@ -18,7 +18,7 @@ import trio
 
 from dnslb.model.records import is_newer
 from dnslb.net.clock import Clock
-from dnslb.net.files import read_file
+from dnslb.net.file_access import read_file
 from dnslb.ports import Alerts
 
 Zones = Callable[[], Collection[str]]

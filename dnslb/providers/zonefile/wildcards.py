@@ -8,7 +8,7 @@ from pathlib import Path
 from dnslb.model.names import ancestors
 from dnslb.model.wildcards import Wildcard, find_wildcards
 from dnslb.providers.zonefile import disk
-from dnslb.providers.zonefile.text import ZoneText, owners_and_types
+from dnslb.providers.zonefile.parser import ZoneText, owners_and_types
 
 
 def wildcards_of(text: ZoneText, names: Collection[str], path: Path) -> dict[str, Wildcard]:

@@ -15,7 +15,7 @@ from urllib.parse import quote, urlencode
 import trio
 
 from dnslb.errors import SourceError
-from dnslb.net.http_client import HttpAnswer
+from dnslb.net.http.client import HttpAnswer
 from dnslb.net.watchable import Watchable
 from dnslb.sources.etcd.client import AnswerTooLarge, EtcdHttp, Login
 from dnslb.sources.etcd.codec import (

@@ -19,7 +19,7 @@ from typing import Literal, TypeVar
 import msgspec
 
 from dnslb.errors import InvalidValue, SourceError
-from dnslb.model.commands import EXEC
+from dnslb.model.exec_check import EXEC
 from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP, bounded_message
 from dnslb.model.http_options import HttpOptions, Method, Sourced
 from dnslb.model.loadbalancer import Monitor, MonitorList

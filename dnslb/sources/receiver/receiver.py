@@ -21,13 +21,14 @@ from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.model.status import Severity
 from dnslb.net.clock import Clock
-from dnslb.net.http_connection import HttpStats, Limits, Refusal
-from dnslb.net.http_messages import HttpError, Request, Response
-from dnslb.net.http_server import HttpServer
+from dnslb.net.http.messages import HttpError, Request, Response
+from dnslb.net.http.server import HttpServer
+from dnslb.net.http.server_connection import HttpStats, Limits, Refusal
 from dnslb.net.listeners import Peer, bound_port, open_tcp
 from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, TlsListener, server_context
 from dnslb.net.watchable import wait_first
 from dnslb.ports import Alerts, Deliver, Watched
+from dnslb.sources.log_throttle import Repeats, few
 from dnslb.sources.receiver.codec import (
     ANEW,
     BODY_BYTES_MAX,
@@ -42,7 +43,6 @@ from dnslb.sources.receiver.codec import (
     write_doubts,
 )
 from dnslb.sources.receiver.refusals import RefusedAgents
-from dnslb.sources.repeats import Repeats, few
 
 POSTS_PER_S = 20.0
 POSTS_BURST = 50.0

@@ -21,9 +21,9 @@ from dnslbctl.console.forms.base import (
     verb_line,
 )
 from dnslbctl.console.forms.preview import WHY, Foretold, ends, say, warn
+from dnslbctl.display_terms import said_of
 from dnslbctl.output import Line, clock, plain
 from dnslbctl.viewmodel import Key, Picture
-from dnslbctl.words import said_of
 
 PROLONGED = frozenset({"for", "reason"})
 """Fields that only a drain that goes on needs."""

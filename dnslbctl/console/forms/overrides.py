@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from dnslbctl.console.forms.base import Field, Form, Judgement, Order, command, length_of, verb_line
 from dnslbctl.console.forms.preview import WHY, Foretold, ends, say, warn
+from dnslbctl.display_terms import said_of
 from dnslbctl.output import Line, count, plain, until
 from dnslbctl.pages.changes import difference
 from dnslbctl.viewmodel import Key, Picture, Row
-from dnslbctl.words import said_of
 
 REASON = Field("reason", "why", hint="INC-1234 disk swap")
 LENGTH = Field("for", "for", "2h", "30m, 2h, 1d, forever")

@@ -23,8 +23,8 @@ from dnslbctl.console.forms.submit import Outcome
 from dnslbctl.console.screens.base import OverScreen
 from dnslbctl.console.styles import Ink
 from dnslbctl.console.widgets.choice import Choice
-from dnslbctl.console.widgets.entry import Entry
-from dnslbctl.console.widgets.prose import Prose
+from dnslbctl.console.widgets.styled_text import Prose
+from dnslbctl.console.widgets.text_input import Entry
 from dnslbctl.output import Line, plain
 
 State = Literal["opening", "open", "sent", "done"]

@@ -11,8 +11,8 @@ from textual.content import Content
 from textual.geometry import Region
 
 from dnslbctl.console.styles import Ink
-from dnslbctl.console.widgets.prose import Prose
 from dnslbctl.console.widgets.rowlist import RowList
+from dnslbctl.console.widgets.styled_text import Prose
 
 DETAIL_LINES = 6
 """So many are left to what is said about the row, however many rows there are."""

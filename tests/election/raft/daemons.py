@@ -14,17 +14,17 @@ from pathlib import Path
 import trio
 import trio.testing
 
+from dnslb.election.interfaces import Surroundings
 from dnslb.election.raft.member import MemberOptions, RaftElection
 from dnslb.election.raft.status import MemberInfo
 from dnslb.election.raft.transport import Dial, accept_any_peer
-from dnslb.election.surroundings import Surroundings
 from dnslb.errors import CommandRefused
-from dnslb.model.checkpoint import StoredState
 from dnslb.model.cluster import ClusterCommand, ClusterReply
 from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import MonitorList
-from dnslb.model.operator import Command, CommandReply
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.stored_state import StoredState
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 

@@ -9,7 +9,7 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.raft import advice
+from dnslb.election.raft import message_text
 from dnslb.errors import CommandRefused
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
@@ -62,7 +62,7 @@ async def test_a_successor_with_the_same_id_and_an_empty_directory(
 def test_no_leader_names_whom_to_start() -> None:
     def step(reached: int, voters: int, *missing: str) -> str:
         needed = voters // 2 + 1
-        return advice.no_leader("a", reached, voters, needed, dict.fromkeys(missing, "")).step
+        return message_text.no_leader("a", reached, voters, needed, dict.fromkeys(missing, "")).step
 
     assert step(1, 3, "b", "c").startswith("start b or c again")
     assert step(1, 2, "b").startswith("start b again")
@@ -72,19 +72,19 @@ def test_no_leader_names_whom_to_start() -> None:
     assert "raft recover" not in step(2, 3, "c")
     assert step(2, 3, "c") == "repair the network between a and c, which may lead"
     assert "raft-profile" in step(3, 3)
-    lost = advice.no_leader("a", 1, 3, 2, {"b": "", "c": ""}, replaced=["b"]).step
+    lost = message_text.no_leader("a", 1, 3, 2, {"b": "", "c": ""}, replaced=["b"]).step
     assert lost.startswith("start c again")
-    lost = advice.no_leader("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
+    lost = message_text.no_leader("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
     assert lost.startswith("start b with the directory that it had. Only if 1 voter can never")
     four = dict.fromkeys("bcde", "")
-    lost = advice.no_leader("a", 1, 5, 3, four, replaced=["b", "c", "d"]).step
+    lost = message_text.no_leader("a", 1, 5, 3, four, replaced=["b", "c", "d"]).step
     assert lost.startswith("start 2 of b, c, d, e with the directories that they had")
 
 
 def test_what_was_found_at_an_address_comes_first() -> None:
     """A proxy whose member is down ends connections just as a member without TLS does."""
-    found = advice.without_tls("b", "b:1")
-    row = advice.silent("b", "b:1", "x", "a", heard_by=(), copy_runs=False, known_step=found)
+    found = message_text.without_tls("b", "b:1")
+    row = message_text.silent("b", "b:1", "x", "a", heard_by=(), copy_runs=False, known_step=found)
     assert row.step.startswith(f"{found}; else start b, or repair")
 
 
@@ -104,7 +104,7 @@ def test_what_was_found_at_an_address_comes_first() -> None:
 )
 def test_a_refusal_is_parted_into_cause_and_step(refusal: str, parts: tuple[str, str]) -> None:
     """Members of older releases send it in one piece, too."""
-    assert advice.parted(refusal) == parts
+    assert message_text.parted(refusal) == parts
 
 
 @pytest.mark.parametrize("late_s", [0.15, 0.25])
@@ -171,8 +171,8 @@ async def test_a_member_that_others_hear_is_not_to_be_started(
 
 
 def test_a_cluster_that_is_slow_already_is_not_told_to_be_slow() -> None:
-    assert "raft-profile" not in advice.no_leader("a", 3, 3, 2, {}, is_wan=True).step
-    assert "raft-profile" not in advice.no_steady_lease("a", 1.0, is_wan=True).step
+    assert "raft-profile" not in message_text.no_leader("a", 3, 3, 2, {}, is_wan=True).step
+    assert "raft-profile" not in message_text.no_steady_lease("a", 1.0, is_wan=True).step
 
 
 async def test_nobody_brings_an_old_cluster_to_life_beside_a_new_one(
@@ -185,4 +185,4 @@ async def test_nobody_brings_an_old_cluster_to_life_beside_a_new_one(
         await made.open("b", bootstrap=True)
         await trio.sleep(10)
         assert "belongs to cluster" in a.rows["raft-no-leader", "a"]
-        assert a.steps["raft-no-leader", "a"] == advice.OTHER_CLUSTER
+        assert a.steps["raft-no-leader", "a"] == message_text.OTHER_CLUSTER

@@ -6,16 +6,24 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.decide.guard import Guard, Withdrawal
-from dnslb.election.raft import decision_changes
-from dnslb.election.raft.decision_changes import AGE_S_OFF_MAX, DecisionStep
+from dnslb.decide.withdrawal_guard import Guard, Withdrawal
+from dnslb.election.raft import state_diff
 from dnslb.election.raft.log import COMMAND_BYTES_MAX
-from dnslb.election.raft.state import DecisionMachine, to_bytes
+from dnslb.election.raft.state_diff import AGE_S_OFF_MAX, DecisionStep
+from dnslb.election.raft.state_machine import DecisionMachine, to_bytes
 from dnslb.errors import InvalidValue
-from dnslb.model.checkpoint import Flaps, GuardMemory, Held, Member, Owned, RecordDecisions, Window
+from dnslb.model.decision_settings import GuardSettings
 from dnslb.model.instant import Now
 from dnslb.model.records import RRsetKey
-from dnslb.model.settings import GuardSettings
+from dnslb.model.stored_state import (
+    Flaps,
+    GuardMemory,
+    Held,
+    Member,
+    Owned,
+    RecordDecisions,
+    Window,
+)
 from tests.decide.test_guard import judge
 from tests.election.large_decision import all_withdrawn
 
@@ -100,7 +108,7 @@ def test_time_alone_is_no_change() -> None:
 def test_what_changed_gives_the_new_memory(
     monkeypatch: pytest.MonkeyPatch, new: GuardMemory, rows: int
 ) -> None:
-    monkeypatch.setattr(decision_changes, "ROWS_MAX", rows)
+    monkeypatch.setattr(state_diff, "ROWS_MAX", rows)
     machine = started(memory())
     recorded(machine, RecordDecisions({}, new), 57.0)
     assert now(machine) == new
@@ -148,7 +156,7 @@ def test_no_zone_passes_for_being_here_before_it_is_known_to_be(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Its foreign records would be taken for ours after a change of leader."""
-    monkeypatch.setattr(decision_changes, "ROWS_MAX", 1)
+    monkeypatch.setattr(state_diff, "ROWS_MAX", 1)
     machine = DecisionMachine()
     owned = {RRsetKey(f"www.{zone}", "A"): Owned(zone, 60, ("192.0.2.1",)) for zone in "xyz"}
     recorded(machine, RecordDecisions(dict(owned), GuardMemory(), {"": "old"}), 50.0)
@@ -175,7 +183,7 @@ def test_whoever_takes_over_after_any_step_withdraws_as_much_as_the_one_before(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Nothing was written yet, so all of it is asked for again; the budget is spent once."""
-    monkeypatch.setattr(decision_changes, "ROWS_MAX", 7)
+    monkeypatch.setattr(state_diff, "ROWS_MAX", 7)
     lbs = [f"www{n}.example.org" for n in range(60)]
     shared, settings = frozenset({"192.0.2.1"}), GuardSettings(max_withdraw_total=0.5)
     asked = [

@@ -13,7 +13,7 @@ from trio.testing import MockClock
 
 from dnslb.election.state_directory import StateDirectory
 from dnslb.errors import CommandRefused
-from dnslb.model.operator import Command, Pause, SetPause
+from dnslb.model.operator_commands import Command, Pause, SetPause
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 DRAIN = Command("drain", ("192.0.2.1",), "kim", "why")

@@ -9,11 +9,13 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.election.giving_up import PAUSE_S_MIN
 from dnslb.election.raft.lease import LAN, promise_s
-from dnslb.election.raft.state import RecordMarkers
+from dnslb.election.raft.state_machine import RecordMarkers
+from dnslb.election.resignation import PAUSE_S_MIN
 from dnslb.errors import CommandRefused, StoreError, StoreUncertain
-from dnslb.model.checkpoint import (
+from dnslb.model.operator_commands import Command, Override, SetOverrides
+from dnslb.model.records import RRsetKey
+from dnslb.model.stored_state import (
     Flaps,
     GuardMemory,
     Owned,
@@ -22,8 +24,6 @@ from dnslb.model.checkpoint import (
     RecordDecisions,
     StoredState,
 )
-from dnslb.model.operator import Command, Override, SetOverrides
-from dnslb.model.records import RRsetKey
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock

@@ -11,8 +11,7 @@ from typing import get_args
 
 import pytest
 
-from dnslb.election.raft import messages, peers, state
-from dnslb.election.raft.decision_changes import DecisionStep
+from dnslb.election.raft import messages, peers, state_machine
 from dnslb.election.raft.handshake import (
     Begin,
     Greeting,
@@ -64,12 +63,13 @@ from dnslb.election.raft.peers import (
     RelayedReport,
     SoftwareInfo as PeerFacts,
 )
-from dnslb.election.raft.state import CommandPart, RecordMarkers
-from dnslb.election.raft.store import DATABASE_NAME, SqliteStore
-from dnslb.model.checkpoint import RecordWays
+from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
+from dnslb.election.raft.state_diff import DecisionStep
+from dnslb.election.raft.state_machine import CommandPart, RecordMarkers
+from dnslb.model.auto_checks import Known, Way
 from dnslb.model.cluster import ClusterCommand, ClusterReply
-from dnslb.model.operator import Command
-from dnslb.model.visits import Known, Way
+from dnslb.model.operator_commands import Command
+from dnslb.model.stored_state import RecordWays
 
 MEMBERS = Configuration("c1", 7, (Member("a", "a:1", "voter", "ab"),))
 RAFT: list[tuple[Message, bytes]] = [
@@ -253,8 +253,8 @@ def test_no_message_is_missing_here() -> None:
 
 
 def test_commands_of_the_state_machine() -> None:
-    assert state.to_bytes(CHANGES, by="n1", wall=7.0) == COMMAND
-    assert state.from_bytes(COMMAND) == ("n1", 7.0, CHANGES)
+    assert state_machine.to_bytes(CHANGES, by="n1", wall=7.0) == COMMAND
+    assert state_machine.from_bytes(COMMAND) == ("n1", 7.0, CHANGES)
 
 
 def test_the_store(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from dnslb.election.raft import forwarding
 from dnslb.election.raft.peers import LeaderReply
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterCommand, ClusterReply
-from dnslb.model.operator import Command
+from dnslb.model.operator_commands import Command
 from dnslb.model.status import Attention
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 

@@ -8,10 +8,10 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.config.parts import parts_of
-from dnslb.election.raft.inquiries import Inquiries, OwnAlerts
+from dnslb.config.digests import parts_of
+from dnslb.election.raft.peer_queries import Inquiries, OwnAlerts
 from dnslb.errors import CommandRefused
-from tests.daemon.loading import MINIMAL, Loader
+from tests.config.loading import MINIMAL, Loader
 from tests.election.raft.daemons import raft_cluster
 from tests.providers.board import Board
 

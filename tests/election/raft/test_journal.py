@@ -21,7 +21,7 @@ from dnslb.election.raft.log import (
     configuration_command,
     regular_command,
 )
-from dnslb.election.raft.store import _incoherence
+from dnslb.election.raft.sqlite_store import _incoherence
 from dnslb.errors import InvalidValue, StoreError
 from tests.election.raft.memory_store import MemoryStore
 

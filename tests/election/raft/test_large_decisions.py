@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from dnslb.election.raft.log import COMMAND
-from dnslb.election.raft.state import DELTA_SINCE
+from dnslb.election.raft.state_machine import DELTA_SINCE
 from tests.election.large_decision import all_withdrawn
 from tests.election.raft.daemons import raft_cluster
 

@@ -13,11 +13,11 @@ import trio.testing
 
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
-from dnslb.election.raft import neighbours
+from dnslb.election.raft import sibling_directories
 from dnslb.election.raft.core import bootstrap_cluster
 from dnslb.election.raft.log import Journal
+from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.election.raft.status import WAITING
-from dnslb.election.raft.store import SqliteStore
 from dnslb.election.state_directory import StateDirectory
 from tests.election.raft.daemons import raft_cluster
 
@@ -26,7 +26,7 @@ OURS = "127.0.0.1:7648"
 
 @pytest.fixture(autouse=True)
 def _new_process() -> None:
-    neighbours.earlier_name.cache_clear()
+    sibling_directories.earlier_name.cache_clear()
 
 
 def founded(directory: Path, name: str, address: str = OURS, *, used_at: float = 0.0) -> None:
@@ -53,7 +53,7 @@ def test_a_member_without_an_id_keeps_that_of_its_old_host_name(
 ) -> None:
     renamed(monkeypatch, "web-2")
     assert loaded(tmp_path).instance_id == "web-2"
-    neighbours.earlier_name.cache_clear()
+    sibling_directories.earlier_name.cache_clear()
     founded(tmp_path, "web-1")
     before = sorted(path.name for path in tmp_path.rglob("*"))
     config = loaded(tmp_path)

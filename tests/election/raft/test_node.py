@@ -12,7 +12,7 @@ import trio.testing
 from dnslb.election.raft.core import PENDING_MAX, bootstrap_cluster
 from dnslb.election.raft.lease import LAN
 from dnslb.election.raft.log import COMMAND_BYTES_MAX, Journal, Member
-from dnslb.election.raft.store import SqliteStore
+from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.errors import CommandRefused, StoreError
 from tests.election.raft.memory_store import MemoryStore
 from tests.election.raft.nodes import NodeCluster, RunningNode, node_cluster

@@ -26,7 +26,7 @@ from dnslb.election.raft.log import (
     configuration_command,
 )
 from dnslb.election.raft.recovery import examine, found_new_cluster
-from dnslb.election.raft.store import SqliteStore, why_no_store
+from dnslb.election.raft.sqlite_store import SqliteStore, why_no_store
 from dnslb.errors import CommandRefused
 from dnslb.model.instant import Now
 from dnslb.model.lease import next_epoch

@@ -11,8 +11,8 @@ import trio.testing
 from dnslb.election.raft import admin
 from dnslb.election.raft.log import Configuration
 from dnslb.errors import CommandRefused
-from dnslb.model.checkpoint import StoredState
-from dnslb.model.operator import Pause, SetPause
+from dnslb.model.operator_commands import Pause, SetPause
+from dnslb.model.stored_state import StoredState
 from tests.election.raft.daemons import RaftDaemon, raft_cluster
 from tests.election.raft.test_commands import refused, suffrages
 

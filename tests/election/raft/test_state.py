@@ -11,7 +11,7 @@ import trio
 import trio.testing
 
 from dnslb.election.raft.log import COMMAND_BYTES_MAX
-from dnslb.election.raft.state import (
+from dnslb.election.raft.state_machine import (
     DELTA_SINCE,
     DecisionMachine,
     RecordMarkers,
@@ -22,20 +22,8 @@ from dnslb.election.raft.state import (
     without_new_fields,
 )
 from dnslb.errors import InvalidValue, StoreError
-from dnslb.model.checkpoint import (
-    Flaps,
-    GuardMemory,
-    Held,
-    Owned,
-    Precedent,
-    PutInForce,
-    RecordDecisions,
-    RecordWays,
-    StateChange,
-    StoredState,
-    Window,
-)
-from dnslb.model.operator import (
+from dnslb.model.auto_checks import Known, Way
+from dnslb.model.operator_commands import (
     Approval,
     Approve,
     ClearOverrides,
@@ -49,7 +37,19 @@ from dnslb.model.operator import (
     Settle,
 )
 from dnslb.model.records import RRsetKey
-from dnslb.model.visits import Known, Way
+from dnslb.model.stored_state import (
+    Flaps,
+    GuardMemory,
+    Held,
+    Owned,
+    Precedent,
+    PutInForce,
+    RecordDecisions,
+    RecordWays,
+    StateChange,
+    StoredState,
+    Window,
+)
 from tests.election.raft.daemons import raft_cluster
 
 KEY = RRsetKey("www.example.org", "A")

@@ -27,7 +27,12 @@ from dnslb.election.raft.log import (
     configuration_command,
     regular_command,
 )
-from dnslb.election.raft.store import DATABASE_NAME, FORGET_ENTRIES_MAX, SqliteStore, copy_store
+from dnslb.election.raft.sqlite_store import (
+    DATABASE_NAME,
+    FORGET_ENTRIES_MAX,
+    SqliteStore,
+    copy_store,
+)
 from dnslb.errors import StoreError
 from tests.election.raft.writer import COMPACT_EVERY, KEEP, command
 

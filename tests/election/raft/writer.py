@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 
 from dnslb.election.raft.log import Configuration, Entry, Journal, Snapshot, regular_command
-from dnslb.election.raft.store import SqliteStore
+from dnslb.election.raft.sqlite_store import SqliteStore
 from dnslb.errors import StoreError
 
 COMPACT_EVERY = 40

@@ -44,7 +44,13 @@ def load(path: Path, *flags: str) -> Any:
 
 def cluster_digests(path: Path, release: str) -> dict[str, object]:
     config = load(path, *RAFT)
-    prints_of = find("prints_of", "decide.state.precedent", "decide.precedent", "decide.diff")
+    prints_of = find(
+        "prints_of",
+        "decide.state.active_config",
+        "decide.state.precedent",
+        "decide.precedent",
+        "decide.diff",
+    )
     lbs = config.loadbalancers
     digests = {
         "digest": config.digest,
@@ -52,7 +58,7 @@ def cluster_digests(path: Path, release: str) -> dict[str, object]:
         "monitor ids": {lb.name: [one.monitor.id for one in lb.endpoints] for lb in lbs},
     }
     if release >= "0.3.0":
-        digests["parts"] = find("parts_of", "config.parts")(config)
+        digests["parts"] = find("parts_of", "config.digests", "config.parts")(config)
     return digests
 
 
@@ -77,15 +83,23 @@ def change_ids(release: str) -> dict[str, str]:
         change(key, rrset(key, 60, two), rrset(key, 30, one), "", "health"),
         change(key, None, rrset(key, 30, two), "", "health"),
     )
-    change_id = find("change_id", "decide.people.history", "decide.history", "decide.ledger")
+    change_id = find(
+        "change_id",
+        "decide.change_history",
+        "decide.people.history",
+        "decide.history",
+        "decide.ledger",
+    )
     ids = {
         "plan": plan(zone, changes, 1).id,
         "change": change_id(zone, changes[0]),
-        "held change": find("held_id", "decide.guard")("guard", zone, key, two, 3),
+        "held change": find("held_id", "decide.withdrawal_guard", "decide.guard")(
+            "guard", zone, key, two, 3
+        ),
     }
     if release >= "0.2.0":
-        net_change = find("NetChange", "cli.apply")(zone, *key, two, one, 30)
-        ids["apply"] = find("plan_id", "cli.apply")([net_change])
+        net_change = find("NetChange", "cli.plan_apply", "cli.apply")(zone, *key, two, one, 30)
+        ids["apply"] = find("plan_id", "cli.plan_apply", "cli.apply")([net_change])
     return ids
 
 

@@ -12,8 +12,8 @@ from typing import Any, ClassVar
 
 from dnslb.errors import ProviderRefusal
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.octodns.messages import Attributes, Metadata
-from dnslb.providers.view import Contents, Edit
+from dnslb.providers.octodns.worker_protocol import Attributes, Metadata
+from dnslb.providers.service_zone import Contents, Edit
 
 WITHDRAWN_MAX = 100
 """How many withdrawn addresses of one name have their attributes remembered."""

@@ -14,9 +14,9 @@ from typing import Any
 from dnslb.model.loadbalancer import address_of
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.octodns.messages import Attributes, Metadata
+from dnslb.providers.octodns.worker_protocol import Attributes, Metadata
 from dnslb.providers.octodns.zone import absolute
-from dnslb.providers.view import Contents, Edit
+from dnslb.providers.service_zone import Contents, Edit
 
 AUTO_TTL, AUTO_TTL_S = 1, 300
 """The API's value for the TTL "Auto", and what the name servers return for it."""

@@ -12,7 +12,7 @@ from dnslb.model.readiness import Blocker
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
 from dnslb.providers.octodns.zone import absolute
-from dnslb.providers.view import Contents
+from dnslb.providers.service_zone import Contents
 
 TTL_MIN_S = 60
 

@@ -10,7 +10,7 @@ from typing import Any
 from dnslb.model.readiness import Blocker
 from dnslb.providers.octodns.adapters.adapter import Adapter
 from dnslb.providers.octodns.http_trace import DENIED
-from dnslb.providers.view import Contents, Record
+from dnslb.providers.service_zone import Contents, Record
 
 _SIMPLE = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
 """The fields of a simple record set. AWS keeps adding others, so any other one counts."""

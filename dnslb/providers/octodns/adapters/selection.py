@@ -11,7 +11,7 @@ from dnslb.providers.octodns.adapters.cloudflare import CloudflareAdapter
 from dnslb.providers.octodns.adapters.desec import DesecAdapter
 from dnslb.providers.octodns.adapters.hetzner import HetznerAdapter
 from dnslb.providers.octodns.adapters.route53 import Route53Adapter
-from dnslb.providers.octodns.foreign import definer_of, short_name
+from dnslb.providers.octodns.class_loader import definer_of, short_name
 
 _CLOUDFLARE = {
     "min_ttl": 60,

@@ -6,7 +6,7 @@ from __future__ import annotations
 import math
 import os
 
-from dnslb.model.commands import CRITICAL, OK, WARNING, WARNS
+from dnslb.model.exec_check import CRITICAL, OK, WARNING, WARNS
 from dnslb.model.health import bounded_message
 from dnslb.model.loadbalancer import Monitor
 from dnslb.net.subprocesses import run_command, without_secrets

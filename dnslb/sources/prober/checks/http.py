@@ -20,11 +20,11 @@ from urllib.parse import SplitResult, quote, urljoin, urlsplit
 import trio
 
 from dnslb.errors import ConfigError, InvalidValue
+from dnslb.model.auto_checks import HAS_SITE, NO_SITE
 from dnslb.model.health import bounded_message
 from dnslb.model.http_options import Method
 from dnslb.model.loadbalancer import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.names import to_name
-from dnslb.model.visits import HAS_SITE, NO_SITE
 from dnslb.net.clock import OLDEST_WALL, wall_s
 from dnslb.net.tls import TlsFiles, client_context, handshake_sentence, is_hang_up, knows_anybody
 from dnslb.sources.prober.checks import tcp

@@ -12,9 +12,9 @@ from pathlib import Path
 
 from dnslb import __version__
 from dnslb.cli.main import VERBS, WRITING
-from dnslb.config.keys import LB_KEYS
 from dnslb.config.reference import default_text, option_default, sections
-from dnslbctl import cli, manual, raft_usage
+from dnslb.config.table_keys import LB_KEYS
+from dnslbctl import cli, help_text, raft_usage
 
 _MARKDOWN = ((r"\[(.+?)\]\(.+?\)", r"\1"), (r"`(.+?)`", r"\1"))
 
@@ -60,9 +60,11 @@ def dnslb() -> Iterator[str]:
 def dnslbctl() -> Iterator[str]:
     yield from (".SH SYNOPSIS", ".B dnslbctl", "[options] VERB [arguments]")
     yield from (".SH DESCRIPTION", "Without a verb, dnslbctl shows the console.")
-    yield from map(text, manual.CLOSING)
+    yield from map(text, help_text.CLOSING)
     yield ".SH VERBS"
-    for verb in filter(None, (cli.find_verb(name) for _, names in manual.GROUPS for name in names)):
+    for verb in filter(
+        None, (cli.find_verb(name) for _, names in help_text.GROUPS for name in names)
+    ):
         yield from item(f"{verb.name} {verb.arguments}".strip(), verb.text)
         for option in verb.options:
             yield from (".RS", *item(f"{option.name} {option.value}".strip(), option.text), ".RE")

@@ -1,0 +1,159 @@
+"""Tries each endpoint once, for ``dnslb check``: within a few seconds, whatever their number."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+import trio
+
+from dnslb.model.auto_checks import Seen, learn, next_step, questions, seen_by, told
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList
+from dnslb.sources.prober.checks import http
+from dnslb.sources.prober.checks.regex_client import Searcher
+from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext, check_once
+from dnslb.sources.prober.result import CheckResult
+
+ENDPOINTS_MAX = 2_000
+AT_ONCE_MAX = 100
+TRY_S_MAX = 10.0
+
+
+class Failure(NamedTuple):
+    """``name``: of the load balancer. ``endpoint``: as it is configured; "" for all of them."""
+
+    name: str
+    endpoint: str
+    sentence: str
+
+    def __str__(self) -> str:
+        return f"{self.endpoint}: {self.sentence}" if self.endpoint else self.sentence
+
+
+class Trial(NamedTuple):
+    """``total``: all endpoints but commands, which never run here. Those with the same check count
+    once."""
+
+    failed: tuple[Failure, ...]
+    living: int
+    tried: int
+    total: int
+
+
+class _Attempt(NamedTuple):
+    """An endpoint, and what it takes to try it: for a plain address the questions of a visitor."""
+
+    name: str
+    endpoint: str
+    checks: tuple[Endpoint, ...]
+    is_visit: bool = False
+
+
+def _attempts(loadbalancers: Iterable[LoadBalancer]) -> Iterator[_Attempt]:
+    known: set[Monitor] = set()
+    for lb in loadbalancers:
+        servers = frozenset(lb.visits.servers)
+        for one in lb.as_written:
+            monitor = one.monitor
+            if one in servers:
+                yield _Attempt(lb.name, one.address, questions([one]), is_visit=True)
+            elif monitor not in known and _is_tried(monitor):
+                known.add(monitor)
+                yield _Attempt(lb.name, monitor.url, (one,))
+
+
+def _is_tried(monitor: Monitor) -> bool:
+    return CHECK_TYPES[monitor.protocol].runner not in ("command", "constant")
+
+
+class _Keeper:
+    """For checks that keep no connection and wait for nobody."""
+
+    def __init__(self, searcher: Searcher) -> None:
+        self._searcher = searcher
+
+    def begin(self, port: int) -> bool:
+        return False
+
+    def connected(self) -> None:
+        pass
+
+    def keep(self, sock: socket.socket) -> None:
+        sock.close()
+
+    def dismiss(self, sock: socket.socket) -> None:
+        sock.close()
+
+    async def wait_for_server(self, port: int) -> None:
+        pass
+
+    async def wait_turn(self) -> None:
+        pass
+
+    async def search(self, expression: str, body: bytes) -> bool | None:
+        return await self._searcher.search(expression, body)
+
+
+async def try_endpoints(loadbalancers: Sequence[LoadBalancer]) -> Trial:
+    """Of too many it takes some that lie evenly."""
+    attempts = list(_attempts(loadbalancers))
+    chosen = attempts[:: max(1, -(-len(attempts) // ENDPOINTS_MAX))]
+    listed = MonitorList.of(loadbalancers)
+    results: dict[Monitor, CheckResult] = {}
+    trust = http.Trust()
+    limit = trio.CapacityLimiter(AT_ONCE_MAX)
+
+    async def attempt(monitor: Monitor, keeper: _Keeper) -> None:
+        names = listed.names_of(listed.index_of[monitor])
+        async with limit:
+            results[monitor] = await check_once(monitor, CheckContext(trust, names, keeper))
+
+    with trio.move_on_after(TRY_S_MAX):
+        monitors = [check.monitor for one in chosen for check in one.checks]
+        if any(CHECK_TYPES[monitor.protocol].needs_trust for monitor in monitors):
+            await trust.prepare()
+        async with trio.open_nursery() as processes:
+            searcher = Searcher(processes)
+            try:
+                async with trio.open_nursery() as nursery:
+                    for monitor in monitors:
+                        nursery.start_soon(attempt, monitor, _Keeper(searcher))
+            finally:
+                searcher.close()
+    tried = [one for one in chosen if all(check.monitor in results for check in one.checks)]
+    dead = list(_judge(tried, results))
+    failed = [failure for failure, _ in dead]
+    return Trial(tuple(failed), len(tried) - sum(n for _, n in dead), len(tried), len(attempts))
+
+
+def _judge(
+    tried: Iterable[_Attempt], results: dict[Monitor, CheckResult]
+) -> Iterator[tuple[Failure, int]]:
+    """Each failure, and for how many endpoints it stands."""
+    visits: dict[str, list[_Attempt]] = {}
+    for one in tried:
+        if one.is_visit:
+            visits.setdefault(one.name, []).append(one)
+        elif not (result := results[one.checks[0].monitor]).healthy:
+            yield Failure(one.name, one.endpoint, result.message), 1
+    for name, servers in visits.items():
+        seen = {
+            server.endpoint: [
+                seen_by(check, results[check.monitor].message) for check in server.checks
+            ]
+            for server in servers
+        }
+        yield from _judge_visits(name, seen)
+
+
+def _judge_visits(name: str, seen: dict[str, list[Seen]]) -> Iterator[tuple[Failure, int]]:
+    every = [one for some in seen.values() for one in some]
+    way = learn(every)
+    if way is None or way.protocol == "tcp":
+        yield Failure(name, "", f"{told(name, every)}: {next_step(every)}"), len(seen)
+        return
+    for address, answers in seen.items():
+        for one in answers:
+            if one.protocol == way.protocol and not one.lives:
+                yield Failure(name, address, str(one)), 1

@@ -1,0 +1,313 @@
+"""``dnslb check``: shows all mistakes in a configuration, and what it means.
+
+It tries what the daemon opens at its start, and each endpoint once; with ``--offline`` it sends
+nothing over the network. It looks for the zone files, and reads them only to find names that many
+servers refuse.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from itertools import chain, islice
+from typing import TYPE_CHECKING, Any
+
+from dnslb.cli.arguments import split
+from dnslb.cli.check.startup import try_start
+from dnslb.config.arguments import asks_for_help
+from dnslb.config.config import Config
+from dnslb.config.errors import ConfigProblems, Problem, key_text
+from dnslb.config.flag_types import SWITCH, Flag
+from dnslb.config.load import load_config
+from dnslb.config.value_parsing import format_duration
+from dnslb.decide.phrases import listed
+from dnslb.errors import InvalidValue
+from dnslb.model.discovery import places_of
+from dnslb.model.loadbalancer import UP_AFTER_S
+
+if TYPE_CHECKING:
+    from dnslb.cli.check.endpoints import Trial
+
+JSON: Flag[bool] = Flag("json", SWITCH, False, "for programs")
+OFFLINE: Flag[bool] = Flag("offline", SWITCH, False, "send nothing over the network")
+PLACES_SHOWN_MAX = 5
+HOMELESS_MAX = 5
+"""Looking for a file that is not there means to look through the whole directory."""
+LIST_WARNINGS_MAX = 20
+DEAD_MAX = 10
+USAGE = "dnslb check [-cfg F] [flags of the daemon] [--offline] [--json]"
+
+
+def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
+    """Checks the configuration that ``argv`` and the environment give, as the daemon would see
+    it."""
+    environ = os.environ if environ is None else environ
+    if argv and argv[0] == "provider":
+        # Imported late: it needs the providers, and this command does not.
+        from dnslb.cli.check import provider  # noqa: PLC0415
+
+        return provider.run(argv[1:], environ)
+    if asks_for_help(argv):
+        print(f"usage: {USAGE}")
+        return 0
+    given = split(argv, (JSON, OFFLINE), USAGE, leaves_mistakes=True)
+    config: Config | None
+    trial: Trial | None = None
+    try:
+        config = load_config(given.flags, environ)
+        found = (*try_start(config), *_unservable_names(config))
+        warnings = (*config.warnings, *_names_without_zone(config), *_unusable_lists(config))
+        if not given[OFFLINE] and config.endpoints_total and config.local_agent:
+            trial = _try_endpoints(config)
+            warnings += tuple(_dead_endpoints(trial))
+        problems = ConfigProblems(found, warnings)
+    except ConfigProblems as raised:
+        config, problems = None, raised
+    if given[JSON]:
+        print(json.dumps(_to_object(config, problems, trial), indent=2))
+    else:
+        _print(config, problems, trial)
+    return 1 if problems.problems else 0
+
+
+def _try_endpoints(config: Config) -> Trial:
+    from dnslb.cli.async_runner import run_verb  # noqa: PLC0415 - as above
+    from dnslb.cli.check.endpoints import try_endpoints  # noqa: PLC0415 - lazy: start-up cost
+
+    return run_verb(partial(try_endpoints, config.loadbalancers))
+
+
+def _dead_endpoints(trial: Trial) -> Iterator[str]:
+    """Only warnings: the check may be run to repair just that."""
+    for one in trial.failed[:DEAD_MAX]:
+        yield str(Problem(key_text(("lb", one.name)), str(one)))
+    if (more := len(trial.failed) - DEAD_MAX) > 0:
+        yield f"{_count(more, 'endpoint')} more did not answer well"
+
+
+def _unservable_names(config: Config) -> tuple[Problem, ...]:
+    files = [one for one in config.by_provider if one.file is not None]
+    if not files:
+        return ()
+    from dnslb.daemon import factory  # noqa: PLC0415  # with trio it takes longer than all else
+
+    found = chain.from_iterable(map(factory.unservable_names, files))
+    return tuple(Problem(key_text(("lb", name)), why) for name, why in found)
+
+
+def _names_without_zone(config: Config) -> tuple[str, ...]:
+    """Only a warning: their zones may be made later, or on another machine."""
+    files = [one for one in config.by_provider if one.file is not None]
+    if not files:
+        return ()
+    from dnslb.daemon import factory  # noqa: PLC0415  # importing trio is slow
+
+    found = islice(chain.from_iterable(map(factory.names_without_zone, files)), HOMELESS_MAX)
+    return tuple(str(Problem(key_text(("lb", name)), why)) for name, why in found)
+
+
+def _unusable_lists(config: Config) -> Iterator[str]:
+    """Only warnings: the program that writes such a list may do so later."""
+    for place in sorted(places_of(config.loadbalancers)):
+        if place.startswith("/"):
+            yield from (str(Problem("endpoints-from", one)) for one in _list_warnings(place))
+
+
+def _list_warnings(path: str) -> list[str]:
+    """Return why a targets file is unusable, or else its first warnings."""
+    from dnslb.config.target_file import read_targets  # noqa: PLC0415 - lazy: start-up
+
+    ignored: list[str] = []
+    converted: list[str] = []
+    try:
+        read_targets(path, lambda one: (ignored if one.is_ignored else converted).append(one.text))
+    except InvalidValue as error:
+        return [str(error)]
+    texts = list(dict.fromkeys(ignored + converted))
+    if (more := len(texts) - LIST_WARNINGS_MAX) > 0:
+        texts[LIST_WARNINGS_MAX:] = [f"{path}: {_count(more, 'more warning')}"]
+    return texts
+
+
+def _print(config: Config | None, problems: ConfigProblems, trial: Trial | None) -> None:
+    for problem in problems.problems:
+        print(f"error: {problem}", file=sys.stderr)
+    for warning in problems.warnings:
+        print(f"warning: {warning}", file=sys.stderr)
+    counted = (
+        f"{_count(len(problems.problems), 'error')}, {_count(len(problems.warnings), 'warning')}"
+    )
+    if config is None:
+        print(counted, file=sys.stderr)
+        return
+    sys.stderr.flush()
+    for title, text in _summary(config, trial):
+        print(f"{title + ':':17}{text}")
+    print(counted)
+
+
+def _summary(config: Config, trial: Trial | None) -> list[tuple[str, str]]:
+    """What the daemon would do, row by row."""
+    lbs = len(config.loadbalancers)
+    checks = {e.monitor for lb in config.loadbalancers for e in lb.as_written}
+    counted = (
+        f"{lbs} with {_count(config.endpoints_total, 'endpoint')} "
+        f"and {_count(len(checks), 'different check')}"
+    )
+    rows = [
+        ("instance", f"{config.instance_id}, election {config.election}"),
+        ("load balancers", counted),
+        *_sites(config),
+        ("agents", _agents(config)),
+        ("built-in prober", "on" if config.local_agent else "off: this instance is no agent"),
+        *_providers(config),
+        ("guard", _guard(config)),
+        ("metrics", f"http://{_host(config.listen)}:{config.port}/metrics"),
+        ("control socket", str(config.control_socket.absolute())),
+        ("state", str(config.state_dir.absolute())),
+    ]
+    if trial is not None:
+        rows.insert(2, ("tried", _tried(trial)))
+    if places := sorted(places_of(config.loadbalancers)):
+        rows.insert(2, ("more endpoints", f"from {listed(places, PLACES_SHOWN_MAX)}"))
+    delayed = [
+        lb.name
+        for lb in config.loadbalancers
+        if not lb.policy.returns_at_once and lb.policy.up_after_s == UP_AFTER_S
+    ]
+    if delayed:
+        rows.append(("return to DNS", _delay(delayed)))
+    if config.healthd:
+        rows.append(("healthd", f"https://{config.healthd.listen}/"))
+    if config.raft:
+        bound = config.raft.bind if config.raft.bind.host else "all addresses"
+        rows.append(("raft", f"{config.raft.address}, bound at {bound}"))
+    if config.notify and config.notify.receiver:
+        rows.append(("people are told", f"by {config.notify.receiver}"))
+    if config.notify and config.notify.heartbeat_receiver:
+        rows.append(("once a minute", f"{config.notify.heartbeat_receiver} is called"))
+    if config.dry_run:
+        rows.append(("dry run", "nothing outside the state directory is written"))
+    return [(title, _printable(text)) for title, text in rows]
+
+
+def _tried(trial: Trial) -> str:
+    left = trial.total - trial.tried
+    more = f"; {left} more were not tried, or took too long" if left else ""
+    return f"{trial.living} of {_count(trial.tried, 'endpoint')} live, as seen from here{more}"
+
+
+def _delay(names: Sequence[str]) -> str:
+    """Older documentation had the default in its example, so some have it without a reason."""
+    return (
+        f"after {UP_AFTER_S:g} s, as up-after says for {listed(names, PLACES_SHOWN_MAX)}; "
+        "without up-after, a server that was steady returns at once"
+    )
+
+
+def _agents(config: Config) -> str:
+    if config.agents == (config.instance_id,):
+        return f"{config.instance_id} alone; of three, one may be wrong"
+    return ", ".join(config.agents) or "the voters"
+
+
+def _sites(config: Config) -> list[tuple[str, str]]:
+    """How many endpoints each site has, if there are sites."""
+    sites = Counter(e.site for lb in config.loadbalancers for e in lb.as_written if e.site)
+    text = ", ".join(f"{site} ({_count(n, 'endpoint')})" for site, n in sorted(sites.items()))
+    return [("sites", text)] if text else []
+
+
+def _providers(config: Config) -> Iterator[tuple[str, str]]:
+    for one in config.by_provider or (config,):
+        if not one.provider_name:
+            yield "provider", _provider(one)
+            yield "verification", _verification(one)
+            continue
+        lbs = _count(len(one.loadbalancers), "load balancer")
+        yield "provider", f"{one.provider_name}: {_provider(one)}"
+        yield "  zones", f"{', '.join(one.zones) or 'all others'}; {lbs}"
+        yield "  verification", _verification(one)
+
+
+def _provider(config: Config) -> str:
+    if config.file:
+        return f"file, zone files in {config.file.directory.absolute()}"
+    if config.bind:
+        marker = "" if config.bind.ownership else ", without a marker"
+        return f"bind, updates to {config.bind.server} with the key {config.bind.key.name}{marker}"
+    if config.powerdns:
+        return f"powerdns at {config.powerdns.url}"
+    if config.autodns:
+        autodns = config.autodns
+        return f"autodns, user {autodns.username} in context {autodns.context} at {autodns.url}"
+    return config.provider or "none: nothing is published"
+
+
+def _verification(config: Config) -> str:
+    if not config.verify.enabled or config.provider is None:
+        return "off"
+    if servers := config.verify.servers:
+        return f"asks {', '.join(map(str, servers))}"
+    here = ", and one on this machine" if config.file else ""
+    return f"asks the name servers of each zone{here}"
+
+
+def _guard(config: Config) -> str:
+    guard = config.guard
+    return (
+        f"at most {guard.max_withdraw_total:.0%} of all addresses withdrawn in "
+        f"{format_duration(guard.window_s)}, from {guard.total_from} addresses up"
+    )
+
+
+def _to_object(
+    config: Config | None, problems: ConfigProblems, trial: Trial | None
+) -> dict[str, Any]:
+    return {
+        "ok": not problems.problems,
+        "errors": [problem._asdict() for problem in problems.problems],
+        "warnings": list(problems.warnings),
+        "summary": None if config is None else _summary_object(config),
+        "endpoints": trial
+        and {
+            "total": trial.total,
+            "tried": trial.tried,
+            "failed": [one._asdict() for one in trial.failed],
+        },
+    }
+
+
+def _summary_object(config: Config) -> dict[str, Any]:
+    return {
+        "instance_id": config.instance_id,
+        "election": config.election,
+        "loadbalancers": len(config.loadbalancers),
+        "endpoints": config.endpoints_total,
+        "agents": list(config.agents),
+        "provider": config.provider_text or None,
+        "listen": f"{_host(config.listen)}:{config.port}",
+        "healthd_listen": str(config.healthd.listen) if config.healthd else None,
+        "raft_address": str(config.raft.address) if config.raft else None,
+        "control_socket": str(config.control_socket),
+        "state_dir": str(config.state_dir),
+        "notify": config.notify.receiver if config.notify else None,
+        "heartbeat": config.notify.heartbeat_receiver if config.notify else None,
+        "dry_run": config.dry_run,
+    }
+
+
+def _host(host: str) -> str:
+    return f"[{host}]" if ":" in host else host
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'' if number == 1 else 's'}"
+
+
+def _printable(text: str) -> str:
+    return text if text.isprintable() else repr(text)

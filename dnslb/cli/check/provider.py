@@ -1,0 +1,94 @@
+"""``dnslb check provider``: checks credentials, reachability and permissions.
+
+With ``--canary`` it also writes a test record. It does not disturb a running daemon.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any
+
+from dnslb.cli.arguments import split
+from dnslb.cli.check.provider_canary import Canary
+from dnslb.cli.check.provider_readonly import Examination, Finding, Tell
+from dnslb.cli.provider_access import each_provider, load, providers_of, with_provider
+from dnslb.config.arguments import asks_for_help
+from dnslb.config.config import Config
+from dnslb.config.flag_types import SWITCH, TEXT, Flag
+from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.errors import DnslbError, InvalidValue, ProviderError
+from dnslb.model.names import to_name
+from dnslb.net.clock import Clock
+
+CANARY: Flag[str | None] = Flag("canary", TEXT.called("NAME"), None, "a test record to write")
+JSON: Flag[bool] = Flag("json", SWITCH, False, "for programs")
+USAGE = "dnslb check provider -cfg F [--canary NAME] [--json] [flags of the daemon]"
+LOOK_S_MAX = 1800.0
+"""With AutoDNS, one call in two seconds is left for commands beside a daemon."""
+
+
+def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
+    """0 when nothing is wrong. Raises `DnslbError`."""
+    if asks_for_help(argv):
+        print(f"usage: {USAGE}")
+        return 0
+    wanted = split(argv, (CANARY, JSON), USAGE)
+    if wanted.words:
+        raise DnslbError(f"{wanted.words[0]!r} was not expected; usage: {USAGE}")
+    canary = wanted[CANARY]
+    name = None if canary is None else _name(canary)
+    config = load(wanted.flags, environ)
+    as_json = wanted[JSON]
+    findings: list[Finding] = []
+
+    def tell(finding: Finding) -> None:
+        findings.append(finding)
+        if not as_json:
+            print(f"{finding.level:9}{finding.subject}: {finding.sentence}", flush=True)
+
+    measured = None
+    asked = each_provider(config) if name is None else providers_of(config, name)
+    for one in asked:
+        try:
+            found = with_provider(one, partial(_look, one, name, tell), limit_s=LOOK_S_MAX)
+            measured = measured or found
+        except DnslbError as error:
+            if not as_json and len(asked) == 1:
+                raise
+            tell(Finding("error", name or one.provider_text, str(error)))
+    errors = sum(finding.level == "error" for finding in findings)
+    if as_json:
+        shown = {
+            "ok": not errors,
+            "provider": config.provider_text,
+            "findings": [finding._asdict() for finding in findings],
+            "canary": measured,
+        }
+        print(json.dumps(shown, indent=2))
+    elif errors:
+        print(f"{errors} error{'' if errors == 1 else 's'}", file=sys.stderr)
+    return 1 if errors else 0
+
+
+async def _look(
+    config: Config, name: str | None, tell: Tell, publication: Publication, clock: Clock
+) -> dict[str, Any] | None:
+    await Examination(config, publication, tell).run()
+    if name is None:
+        return None
+    canary = Canary(config, publication, clock, name, tell)
+    try:
+        await canary.run()
+    except ProviderError as error:
+        tell(Finding("error", name, str(error)))
+    return canary.measured
+
+
+def _name(text: str) -> str:
+    try:
+        return to_name(text)
+    except InvalidValue as error:
+        raise DnslbError(f"--canary: {error}") from error

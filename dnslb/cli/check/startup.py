@@ -1,0 +1,151 @@
+"""Tries what the daemon opens at its start, by the same functions, and leaves nothing behind.
+
+Hosts are tried without their ports, which a running daemon may use. Parts are imported only if the
+configuration uses them, since most checks need none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from dnslb.config.config import (
+    FLAGS,
+    Config,
+    EtcdConfig,
+    HealthdConfig,
+    KubernetesConfig,
+    RaftConfig,
+)
+from dnslb.config.errors import Problem
+from dnslb.config.flag_types import PATH, Flag
+from dnslb.errors import DnslbError
+
+LOOPBACK = "127.0.0.1"
+
+
+def try_start(config: Config) -> Iterator[Problem]:
+    """The reasons for which the daemon would end at once, part by part."""
+    for flag, work in _TRIALS:
+        try:
+            work(config)
+        except DnslbError as error:
+            yield Problem(f"-{_named_in(str(error), config) or flag.name}", str(error))
+
+
+def _named_in(sentence: str, config: Config) -> str | None:
+    """The flag whose file a sentence begins with, which may be another one than that of the
+    part."""
+    for flag in FLAGS:
+        if flag.kind is PATH and sentence.startswith(f"{config.by_flag.get(flag.name)}: "):
+            return flag.name
+    return None
+
+
+def _state_directory(config: Config) -> None:
+    from dnslb.election.state_directory import check_usable  # noqa: PLC0415 - lazy: start-up cost
+
+    if config.election != "k8s":
+        check_usable(config.state_dir)
+
+
+def _control_group(config: Config) -> None:
+    if config.control_group is not None:
+        from dnslb.net.listeners import group_id  # noqa: PLC0415 - lazy: start-up cost
+
+        group_id(config.control_group)
+
+
+def _metrics_host(config: Config) -> None:
+    _try_host(config.listen)
+
+
+def _healthd_host(config: Config) -> None:
+    if config.healthd is not None:
+        _try_host(config.healthd.listen.host)
+
+
+def _raft_host(config: Config) -> None:
+    if config.raft is not None and not config.dry_run:
+        _try_host(config.raft.bind.host)
+
+
+def _try_host(host: str) -> None:
+    if host == LOOPBACK:
+        return
+    from dnslb.cli.async_runner import run_verb  # noqa: PLC0415 - lazy: start-up cost
+    from dnslb.net.listeners import open_tcp  # noqa: PLC0415 - lazy: start-up cost
+
+    async def listen() -> None:
+        for listener in await open_tcp(0, host):
+            await listener.aclose()
+
+    run_verb(listen)
+
+
+def _healthd_files(config: Config) -> None:
+    if (healthd := config.healthd) is not None:
+        from dnslb.net.tls import TlsFiles, server_context  # noqa: PLC0415 - lazy: start-up cost
+
+        server_context(TlsFiles(ca=healthd.ca, cert=healthd.crt, key=healthd.key))
+
+
+def _etcd_files(config: Config) -> None:
+    if (etcd := config.etcd) is not None:
+        from dnslb.net.tls import TlsFiles  # noqa: PLC0415 - lazy: start-up cost
+        from dnslb.sources.etcd.client import EtcdHttp  # noqa: PLC0415 - lazy: start-up cost
+
+        files = TlsFiles(ca=etcd.tls.ca, cert=etcd.tls.crt, key=etcd.tls.key)
+        EtcdHttp(etcd.urls, files).open_files()
+
+
+def _raft_files(config: Config) -> None:
+    if config.raft is not None and config.raft.tls is not None and not config.dry_run:
+        from dnslb.daemon.listeners import RaftListener  # noqa: PLC0415 - lazy: start-up cost
+        from dnslb.metrics.families import Counters  # noqa: PLC0415 - lazy: start-up cost
+
+        raft, socket = config.raft, config.control_socket
+        RaftListener(raft, config.instance_id, socket, Counters()).open_files()
+
+
+def _kubernetes_library(config: Config) -> None:
+    if config.kubernetes is not None:
+        from dnslb.election.kubernetes.client import connector  # noqa: PLC0415 - lazy: start-up
+
+        connector(None)
+
+
+def _kubeconfig(config: Config) -> None:
+    """Without a kubeconfig, dnslb runs in a pod, and the check usually does not."""
+    if config.kubernetes is not None and config.kubernetes.kubeconfig is not None:
+        from dnslb.election.kubernetes.client import (  # noqa: PLC0415 - lazy: start-up
+            connector,
+            is_installed,
+        )
+
+        if is_installed():
+            connector(config.kubernetes.kubeconfig)().close()
+
+
+def _provider(config: Config) -> None:
+    if config.by_provider:
+        from dnslb.daemon.factory import make_publication  # noqa: PLC0415 - lazy: start-up cost
+        from dnslb.net.clock import Clock  # noqa: PLC0415 - lazy: start-up cost
+
+        for one in config.by_provider:
+            make_publication(one, Clock())
+
+
+_TRIALS: tuple[tuple[Flag[Any], Callable[[Config], None]], ...] = (
+    (Config.state_dir, _state_directory),
+    (Config.control_group, _control_group),
+    (Config.listen, _metrics_host),
+    (HealthdConfig.listen, _healthd_host),
+    (HealthdConfig.crt, _healthd_files),
+    (EtcdConfig.urls, _etcd_files),
+    (RaftConfig.bind, _raft_host),
+    (RaftConfig.crt, _raft_files),
+    (Config.election, _kubernetes_library),
+    (KubernetesConfig.kubeconfig, _kubeconfig),
+    (Config.provider, _provider),
+)

@@ -1,0 +1,162 @@
+"""The configuration of each host, made of the common one. The text and its comments stay."""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import tomllib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from dnslb.cli.cluster.host_file import SECRETS
+from dnslb.config.load import load_config
+from dnslb.errors import DnslbError, LocalError
+from dnslb.net.file_access import read_file, to_text
+
+ETC = "/etc/dnslb"
+STATE = "/var/lib/dnslb"
+FILE, ENV = "file:", "env:"
+FILE_BYTES_MAX = 1 << 20
+_TABLE = re.compile(r"\s*\[")
+_KEYS = frozenset(
+    [
+        "bind-key-file",
+        "ca",  # of endpoints
+        "etcd-ca",
+        "etcd-crt",
+        "etcd-key",
+        "healthd-ca",
+        "healthd-crt",
+        "healthd-key",
+    ]
+)
+"""Settings whose files every host needs, beside the secrets that are written as file:PATH or
+env:NAME."""
+OURS = frozenset(("ca.crt", "raft.crt", "raft.key", "healthd-ca.crt", "healthd.crt", "healthd.key"))
+Settings = Mapping[str, Any]
+
+
+def read_common(path: Path) -> tuple[str, dict[str, bytes]]:
+    """The text of the common configuration, in which secrets have the paths that they get on each
+    host, and these files by name. Raises `DnslbError`."""
+    try:
+        text = to_text(_read(path))
+        document = tomllib.loads(text)
+    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
+        raise DnslbError(f"{path} is no TOML file: {error}") from error
+    files: dict[str, bytes] = {}
+    for value, prefix in dict.fromkeys(_files_in(document)):
+        name = Path(value).name
+        content = _variable(path, value) if prefix == ENV else _read_beside(path, value)
+        if name in OURS:
+            raise DnslbError(
+                f"{path}: {value}: every host has another file of that name: rename it"
+            )
+        if files.get(name, content) != content:
+            raise DnslbError(f"{path}: {value}: another file is called {name}, too: rename one")
+        files[name] = content
+        there = json.dumps(f"{FILE if prefix else ''}{ETC}/{SECRETS}/{name}")
+        for quote in "\"'":
+            text = text.replace(f"{quote}{prefix}{value}{quote}", there)
+    if any(_is_elsewhere(value) for value, _ in _files_in(tomllib.loads(text))):
+        raise DnslbError(f"{path}: write the paths of key files without escapes such as \\\\")
+    return text, files
+
+
+def check_settings(path: Path, ours: Settings, members: Iterable[str]) -> None:
+    """Raises `ConfigProblems` with all mistakes in the common configuration, and `DnslbError` if it
+    counts on checks that no member gets."""
+    flags = [f"-cfg={path}", "-raft-insecure", "-election=raft"]
+    flags += [f"-raft-dir={STATE}", f"-instance-id={ours['instance-identifier']}"]
+    flags += [f"-raft-address={ours['raft-address']}"]
+    flags += [f"-agent={one}" for one in ours.get("agents", ())]
+    document = tomllib.loads(to_text(_read(path)))
+    names = {value for value, prefix in _files_in(document) if prefix == ENV}
+    config = load_config(flags, {name: os.environ[name] for name in names})
+    silent = set(config.agents).difference(members)
+    if silent and not ours.get("agents") and config.healthd is None:
+        raise DnslbError(
+            f"{path}: agents: {min(silent)} is no member of this cluster, and could not report to "
+            "it: remove that line, and the checks of all members count"
+        )
+
+
+def _read(path: Path) -> bytes:
+    try:
+        content = read_file(path, FILE_BYTES_MAX)
+    except (OSError, ValueError) as error:
+        raise LocalError(f"{path} cannot be read: {getattr(error, 'strerror', error)}") from error
+    if len(content) > FILE_BYTES_MAX:
+        raise DnslbError(f"{path} is larger than {FILE_BYTES_MAX} bytes")
+    return content
+
+
+def _read_beside(settings: Path, value: str) -> bytes:
+    """A file that the configuration names. As for dnslb itself, a relative path begins in the
+    present folder. Raises `DnslbError`."""
+    if not Path(value).exists() and (settings.parent / value).exists():
+        raise DnslbError(
+            f"{value} is not in this folder, but beside {settings}: go there, and repeat the "
+            "command"
+        )
+    return _read(Path(value))
+
+
+def _variable(settings: Path, name: str) -> bytes:
+    """The value of an environment variable, which becomes a file on each host. Raises
+    `DnslbError`."""
+    if not (value := os.environ.get(name, "")):
+        raise DnslbError(
+            f"{settings}: the environment variable {name} is not set here, or empty: its value "
+            "belongs into the files of the hosts"
+        )
+    return value.encode()
+
+
+def _is_elsewhere(path: str) -> bool:
+    return not path.startswith(f"{ETC}/{SECRETS}/")
+
+
+def _files_in(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
+    """The paths of key files and the names of variables, each with what stands before it."""
+    if isinstance(value, dict):
+        for name, one in value.items():
+            yield from _files_in(one, name)
+    elif isinstance(value, list):
+        for one in value:
+            yield from _files_in(one)
+    elif isinstance(value, str) and value.startswith((FILE, ENV)):
+        prefix, colon, rest = value.partition(":")
+        yield rest, prefix + colon
+    elif isinstance(value, str) and key in _KEYS:
+        yield value, ""
+
+
+def compose(text: str, ours: Settings, without: Sequence[str] = ()) -> str:
+    """Return ``text`` with ``ours`` on top, replacing other values of the same keys.
+
+    The keys in ``without`` are removed. Raises `DnslbError`.
+    """
+    removed = ("raft-bootstrap", *without)
+    lines = text.splitlines(keepends=True)
+    end = next((i for i, line in enumerate(lines) if _TABLE.match(line)), len(lines))
+    dropped = re.compile(rf"\s*({'|'.join(map(re.escape, (*ours, *removed)))})\s*=")
+    head = "".join(f"{key} = {json.dumps(value)}\n" for key, value in ours.items())
+    kept = [line for line in lines[:end] if not dropped.match(line)]
+    result = f"{head}\n{''.join((*kept, *lines[end:])).lstrip()}"
+    wanted = {**tomllib.loads(text), **ours}
+    for key in removed:
+        wanted.pop(key, None)
+    try:
+        is_right = tomllib.loads(result) == wanted
+    except tomllib.TOMLDecodeError:
+        is_right = False
+    if not is_right:
+        keys = sorted({*ours, *removed} & tomllib.loads(text).keys())
+        raise DnslbError(
+            "cannot rewrite the per-host settings in the configuration: write each as one line "
+            f"with an unquoted key ({', '.join(keys)})"
+        )
+    return result

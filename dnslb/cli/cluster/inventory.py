@@ -1,0 +1,148 @@
+"""``cluster.json``: the list of a cluster's hosts, beside the CA on a machine of your own."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Self, TypeVar
+
+import msgspec
+
+from dnslb.cli.cluster.install_files import NewFile, replace_files
+from dnslb.config.errors import found
+from dnslb.config.flag_types import HOST, NAME, host_port
+from dnslb.election.raft.log import MEMBERS_MAX
+from dnslb.errors import DnslbError, LocalError
+from dnslb.net.file_access import read_file
+
+RAFT_PORT = 3648
+HOSTS_NAME = "cluster.json"
+LIST_BYTES_MAX = 1 << 20
+UNSPECIFIED = "0.0.0.0", "::"
+T = TypeVar("T")
+
+
+class Hosts(msgspec.Struct, frozen=True, kw_only=True):
+    """``members``: id → host:port; ``agents``: id → host, "" if that is not known. ``first``: the
+    members that begin the cluster. ``voting``: whose checks have a vote; empty: those of all
+    members. ``settings``: the path of the common configuration."""
+
+    members: dict[str, str]
+    agents: dict[str, str]
+    first: tuple[str, ...]
+    voting: tuple[str, ...]
+    settings: str
+    former_addresses: dict[str, tuple[str, ...]] = {}
+    """By member: the addresses that it had before ``dnslb cluster move``."""
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return (*self.members, *self.agents)
+
+    def check(self) -> Self:
+        """Raises `DnslbError`."""
+        if len(self.members) > MEMBERS_MAX:
+            raise DnslbError(f"a cluster has at most {MEMBERS_MAX} members")
+        if twice := self.members.keys() & self.agents.keys():
+            raise DnslbError(f"{min(twice)} is given as a member and as an agent")
+        owners: dict[str, str] = {}
+        for name, address in self.members.items():
+            if (other := owners.setdefault(address, name)) != name:
+                raise DnslbError(f"{other} and {name} have the same address, {address}")
+        return self
+
+    def require(self, names: Iterable[str]) -> None:
+        """Raise `DnslbError` unless all of ``names`` are hosts of the cluster."""
+        for name in names:
+            if name not in self.names:
+                raise DnslbError(
+                    f"{name!r} is no host of this cluster: {', '.join(self.names)} are"
+                )
+
+    def bootstraps(self, name: str) -> bool:
+        """Return whether a member with an empty directory may take part in the bootstrap."""
+        # Once others were added, a sole bootstrap member would start a second cluster by itself.
+        return name in self.first and (len(self.first) > 1 or len(self.members) == 1)
+
+    def moved(self, members: Mapping[str, str], agents: Mapping[str, str]) -> Self:
+        """Return the list with new addresses for some hosts. Raises `DnslbError`."""
+        former = dict(self.former_addresses)
+        for name, address in members.items():
+            earlier = dict.fromkeys((*former.get(name, ()), self.members[name]))
+            former[name] = tuple(one for one in earlier if one != address)
+        return msgspec.structs.replace(
+            self,
+            members={**self.members, **members},
+            agents={**self.agents, **agents},
+            former_addresses=former,
+        ).check()
+
+    def without(self, names: Collection[str]) -> Self:
+        """Return the list without some hosts. Raises `DnslbError`."""
+
+        def others(by_name: Mapping[str, T]) -> dict[str, T]:
+            return {name: value for name, value in by_name.items() if name not in names}
+
+        members, agents = others(self.members), others(self.agents)
+        if not members:
+            raise DnslbError("a cluster needs at least one member: add the new one first")
+        # A cluster whose members listen for agents is recognised by a non-empty `voting`.
+        voting = tuple(one for one in self.voting if one not in names) or (*members, *agents)
+        return msgspec.structs.replace(
+            self,
+            members=members,
+            agents=agents,
+            # With a shorter list, members that lost their disks could bootstrap a second cluster.
+            first=self.first if all(one in members for one in self.first) else (),
+            voting=voting if self.voting else (),
+            former_addresses=others(self.former_addresses),
+        )
+
+    @classmethod
+    def read(cls, directory: Path) -> Self:
+        """Raises `DnslbError`."""
+        path = directory / HOSTS_NAME
+        try:
+            return msgspec.json.decode(read_file(path, LIST_BYTES_MAX), type=cls)
+        except FileNotFoundError as error:
+            raise DnslbError(
+                f"{directory} has no cluster: go to the folder of dnslb cluster new, or name the "
+                "directory with -dir"
+            ) from error
+        except OSError as error:
+            raise LocalError(f"{path} cannot be read: {error.strerror}") from error
+        except (msgspec.MsgspecError, ValueError) as error:
+            raise DnslbError(f"{path} is damaged: {error}") from error
+
+    def write(self, directory: Path) -> None:
+        content = msgspec.json.format(msgspec.json.encode(self), indent=2)
+        replace_files([NewFile(directory / HOSTS_NAME, content + b"\n", 0o600)])
+
+
+def read_members(words: Sequence[str]) -> dict[str, str]:
+    """``ID=HOST[:PORT]`` each. Raises `DnslbError`."""
+    members = _read(words, lambda text: host_port(RAFT_PORT).read(text), "fra-1=10.0.0.1")
+    for name, address in members.items():
+        if not address.port or address.host in UNSPECIFIED:
+            raise DnslbError(f"the other members cannot reach {name} at {address}")
+    return {name: str(address) for name, address in members.items()}
+
+
+def read_agents(words: Sequence[str]) -> dict[str, str]:
+    """``ID=HOST`` each, or an id alone. Raises `DnslbError`."""
+    named = [word if "=" in word else f"{word}=" for word in words]
+    return _read(named, lambda text: HOST.read(text) if text else "", "waw-1=10.0.0.9")
+
+
+def _read(words: Sequence[str], read: Callable[[str], T], example: str) -> dict[str, T]:
+    places: dict[str, T] = {}
+    for word in words:
+        name, _, text = word.partition("=")
+        try:
+            name, place = NAME.read(name), read(text)
+        except ValueError:
+            raise DnslbError(f"expected ID=HOST, such as {example}, {found(word)}") from None
+        if name in places:
+            raise DnslbError(f"{name} is given twice")
+        places[name] = place
+    return places

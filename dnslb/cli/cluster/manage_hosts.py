@@ -1,0 +1,292 @@
+"""``dnslb cluster new``, ``add``, ``renew``, ``move`` and ``remove``: manage the host files.
+
+They open no connection. The key of the CA and the list of the hosts stay in a directory on the
+operator's machine.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from pathlib import Path
+from typing import Literal
+
+from msgspec.structs import replace
+
+from dnslb.cli.ca import CA_DAYS, Authority, CertificateRequest, make_authority, write_new
+from dnslb.cli.cluster import host_file
+from dnslb.cli.cluster.host_config import ETC, STATE, check_settings, compose, read_common
+from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
+from dnslb.cli.cluster.install_files import NewFile, replace_files
+from dnslb.cli.cluster.inventory import HOSTS_NAME, Hosts, read_agents, read_members
+from dnslb.errors import DnslbError
+from dnslb.net.clock import wall_s
+
+REPORT_PORT = 8443
+HEALTHD_FILES = {
+    "ca.crt": "healthd-ca.crt",
+    "raft.crt": "healthd.crt",
+    "raft.key": "healthd.key",
+}
+
+
+def new(words: Sequence[str], agents: Sequence[str], settings: Path, directory: Path) -> None:
+    """Raises `DnslbError`; then no file was made."""
+    if (directory / HOSTS_NAME).exists():
+        there = ", ".join(Hosts.read(directory).members)
+        raise DnslbError(
+            f"{directory} is that of a cluster already ({there}): dnslb cluster add makes the file "
+            "of one more host; for another cluster, name another directory with -dir"
+        )
+    members, more = read_members(words), read_agents(agents)
+    if not members:
+        raise DnslbError("no host was given: expected ID=HOST for each, such as fra-1=10.0.0.1")
+    hosts = Hosts(
+        members=members,
+        agents=more,
+        first=tuple(members),
+        voting=(*members, *more) if more else (),
+        settings=str(settings.absolute()),
+    ).check()
+    maker = _Maker(hosts, directory)
+    maker.check(hosts.names)
+    if not (directory / "ca.crt").exists():
+        make_authority(directory, CA_DAYS, wall_s())
+    maker.write_new(hosts.names)
+    print(f"{directory}/ca.key stays here: anybody who has it can make members.")
+    if len(members) > 1:
+        print("The cluster begins when all of its members have joined, in any order.")
+    if len(members) == 2:
+        print("Two members are worse than one, because both are needed. Better take three.")
+
+
+def add(
+    words: Sequence[str], agents: Sequence[str], settings: Path | None, directory: Path
+) -> None:
+    """Raises `DnslbError`; then no file was made, or changed."""
+    before = Hosts.read(directory)
+    members, more = read_members(words), read_agents(agents)
+    if not members and not more:
+        raise DnslbError("no host was given: expected ID=HOST, such as fra-4=10.0.0.4")
+    if known := set(before.names) & {*members, *more}:
+        name = min(known)
+        raise DnslbError(
+            f"{name} is there: dnslb cluster renew {name} makes its file, and dnslb cluster move "
+            f"{name}=HOST gives it another address"
+        )
+    for other, address in before.members.items():
+        if name := next((one for one in members if members[one] == address), ""):
+            raise DnslbError(
+                f"{other} and {name} have the same address, {address}: if {name} replaces {other}, "
+                f"first run dnslb cluster remove {other}"
+            )
+    if more and not before.voting:
+        raise DnslbError(
+            "the members of this cluster listen for no agents; docs/tutorial.md says how they do"
+        )
+    hosts = replace(
+        before,
+        members={**before.members, **members},
+        agents={**before.agents, **more},
+        settings=str(settings.absolute()) if settings else before.settings,
+    ).check()
+    maker = _Maker(hosts, directory)
+    maker.check((*members, *more))
+    maker.write_new((*members, *more))
+    for one, address in members.items():
+        print(f"Then, on another member: dnslbctl raft add_voter {one} {address}")
+    if before.voting:
+        names = " and ".join((*members, *more))
+        print(f"Their checks have a vote once `agents` names {names} on all members.")
+    if members:
+        _tell_agents(hosts)
+
+
+def renew(names: Sequence[str], settings: Path | None, directory: Path) -> None:
+    """Makes the files of hosts again, with new certificates. Raises `DnslbError`."""
+    hosts = Hosts.read(directory)
+    hosts.require(names)
+    _make_again(hosts, tuple(dict.fromkeys(names)) or hosts.names, settings, directory)
+    print("The certificates that the hosts have now stay valid until their own end.")
+    print("On a host that is already set up, join replaces only the certificates.")
+
+
+def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
+    """Record new addresses of hosts, and make their files again. Raises `DnslbError`."""
+    before = Hosts.read(directory)
+    if not words:
+        raise DnslbError("no host was given: expected ID=HOST, such as fra-2=10.1.0.2")
+    of_agents = [word for word in words if word.partition("=")[0] in before.agents]
+    members = read_members([word for word in words if word not in of_agents])
+    agents = read_agents(of_agents)
+    before.require(members)
+    hosts = before.moved(members, agents)
+    _make_again(hosts, (*members, *agents), settings, directory)
+    old = before.members
+    moves = [f"{old[one]}={new}" for one, new in members.items() if old[one] != new]
+    if len(before.members) > 1 and 2 * len(moves) >= len(before.members):
+        print("If these members move at once, they lose the quorum. Then also add this line to the")
+        print("top of dnslb.toml on every member, and restart them:")
+        print(f"  raft-moved = {json.dumps(moves)}")
+    for one, address in members.items():
+        print(f"Then, on any member with a leader: dnslbctl raft add_voter {one} {address}")
+    if moves:
+        _tell_agents(hosts)
+
+
+def remove(names: Sequence[str], directory: Path) -> None:
+    """Remove hosts from the list, and print the steps for the cluster. Raises `DnslbError`."""
+    before = Hosts.read(directory)
+    if not names:
+        raise DnslbError("no host was given: expected its ID, such as fra-3")
+    before.require(names)
+    hosts = before.without(names)
+    hosts.write(directory)
+    print(f"Removed from {directory / HOSTS_NAME}. The running cluster is unchanged. Next:")
+    for name in dict.fromkeys(names):
+        if name in before.members:
+            print(f"  on another member: dnslbctl raft remove_server {name}")
+        if before.voting:
+            print(f"  on all members: remove {name} from `agents`, and run dnslbctl reload")
+        print(f"  on {name}, if it still exists: stop dnslb, and delete its keys and its state")
+        if _path(name).exists():
+            print(f"  here: delete {_path(name)}")
+    print("Certificates stay valid until they expire. If a key may have leaked, see docs/tls.md.")
+    if hosts.members != before.members:
+        _tell_agents(hosts)
+
+
+def _make_again(hosts: Hosts, names: Sequence[str], settings: Path | None, directory: Path) -> None:
+    if settings is not None:
+        hosts = replace(hosts, settings=str(settings.absolute()))
+    maker = _Maker(hosts, directory)
+    maker.check(())
+    made = maker.make(names)
+    replace_files([NewFile(path, content, 0o600) for path, content in made.items()])
+    hosts.write(directory)
+    maker.tell(made)
+
+
+def _tell_agents(hosts: Hosts) -> None:
+    """Print how the agents learn the members' addresses."""
+    if hosts.agents:
+        names = " ".join(hosts.agents)
+        print(f"Agents need the new list of members: run dnslb cluster renew {names}, then on each")
+        print(f"agent move {ETC}/{AGENT_ENV} away and run join.")
+
+
+class _Maker:
+    """``ends``: of the certificates that were made last."""
+
+    def __init__(self, hosts: Hosts, directory: Path) -> None:
+        self._hosts = hosts
+        self._directory = directory
+        self._text, self._keys = read_common(Path(hosts.settings))
+        self._ends: datetime | None = None
+
+    def check(self, names: Sequence[str]) -> None:
+        """Raises `DnslbError` if the common configuration is wrong, or one of the hosts has a file
+        already."""
+        for name in names:
+            if (path := _path(name)).exists() or path.is_symlink():
+                raise DnslbError(f"{path} exists and is not overwritten: move it away first")
+        own = self._own(next(iter(self._hosts.members)))
+        check_settings(Path(self._hosts.settings), own, self._hosts.members)
+        compose(self._text, own)
+
+    def write_new(self, names: Sequence[str]) -> None:
+        """All of the files and the list of hosts, or none. Raises `DnslbError`."""
+        made = self.make(names)
+        write_new([(path, content, 0o600) for path, content in made.items()])
+        self._hosts.write(self._directory)
+        self.tell(made)
+
+    def make(self, names: Sequence[str]) -> dict[Path, bytes]:
+        authority = Authority(self._directory, wall_s())
+        made = {}
+        for name in names:
+            is_member = name in self._hosts.members
+            file = self._member(name, authority) if is_member else self._agent(name, authority)
+            made[_path(name)] = host_file.to_bytes(file)
+        return made
+
+    def tell(self, made: Mapping[Path, bytes]) -> None:
+        print("Copy each file to its host, and run there: dnslb cluster join FILE")
+        for path in made:
+            name = path.stem
+            where = self._hosts.members.get(name) or self._hosts.agents[name] or "any address"
+            print(f"  {path}  for {name} at {where}")
+        print(f"Each has the keys of its host. The certificates are valid until {self._ends:%F}.")
+
+    def _member(self, name: str, authority: Authority) -> HostFile:
+        address = self._hosts.members[name]
+        host, _, _ = address.rpartition(":")
+        pair = authority.make(CertificateRequest(name, "member", (host.strip("[]"),)))
+        self._ends = pair.ends
+        files = {f"{SECRETS}/{one}": content for one, content in self._keys.items()}
+        files[f"{SECRETS}/ca.crt"] = authority.certificate
+        files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = pair.cert, pair.key
+        if self._hosts.voting:
+            # Copies: a drop-in of the unit may make the others readable for one purpose alone.
+            for one, copy in HEALTHD_FILES.items():
+                files[f"{SECRETS}/{copy}"] = files[f"{SECRETS}/{one}"]
+        files[SETTINGS] = compose(self._text, self._own(name)).encode()
+        file = _to_file(name, "member", address, pair.ends, files)
+        return replace(file, former_addresses=self._hosts.former_addresses.get(name, ()))
+
+    def _own(self, name: str) -> dict[str, object]:
+        """What a member has beside the common configuration."""
+        hosts, secrets = self._hosts, f"{ETC}/{SECRETS}"
+        own: dict[str, object] = {
+            "election": "raft",
+            "instance-identifier": name,
+            "raft-address": hosts.members[name],
+            "raft-dir": STATE,
+            "raft-ca": f"{secrets}/ca.crt",
+            "raft-crt": f"{secrets}/raft.crt",
+            "raft-key": f"{secrets}/raft.key",
+        }
+        if hosts.bootstraps(name):
+            own["raft-first-members"] = [f"{one}={hosts.members[one]}" for one in hosts.first]
+        if hosts.voting:
+            host, _, _ = hosts.members[name].rpartition(":")
+            own["agents"] = list(hosts.voting)
+            own["healthd-listen"] = f"{host}:{REPORT_PORT}"
+            names = zip(("ca", "crt", "key"), HEALTHD_FILES.values(), strict=True)
+            own.update({f"healthd-{end}": f"{secrets}/{name}" for end, name in names})
+        return own
+
+    def _agent(self, name: str, authority: Authority) -> HostFile:
+        pair = authority.make(CertificateRequest(name, "agent"))
+        self._ends = pair.ends
+        hosts = (address.rpartition(":")[0] for address in self._hosts.members.values())
+        upstream = " ".join(f"-upstream https://{host}:{REPORT_PORT}" for host in hosts)
+        files = {
+            AGENT_ENV: f"AGENT_FLAGS=-name {name} {upstream}\n".encode(),
+            f"{AGENT}/ca.crt": authority.certificate,
+            f"{AGENT}/agent.crt": pair.cert,
+            f"{AGENT}/agent.key": pair.key,
+        }
+        return _to_file(name, "agent", self._hosts.agents[name], pair.ends, files)
+
+
+def _path(name: str) -> Path:
+    return Path(f"{name}.dnslb")
+
+
+def _to_file(
+    name: str,
+    role: Literal["member", "agent"],
+    address: str,
+    ends: datetime,
+    files: Mapping[str, bytes],
+) -> HostFile:
+    return HostFile(
+        id=name,
+        role=role,
+        address=address,
+        made_wall=wall_s(),
+        ends_wall=ends.timestamp(),
+        files=files,
+    )

@@ -1,0 +1,227 @@
+"""What happens in the demo to endpoints, agents and members, and what an operator does.
+
+Each step says what it does, and the daemons do the rest. The scripts wait only for time, so the
+demo shows what the daemons really do.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+import trio
+
+from dnslb.cli.demo.environment import Endpoint, Screen
+from dnslb.cli.demo.members import Member, Members
+from dnslb.errors import DnslbError
+from dnslb.net.clock import mono_s
+
+
+@dataclass
+class Demo:
+    """What the steps work with. ``noted_mono``: when something was done that DNS should follow.
+    ``gone``: the member that was killed. ``published``: the zone has its first address."""
+
+    members: Members
+    endpoints: list[Endpoint]
+    nursery: trio.Nursery
+    screen: Screen
+    zone: Path
+    noted_mono: float | None = None
+    gone: Member | None = None
+    published: trio.Event = field(default_factory=trio.Event)
+
+    def kill(self, title: str, *endpoints: Endpoint) -> None:
+        self.note(title)
+        for endpoint in endpoints:
+            endpoint.die()
+
+    async def start(self, title: str, *endpoints: Endpoint) -> None:
+        self.note(title)
+        for endpoint in endpoints:
+            await endpoint.start(self.nursery)
+
+    def note(self, title: str) -> None:
+        """Something happens that should change the zone. The next answer shows how long it took."""
+        self.screen.act(title)
+        self.noted_mono = mono_s()
+
+    async def order(self, title: str, kind: str, *subjects: str, reason: str = "") -> None:
+        """Gives an operator's command to the leader."""
+        self.screen.act(title)
+        command = {"kind": kind, "subjects": subjects, "reason": reason}
+        leader = await self.members.leader()
+        try:
+            self.screen.reply(*(await leader.ask("/commands", command))["sentences"])
+        except DnslbError as refusal:
+            self.screen.reply(f"refused: {refusal}")
+
+
+# ----------------------------------------------------------------------------- endpoints and agents
+
+
+async def crash(demo: Demo) -> None:
+    victim = demo.endpoints[1]
+    demo.kill(f"{victim.address} crashes", victim)
+
+
+async def recover(demo: Demo) -> None:
+    victim = demo.endpoints[1]
+    await demo.start(f"{victim.address} is started again", victim)
+
+
+async def cut_link(demo: Demo) -> None:
+    far = demo.members.all[2]
+    demo.screen.act(f"the network of the agent {far.name} breaks: it sees everything down")
+    for endpoint in demo.endpoints:
+        endpoint.unreached_by.add(far.number)
+    await trio.sleep(2)
+    demo.screen.reply("one agent of three never decides alone: nothing changes in DNS")
+
+
+async def mend_link(demo: Demo) -> None:
+    demo.screen.act(f"the network of {demo.members.all[2].name} is mended")
+    for endpoint in demo.endpoints:
+        endpoint.unreached_by.clear()
+
+
+async def drain(demo: Demo) -> None:
+    address = demo.endpoints[0].address
+    title = f'an operator: dnslbctl drain {address} --reason "new disk"'
+    await demo.order(title, "drain", address, reason="new disk")
+
+
+async def clear(demo: Demo) -> None:
+    address = demo.endpoints[0].address
+    await demo.order(f"an operator: dnslbctl clear {address}", "clear", address)
+
+
+async def power_cut(demo: Demo) -> None:
+    demo.kill("a power cut: three of the four endpoints die at once", *demo.endpoints[1:])
+
+
+async def approve(demo: Demo) -> None:
+    changes = await (await demo.members.leader()).ask("/changes")
+    if ids := [change["id"] for change in changes if change["state"] == "held"]:
+        title = f"an operator has looked: dnslbctl approve {' '.join(ids)}"
+        await demo.order(title, "approve", *ids)
+
+
+async def power_back(demo: Demo) -> None:
+    await demo.start("the power is back", *demo.endpoints[1:])
+
+
+# ----------------------------------------------------------------------------------------- members
+
+
+async def kill_leader(demo: Demo) -> None:
+    leader, victim = await demo.members.leader(), demo.endpoints[2]
+    demo.kill(f"the leader, {leader.name}, dies (kill -9), and {victim.address} crashes", victim)
+    leader.kill()
+    demo.gone = leader
+    heir = await demo.members.leader()
+    demo.screen.reply(f"{heir.name} leads now")
+
+
+async def mend(demo: Demo) -> None:
+    await demo.start("both endpoints are started again", *demo.endpoints[1:3])
+
+
+async def start_again(demo: Demo) -> None:
+    if (gone := demo.gone) is not None:
+        demo.screen.act(f"{gone.name} is started again")
+        gone.start()
+        demo.screen.reply(f"{gone.name} is a {await gone.wait_ready()}")
+        demo.gone = None
+
+
+async def freeze_leader(demo: Demo) -> None:
+    """The leader still believes that it leads, and that all endpoints live."""
+    leader, victim = await demo.members.leader(), demo.endpoints[3]
+    demo.kill(f"the leader, {leader.name}, stands still; {victim.address} crashes", victim)
+    leader.send_signal(signal.SIGSTOP)
+    heir = await demo.members.leader(but=leader)
+    demo.screen.reply(f"{heir.name} leads now")
+    await trio.sleep(6)
+    demo.screen.act(f"{leader.name} goes on, and believes that it still leads")
+    before = demo.zone.read_bytes()
+    leader.send_signal(signal.SIGCONT)
+    await trio.sleep(1)
+    wrote = "nothing" if demo.zone.read_bytes() == before else "something, which is a defect"
+    demo.screen.reply(f"it is a {await leader.wait_ready()} now, and has written {wrote}")
+    await demo.start(f"{victim.address} is started again", victim)
+
+
+async def hand_over(demo: Demo) -> None:
+    leader = await demo.members.leader()
+    demo.screen.act("an operator: dnslbctl raft leadership_transfer")
+    demo.screen.reply(await demo.members.raft(leader, "leadership_transfer"))
+
+
+Step = Callable[[Demo], Awaitable[None]]
+
+
+class Script(NamedTuple):
+    """``steps``: seconds from the beginning of a round, and what happens then. ``advice``: what the
+    console shows best."""
+
+    steps: tuple[tuple[float, Step], ...]
+    round_s: float
+    max_withdraw: str
+    advice: str
+
+
+OF_ENDPOINTS = Script(
+    (
+        (4.0, crash),
+        (8.0, recover),
+        (15.0, cut_link),
+        (20.0, mend_link),
+        (23.0, drain),
+        (28.0, clear),
+        (33.0, power_cut),
+        (40.0, approve),
+        (45.0, power_back),
+    ),
+    60.0,
+    "50%",
+    "The power cut is seen best there: most endpoints die at once, and a person decides.",
+)
+OF_MEMBERS = Script(
+    (
+        (4.0, crash),
+        (8.0, kill_leader),
+        (16.0, mend),
+        (20.0, start_again),
+        (26.0, freeze_leader),
+        (42.0, hand_over),
+    ),
+    50.0,
+    "100%",
+    "It goes on with another member when the one that it watches dies.",
+)
+
+
+async def _join(demo: Demo) -> None:
+    """Until they report, new agents count as without a vote: they would delay the first answer."""
+    await demo.published.wait()
+    await demo.members.join()
+
+
+async def perform(demo: Demo, script: Script) -> None:
+    """The script, again and again. The first step needs one member, the others all of them."""
+    began = mono_s()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(_join, demo)
+        await trio.sleep_until(began + script.steps[0][0])
+        await script.steps[0][1](demo)
+    steps = script.steps[1:]
+    while True:
+        for at_s, act in steps:
+            await trio.sleep_until(began + at_s)
+            await act(demo)
+        began = max(began + script.round_s, mono_s())
+        steps = script.steps

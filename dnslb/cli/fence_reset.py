@@ -1,0 +1,91 @@
+"""``dnslb fence reset``: removes a lost marker."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.markers import (
+    ALL,
+    WORK_S_MAX,
+    act_on,
+    counted,
+    describe,
+    listed,
+    look_at,
+    means_all,
+    read_zone,
+    reset,
+    survey_markers,
+)
+from dnslb.cli.provider_access import ask, load, provider_of, with_provider
+from dnslb.config.arguments import asks_for_help
+from dnslb.config.flag_types import SWITCH, Flag
+from dnslb.errors import DnslbError, InvalidValue
+from dnslb.model.names import to_shown_name
+
+YES: Flag[bool] = Flag("yes", SWITCH, False, "do not ask")
+USAGE = "dnslb fence reset ZONE|--all -cfg F [--yes] [flags of the daemon]"
+AFTER_RESET = (
+    "Without it {} nobody's, and the next instance that writes there takes it, whose ever it is. "
+    "One that finds a newer writer of its owner id there resigns at its next write; a single one "
+    "stays so until it is restarted."
+)
+
+
+def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
+    """0 when the zone has no marker afterwards. Raises `DnslbError`."""
+    if asks_for_help(argv):
+        print(f"usage: {USAGE}")
+        return 0
+    if argv[:1] != ["reset"]:
+        raise DnslbError(f"expected fence reset; usage: {USAGE}")
+    wanted = split(argv[1:], (YES, ALL), USAGE)
+    if means_all(wanted, USAGE):
+        return _reset_all(wanted, environ)
+    zone = read_zone(wanted.one_word("zone", USAGE))
+    config = provider_of(load(wanted.flags, environ), zone)
+    held = with_provider(config, partial(look_at, config, zone), limit_s=WORK_S_MAX)
+    if held is None:
+        print(f"{zone} has no marker: there is nothing to reset.")
+        return 0
+    print(held if isinstance(held, str) else describe(zone, held))
+    print(AFTER_RESET.format(f"{zone} is"))
+    if not wanted[YES]:
+        typed = ask("To remove the marker, type the name of the zone", "--yes")
+        if not _is_called(typed, zone):
+            raise DnslbError(f"{typed!r} is not {zone}; nothing was changed")
+    with_provider(config, lambda at, _: reset(config, zone, held, at), limit_s=WORK_S_MAX)
+    print(f"The marker of {zone} is removed.")
+    return 0
+
+
+def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
+    """Removes markers of our owner id only. 0 when no configured zone has one afterwards. Raises
+    `DnslbError`."""
+    config = load(wanted.flags, environ)
+    survey = survey_markers(config)
+    if foreign := survey.with_owner(lambda owner: owner != config.owner_id):
+        print(f"{counted(foreign)} of another owner id stay as they are: {listed(foreign)}.")
+    ours = survey.with_owner(lambda owner: owner == config.owner_id)
+    if not ours:
+        survey.require_complete()
+        print(f"None of {counted(survey.held)} has a marker of ours: there is nothing to reset.")
+        return 0
+    print(f"{counted(ours)} with a marker of ours: {listed(ours)}.")
+    print(AFTER_RESET.format("a zone is"))
+    if not wanted[YES]:
+        typed = ask(f"To remove the markers, type how many zones that are ({len(ours)})", "--yes")
+        if typed != str(len(ours)):
+            raise DnslbError(f"{typed!r} is not {len(ours)}; nothing was changed")
+    done = act_on(config, ours, reset)
+    print(f"The marker is removed in {done} of {counted(ours)}.")
+    return int(bool(survey.troubles) or done < len(ours))
+
+
+def _is_called(typed: str, zone: str) -> bool:
+    try:
+        return to_shown_name(typed) == zone
+    except InvalidValue:
+        return False

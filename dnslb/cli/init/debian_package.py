@@ -1,0 +1,62 @@
+"""What the Debian package has prepared for a configuration: a file with comments, a directory for
+secrets, and a service."""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+from dnslb.cli.cluster.host_config import ETC
+from dnslb.cli.cluster.this_host import Service
+from dnslb.cli.init.named_conf import SESSION_KEY
+from dnslb.errors import LocalError
+
+VOLATILE = "/run"
+
+
+def is_for_service(path: Path) -> bool:
+    return path == Path(ETC, "dnslb.toml") and Service("dnslb").exists
+
+
+def check_file(file: Path) -> None:
+    """Raises `LocalError` unless the service can replace the file of a zone."""
+    service = Service("dnslb")
+    if file.parent.stat().st_uid != service.readers().user:
+        raise LocalError(
+            f"the service dnslb cannot change {file}: allow a key to change the zone, as "
+            "docs/bind.md says, or move the file to a directory of the user dnslb, such as "
+            "/var/lib/bind/dnslb, and let that user reload it, as docs/zone-files.md says; then "
+            "run this again"
+        )
+
+
+def with_copied_keys(text: str, keys: Iterable[Path], secrets: Path) -> str:
+    """``text``, a configuration, with copies of the keys in ``secrets``: the service gets what is
+    there, and cannot read the files of others. Raises `LocalError`."""
+    for key in keys:
+        # In a chroot, the session key of named is not below /run.
+        if key.is_relative_to(VOLATILE) or key.name == SESSION_KEY.name:
+            raise LocalError(
+                f"{key} is a new key after each start of the name server: make one that stays as "
+                "docs/bind.md says, and run this again"
+            )
+        copy = secrets / key.name
+        try:
+            content = key.read_bytes()
+            if copy.exists() and copy.read_bytes() != content:
+                raise LocalError(f"{copy} is another key than {key}: move it away")
+            with open(os.open(copy, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
+                file.write(content)
+        except OSError as error:
+            raise LocalError(f"{key} cannot be copied to {copy}: {error.strerror}") from error
+        text = text.replace(json.dumps(str(key)), json.dumps(str(copy)))
+    return text
+
+
+def next_command(path: Path | None) -> str:
+    """Starts dnslb with the configuration that was written to ``path``."""
+    if path is not None and is_for_service(path):
+        return "systemctl enable --now dnslb"
+    return f"dnslb -cfg {path or 'FILE'}"

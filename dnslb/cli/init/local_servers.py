@@ -1,0 +1,170 @@
+"""Finds the name servers of this machine, and the zones that they keep."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import NamedTuple
+
+from dnslb.cli.init.local_zone import NO_CHROOT, KeptZone, NotReadable
+from dnslb.cli.init.named_conf import named_zones
+from dnslb.cli.init.nsd_knot_conf import KNOT_CONF, NSD_CONF, knot_zones, nsd_zones
+from dnslb.cli.init.powerdns_conf import CONFIG_DIRECTORIES, PowerDns, read_powerdns
+from dnslb.errors import DnslbError
+from dnslb.model.names import longest_zone
+
+
+class Program(NamedTuple):
+    """``places``: where packages have its configuration, the most common one first. ``flags``:
+    those that name another one."""
+
+    name: str
+    title: str
+    places: tuple[str, ...]
+    flags: tuple[str, ...]
+    read: Callable[[Path], Iterator[KeptZone]]
+    letters_with_value: str = ""
+    """Its short options that take a value."""
+
+
+class _Installation(NamedTuple):
+    """A name server's configuration. ``path`` is inside ``chroot``."""
+
+    program: Program
+    path: Path
+    chroot: Path = NO_CHROOT
+
+
+def _pdns_zones(path: Path) -> Iterator[KeptZone]:
+    yield from read_powerdns(path).files
+
+
+PROGRAMS = (
+    Program(
+        "named",
+        "named",
+        ("/etc/bind/named.conf", "/etc/named.conf"),
+        ("-c",),
+        named_zones,
+        "AcdDELMmnNpStTUuxX",
+    ),
+    Program("nsd", "NSD", (NSD_CONF,), ("-c",), nsd_zones, "acfiIlNnPpstuV"),
+    Program("knotd", "Knot", (KNOT_CONF,), ("-c", "--config"), knot_zones, "cCms"),
+    Program(
+        "pdns_server",
+        "PowerDNS",
+        tuple(f"{one}/pdns.conf" for one in CONFIG_DIRECTORIES),
+        ("--config-dir",),
+        _pdns_zones,
+    ),
+)
+
+
+@dataclass(slots=True)
+class Machine:
+    """``troubles``: configurations that could not be read, and why. ``databases``: servers whose
+    zones no file shows. ``is_serving``: whether any name server runs."""
+
+    zones: list[KeptZone] = field(default_factory=list)
+    databases: list[PowerDns] = field(default_factory=list)
+    troubles: list[str] = field(default_factory=list)
+    is_serving: bool = False
+
+    def keepers(self, name: str) -> list[KeptZone]:
+        """The closest zone of ``name``, as each server keeps it; primaries before copies."""
+        zone = longest_zone(name, {one.zone for one in self.zones})
+        found = [one for one in self.zones if one.zone == zone]
+        return [one for one in found if not one.copied_from] or found
+
+
+def look_around(proc: Path = Path("/proc"), root: Path = Path("/")) -> Machine:
+    """What the running servers keep; if none runs, what the installed ones would."""
+    running = list(_running(proc))
+    machine = _read(running)
+    machine.is_serving = bool(running)
+    if not running:
+        installed = []
+        for program in PROGRAMS:
+            places = (root / place.removeprefix("/") for place in program.places)
+            installed += [_Installation(program, one) for one in places if os.path.exists(one)][:1]
+        machine = _read(installed)
+    return machine
+
+
+def _read(found: list[_Installation]) -> Machine:
+    machine = Machine()
+    for program, path, chroot in dict.fromkeys(found):
+        try:
+            zones = program.read(path) if chroot == NO_CHROOT else named_zones(path, chroot)
+            # All or none: the zones before an error may lack their keys.
+            machine.zones += list(zones)
+            if program.name == "pdns_server" and (pdns := read_powerdns(path)).has_database:
+                machine.databases.append(pdns)
+        except NotReadable as error:
+            # The path of root may not lead to it.
+            machine.troubles.append(f"{error}: run sudo {sys.argv[0]} init")
+        except DnslbError as error:
+            machine.troubles.append(str(error))
+    return machine
+
+
+def _running(proc: Path) -> Iterator[_Installation]:
+    """The servers in our network, with their configurations."""
+    ours = _network(proc / "self")
+    for entry in sorted(proc.glob("[0-9]*"), key=lambda one: int(one.name)):
+        try:
+            words = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
+        except OSError:
+            continue  # it has ended meanwhile
+        program = next((one for one in PROGRAMS if Path(words[0]).name == one.name), None)
+        if program is None or _network(entry) not in (None, ours):
+            continue
+        if (found := _installation(program, words[1:], entry)) is not None:
+            yield found
+
+
+def _network(process: Path) -> str | None:
+    """None if this user may not see it."""
+    try:
+        return os.readlink(process / "ns" / "net")
+    except OSError:
+        return None
+
+
+def _installation(program: Program, words: list[str], process: Path) -> _Installation | None:
+    """Find the configuration of a running server from its arguments."""
+    options = dict(_options(words, program.letters_with_value))
+    # NSD has -t, too, but the paths in its configuration include the chroot.
+    chroot = Path(options.get("-t") or "/") if program.name == "named" else NO_CHROOT
+    if not chroot.is_absolute():
+        # Relative to a working directory that the server has left.
+        chroot = Path(os.path.realpath(process / "root"))
+    for flag in program.flags:
+        if flag in options:
+            path = Path(options[flag])
+            return _Installation(
+                program, path / "pdns.conf" if flag == "--config-dir" else path, chroot
+            )
+    places = [Path(one) for one in program.places]
+    found = [one for one in places if os.path.lexists(chroot / one.relative_to("/"))]
+    # Only root may enter some chroots. Reading the usual file then reports that.
+    found += places if chroot != NO_CHROOT else []
+    return _Installation(program, found[0], chroot) if found else None
+
+
+def _options(words: list[str], letters_with_value: str) -> Iterator[tuple[str, str]]:
+    """Yield options with their values as getopt reads them: ``-c F``, ``-cF`` or ``-fc F``."""
+    rest = list(words)
+    while rest:
+        word = rest.pop(0)
+        if word.startswith("--"):
+            flag, equals, value = word.partition("=")
+            yield flag, value if equals else "".join(rest[:1])
+        elif word.startswith("-"):
+            for at, letter in enumerate(word[1:], 2):
+                if letter in letters_with_value:
+                    yield f"-{letter}", word[at:] or (rest.pop(0) if rest else "")
+                    break

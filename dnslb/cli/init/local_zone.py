@@ -1,0 +1,132 @@
+"""A zone as a name server on this machine keeps it, whichever server that is."""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from ipaddress import ip_address
+from pathlib import Path
+
+from dnslb.errors import DnslbError
+from dnslb.net.file_access import read_file, to_text
+
+BYTES_MAX = 16 * 1024 * 1024
+DNS_PORT = 53
+LINKS_MAX = 40
+NO_CHROOT = Path("/")
+
+
+class NotReadable(DnslbError):
+    """A file of a name server that only others may read."""
+
+
+@dataclass(frozen=True, slots=True)
+class KeptZone:
+    """``server``: how people call it. ``address``: where it answers on this machine.
+
+    ``keys``: files with TSIG keys that may change the zone. ``is_dynamic``: the server changes the
+    ``file`` itself. ``reload``: the command that loads it again. ``copied_from``: the servers that
+    the zone is copied from. ``view``: "" if there are none.
+    """
+
+    zone: str
+    server: str
+    address: tuple[str, int]
+    file: Path | None = None
+    keys: tuple[Path, ...] = ()
+    is_dynamic: bool = False
+    reload: str = ""
+    copied_from: tuple[str, ...] = ()
+    view: str = ""
+
+
+def read_text(path: Path) -> str:
+    """Return the text of a configuration file, with line feeds as its only line ends.
+
+    Name servers read bytes, so comments may be in any code page. Raises `NotReadable`, and
+    `DnslbError` if the file is missing, too large or not text.
+    """
+    try:
+        data = read_file(path, BYTES_MAX)
+    except PermissionError as error:
+        raise NotReadable(f"{path} may not be read by this user") from error
+    except OSError as error:
+        raise DnslbError(f"{path} cannot be read: {error.strerror}") from error
+    if len(data) > BYTES_MAX:
+        raise DnslbError(f"{path} is larger than {BYTES_MAX} bytes")
+    try:
+        text = to_text(data)
+    except UnicodeDecodeError:
+        text = data.decode("utf-8-sig", errors="surrogateescape")
+    if "\0" in text:
+        raise DnslbError(f"{path} contains NUL bytes: save it as UTF-8 text")
+    return re.sub("\r\n?", "\n", text)
+
+
+def included(pattern: str, directory: Path, chroot: Path = NO_CHROOT) -> Iterator[Path]:
+    """Yield the files that a configuration includes as ``pattern``, which may have wildcards.
+
+    ``pattern`` and ``directory`` are paths inside ``chroot``. Raises `DnslbError`.
+    """
+    whole = outside(chroot, directory / pattern)
+    if not glob.has_magic(pattern):
+        yield whole
+        return
+    for found in map(Path, sorted(glob.glob(str(whole)))):
+        yield found if chroot == NO_CHROOT else outside(chroot, found.relative_to(chroot))
+
+
+def outside(chroot: Path, path: Path) -> Path:
+    """Return where this process finds the file that a server in ``chroot`` calls ``path``.
+
+    Symbolic links are followed as the server would follow them. Raises `DnslbError`.
+    """
+    if chroot == NO_CHROOT:
+        return path
+    found, rest, links = chroot, str(path).split("/"), 0
+    while rest:
+        part = rest.pop(0)
+        if part == "..":
+            found = found if found == chroot else found.parent
+        elif not os.path.islink(found / part):
+            found /= part
+        elif (links := links + 1) > LINKS_MAX:
+            raise DnslbError(f"{found / part} cannot be read: too many levels of symbolic links")
+        else:
+            target = os.readlink(found / part)
+            rest = target.split("/") + rest
+            found = chroot if target.startswith("/") else found
+    return found
+
+
+def to_port(text: str, place: str) -> int:
+    """Parse a port number. Raises `DnslbError` that starts with ``place``."""
+    if not re.fullmatch("[0-9]{1,5}", text) or int(text) > 65535:
+        # A long value may be the next line joined to this one, with a secret.
+        shown = f" {text!r}" if len(text) <= 8 else ""
+        raise DnslbError(f"{place}: invalid port{shown}: expected a number up to 65535")
+    return int(text) or DNS_PORT
+
+
+def local_address(listens: Sequence[tuple[str, int]], port: int) -> tuple[str, int]:
+    """Choose where to query a server that listens at these hosts and ports, preferring loopback.
+
+    Interface names and socket paths are skipped. ``port`` is used if nothing else is left.
+    """
+    usable = [(host, at) for host, at in listens if _is_ip_address(host)]
+    for host, at in usable:
+        if host in ("127.0.0.1", "0.0.0.0"):
+            return "127.0.0.1", at
+    host, port = usable[0] if usable else ("127.0.0.1", listens[0][1] if listens else port)
+    return "::1" if ip_address(host).is_unspecified else host, port
+
+
+def _is_ip_address(text: str) -> bool:
+    try:
+        ip_address(text)
+    except ValueError:
+        return False
+    return True

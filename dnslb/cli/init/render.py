@@ -1,0 +1,129 @@
+"""The text of a configuration, with what was found out as comments."""
+
+from __future__ import annotations
+
+import json
+import sys
+import textwrap
+from collections.abc import Iterator, Sequence
+
+from dnslb.cli.init.survey import Site
+from dnslb.cli.init.zone_location import octodns_lines, toml_lines
+from dnslb.decide.phrases import listed, plural
+from dnslb.model.auto_checks import next_step, to_visit, told
+from dnslb.model.loadbalancer import Policy
+from dnslb.providers.octodns.class_loader import PACKAGED_PLACE
+
+ACCEPTS = "dnslb-accept-writes"
+HOW_CLASSES_WRITE = '"How classes write" in docs/octodns.md'
+COLUMNS = 100
+USUAL_TTL = Policy().ttl
+_WHY_PORT = {
+    "given": "",
+    "mail": ", since an MX record leads to it",
+    "open": ", since there is no web site, and it is open; write another one if clients use that",
+}
+
+
+def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
+    """TOML, which `dnslb check` takes. ``owner_id``: what a person has chosen."""
+    place = sites[0].place
+    zones = list(dict.fromkeys(site.place.zone for site in sites))
+    lines = ['election = "singleton"  # one instance; docs/cluster.md has three']
+    if place.keeper:
+        lines += _comment(f"{listed(zones, 5)}: kept by {place.keeper}")
+    if place.service is not None and not place.octodns:
+        lines += _comment("write your user there, and set the variable with its password:")
+    if place.missing:
+        lines += _comment(place.missing)
+    else:
+        lines += toml_lines([site.place for site in sites])
+        lines += _owner(sites, owner_id) if place.settings["provider"] != "file" else ()
+    if place.service is not None and place.octodns:
+        octodns = (
+            f"--target {PACKAGED_PLACE} octodns" if PACKAGED_PLACE in sys.path else "'.[octodns]'"
+        )
+        install = f"pip install {octodns} {place.service.package}"
+        lines += ["", *_comment(f"{install}, and set these variables:"), *octodns_lines(place)]
+        if (kind := place.service.wants_acceptance) and ACCEPTS not in place.octodns:
+            lines += _comment(f"needed, but read {HOW_CLASSES_WRITE} first:")
+            lines.append(f'# {ACCEPTS} = "{kind}"')
+    lines += ["", "[lb]"]
+    if (ttl := max(site.standing.ttl for site in sites)) > USUAL_TTL:
+        text = f"resolvers keep a dead address for up to {ttl} s, its TTL; the key ttl lowers it"
+        lines += _comment(text)
+    for site in sites:
+        lines += _comment(remark(site))
+        lines += [] if site.standing.alias else [_endpoints(site)]
+    return "\n".join([*lines, ""])
+
+
+def _owner(sites: Sequence[Site], chosen: str | None) -> Iterator[str]:
+    """Without a choice that of whoever writes there already, since a zone can have only one."""
+    known = None if chosen else next((site for site in sites if site.owner_id), None)
+    if known is not None:
+        yield from _comment(about_owner(known))
+    owner_id = known.owner_id if known else chosen or sites[0].place.zone[:63].strip("-_.")
+    yield f"owner-id = {json.dumps(owner_id)}  # marks what is ours in the zone"
+
+
+def about_owner(site: Site) -> str:
+    """Where another dnslb writes the zone already."""
+    return (
+        f"another dnslb writes {site.place.zone} with the owner id {site.owner_id}: if it is to go "
+        "on, add the names to its configuration, and do not run this one; addresses that it has "
+        "withdrawn are missing here"
+    )
+
+
+def _comment(text: str) -> Iterator[str]:
+    # TOML has no control characters in comments, and servers may send some.
+    shown = "".join(one if one.isprintable() else " " for one in text)
+    yield from textwrap.wrap(
+        shown, COLUMNS, initial_indent="# ", subsequent_indent="# ", break_long_words=False
+    )
+
+
+def _endpoints(site: Site) -> str:
+    addresses = site.standing.addresses
+    if not addresses:
+        return f'# {json.dumps(site.name)} = ["ADDRESS", "ADDRESS"]'
+    if site.port:
+        hosts = [f"[{one}]" if ":" in one else one for one in addresses]
+        addresses = tuple(f"tcp://{host}:{site.port}" for host in hosts)
+    return f"{json.dumps(site.name)} = {json.dumps(addresses)}"
+
+
+def remark(site: Site) -> str:
+    """What a person should know of a name."""
+    standing, name, visit = site.standing, site.name, site.visit
+    if standing.alias:
+        return (
+            f"{name} is a CNAME for {standing.alias}, and dnslb writes no addresses beside it: run "
+            f"dnslb init {standing.alias} if that is yours, or replace the CNAME by addresses"
+        )
+    if standing.proxy:
+        return (
+            f"{name} is behind the proxy of {standing.proxy}, whose addresses DNS answers: write "
+            f"those of its servers, as {standing.proxy} has them"
+        )
+    if not standing.addresses:
+        return f"{name} is not in DNS yet: write the addresses of its servers"
+    if site.port:
+        return f"{name}: port {site.port} is checked{_WHY_PORT[site.port_is]}"
+    assert visit is not None
+    if visit.way is None or visit.way.protocol == "tcp":
+        return f"{told(name, visit.seen)}: {next_step(visit.seen)}"
+    own = [one for one in visit.seen if one.protocol == visit.way.protocol]
+    living = [one for one in own if one.lives]
+    host = to_visit(name, own[0].host).monitor.host_header
+    url = f"{visit.way.protocol}://{host}/"
+    text = f"{url}: answered by {len(living)} of {plural(len(own), 'server')}"
+    dead = [f"{one.host} does not ({one})" for one in own if not one.lives]
+    text = "; ".join([text, *dead[:3]])
+    if visit.lost:
+        lost = listed(visit.lost, 3)
+        text += f"; any name gets the same page from {lost}: this site may be gone there"
+    if standing.wildcard:
+        text += f"; so far {standing.wildcard} answers for it, and it gets records of its own"
+    return text

@@ -1,0 +1,137 @@
+"""Tries web servers once, as visitors use the published name."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import trio
+
+from dnslb.model.auto_checks import (
+    FIRST_PAGE,
+    NO_SITE,
+    PAGE,
+    Seen,
+    Way,
+    endpoints_of,
+    learn,
+    questions,
+    seen_by,
+    to_visit,
+)
+from dnslb.model.http_options import HttpOptions
+from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.sources.prober.checks.http import Trust, ask, first_target, server_name
+from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.tcp import check_tcp
+from dnslb.sources.prober.result import CheckFailed
+
+AT_ONCE_MAX = 200
+PORT_S_MAX = 3.0
+USUAL_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25)
+"""Of services that are no web sites: databases, messages, directories and mail."""
+NOBODY = "dnslb-asks-for-nobody.invalid"
+"""A host that no server can have (RFC 6761 6.4)."""
+
+_FIRST_PAGE = re.compile(FIRST_PAGE.encode())
+
+
+@dataclass(frozen=True, slots=True)
+class Visit:
+    """What was seen of the servers of a name. ``way`` None: nobody answers. ``lost``: servers that
+    show the same page for any host, and probably have lost this site."""
+
+    seen: tuple[Seen, ...]
+    way: Way | None
+    lost: tuple[str, ...] = ()
+
+    def without(self, servers: Collection[str]) -> Visit:
+        return Visit(tuple(one for one in self.seen if one.host not in servers), self.way)
+
+
+class Visitor:
+    """``published``: address → the names that it is published under, which redirects may lead to.
+    At most `AT_ONCE_MAX` connections are open."""
+
+    def __init__(self, published: Mapping[str, Collection[str]]) -> None:
+        self._published = published
+        self._trust = Trust()
+        self._limit = trio.CapacityLimiter(AT_ONCE_MAX)
+
+    async def prepare(self) -> None:
+        """Reads the certificates that this machine trusts."""
+        await self._trust.prepare()
+
+    async def visit(self, name: str, addresses: Sequence[str]) -> Visit:
+        servers = [to_visit(name, address) for address in addresses]
+        asked = questions(servers)
+        seen: dict[Endpoint, Seen] = {}
+
+        async def look(one: Endpoint) -> None:
+            seen[one] = seen_by(one, await self._ask(one))
+
+        async with trio.open_nursery() as nursery:
+            for one in asked:
+                nursery.start_soon(look, one)
+        found = tuple(seen[one] for one in asked)
+        way = learn(found)
+        return Visit(found, way, await self._lost(servers, found, way) if way else ())
+
+    async def _ask(self, one: Endpoint) -> str:
+        context = CheckContext(self._trust, self._published[one.address])
+        async with self._limit:
+            return (await check_once(one.monitor, context)).message
+
+    async def _lost(
+        self, servers: Sequence[Endpoint], seen: Sequence[Seen], way: Way
+    ) -> tuple[str, ...]:
+        """If all servers are alike, they may have only one site. Then only pages count that web
+        servers show after their installation."""
+        living = {one.host for one in seen if one.protocol == way.protocol and one.shows_page}
+        pages: dict[str, bytes | None] = {}
+
+        async def look(monitor: Monitor) -> None:
+            pages[monitor.host] = await self._page_for_anybody(monitor)
+
+        async with trio.open_nursery() as nursery:
+            for server in servers:
+                if server.address in living:
+                    nursery.start_soon(look, endpoints_of(server, way)[0].monitor)
+        same = {host: page for host, page in pages.items() if page is not None}
+        if len(same) == len(pages):
+            same = {host: page for host, page in same.items() if _FIRST_PAGE.search(page)}
+        new = {one.host for one in seen if one.protocol == way.protocol and one.problem == NO_SITE}
+        return tuple(sorted(new.union(same)))
+
+    async def _page_for_anybody(self, monitor: Monitor) -> bytes | None:
+        """The page of a server, if it shows the same one to a host that does not exist."""
+        http = replace(monitor.http or HttpOptions(), body="x", server_name=server_name(monitor))
+        pages = []
+        for host in (monitor.host_header, NOBODY):
+            asked = replace(monitor, host_header=host, http=http, expect=PAGE)
+            async with self._limit:
+                try:
+                    with trio.fail_after(monitor.timeout_s):
+                        answer = await ask(asked, first_target(asked), self._trust, None)
+                except (CheckFailed, trio.TooSlowError):
+                    return None
+            pages.append((answer.status, answer.body))
+        return pages[0][1] if pages[0] == pages[1] and pages[0][0] == 200 else None
+
+    async def find_port(self, addresses: Sequence[str]) -> int:
+        """The usual port that is open at most of the servers; 0 if none is."""
+        open_at = dict.fromkeys(USUAL_PORTS, 0)
+
+        async def knock(address: str, port: int) -> None:
+            async with self._limit:
+                with trio.move_on_after(PORT_S_MAX):
+                    if (await check_tcp(Monitor("tcp", address, port))).healthy:
+                        open_at[port] += 1
+
+        async with trio.open_nursery() as nursery:
+            for address in addresses:
+                for port in USUAL_PORTS:
+                    nursery.start_soon(knock, address, port)
+        best = max(USUAL_PORTS, key=lambda port: open_at[port])  # the first of equals
+        return best if open_at[best] else 0

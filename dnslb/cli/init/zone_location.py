@@ -1,0 +1,295 @@
+"""Where a zone is kept, as settings of dnslb."""
+
+from __future__ import annotations
+
+import json
+import os
+import tempfile
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import NamedTuple
+
+from dnslb.cli.init.dns_queries import zone_at
+from dnslb.cli.init.hosted_services import Service, service_of
+from dnslb.cli.init.local_servers import Machine
+from dnslb.cli.init.local_zone import KeptZone
+from dnslb.cli.init.powerdns_conf import DEFAULT_API, PowerDns
+from dnslb.cli.init.provider_read import FOR_NOW, rehearse
+from dnslb.config.config import Config
+from dnslb.config.errors import ConfigProblems
+from dnslb.config.load import load_config
+from dnslb.decide.phrases import listed
+from dnslb.errors import DnslbError, InvalidValue
+from dnslb.model.names import is_within
+from dnslb.model.normalize import read_address
+from dnslb.net.dns.lookup import LookupFailed
+from dnslb.net.dns.resolver import SystemResolver
+from dnslb.verify.dns_query import Server
+from dnslb.verify.servers import HERE
+
+_HOW_TO_UPDATE = "-provider bind -bind-server HOST -bind-key-file FILE"
+
+
+@dataclass(frozen=True, slots=True)
+class Place:
+    """``zone``: "" while only the provider knows it. ``keeper``: who has it, for people; "" if they
+    have said so. ``servers``: those that can be asked about it.
+
+    ``settings``: of the provider; none if a person has to choose one: ``missing`` says what.
+    ``config``: with these settings; None if it lacks something, such as a password. ``file``: of
+    the zone, where dnslb changes that. ``octodns``: the table of that name.
+    """
+
+    zone: str
+    keeper: str
+    servers: tuple[Server, ...] = ()
+    settings: Mapping[str, str] = field(default_factory=dict)
+    file: Path | None = None
+    octodns: Mapping[str, str] = field(default_factory=dict)
+    service: Service | None = None
+    missing: str = ""
+    config: Config | None = field(default=None, compare=False, repr=False)
+
+    @property
+    def writer(self) -> object:
+        """Equal for zones that one provider of dnslb can write."""
+        return self.settings, self.octodns, self.file is None
+
+
+class Chosen(NamedTuple):
+    """A provider that a person has chosen with flags. ``settings``: those flags as keys."""
+
+    config: Config
+    settings: Mapping[str, str]
+
+
+async def find_place(name: str, machine: Machine, chosen: Chosen | None) -> Place:
+    """Raises `DnslbError`, whose sentence says what to do."""
+    if chosen is not None:
+        return _chosen(chosen)
+    if keepers := machine.keepers(name):
+        return await _kept(name, keepers)
+    for database in machine.databases:
+        server = Server(*database.address)
+        if zone := await zone_at(server, name):
+            return _in_database(zone, server, database)
+    return await _elsewhere(name, machine)
+
+
+def _chosen(chosen: Chosen) -> Place:
+    config = chosen.config
+    servers: tuple[Server, ...] = (HERE,) if config.file is not None else ()
+    if config.bind is not None and is_address(config.bind.server[0]):
+        servers = (Server(*config.bind.server),)
+    return Place("", "", servers, chosen.settings, config=config)
+
+
+async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
+    first = keepers[0]
+    if len({one.server for one in keepers}) > 1:
+        both = " and ".join(sorted({one.server for one in keepers}))
+        raise DnslbError(
+            f"{both} on this machine both keep {first.zone}: say which one dnslb is to change, "
+            f"with {_HOW_TO_UPDATE}, or -provider file -file-dir DIRECTORY"
+        )
+    if len(keepers) > 1:
+        views = listed([one.view for one in keepers])
+        raise DnslbError(
+            f"{first.server} keeps {first.zone} in several views ({views}): name the key of the "
+            f"one that dnslb is to change, with {_HOW_TO_UPDATE}"
+        )
+    if first.copied_from:
+        raise DnslbError(
+            f"{first.server} on this machine only copies {first.zone} from "
+            f"{listed(first.copied_from, 3)}: run dnslb init there, or name its key with "
+            f"-provider bind -bind-server {first.copied_from[0]} -bind-key-file FILE"
+        )
+    for path in first.keys or [first.file or Path()]:
+        if not str(path).isprintable():
+            raise DnslbError(f"the file name {str(path)!r} is not printable UTF-8: rename the file")
+    server = Server(*first.address)
+    keeper = f"{first.server} on this machine"
+    if first.keys:
+        return await _with_key(name, Place(first.zone, keeper, (server,)), first.keys)
+    if first.file is None or first.is_dynamic:
+        why = "changes its file itself" if first.is_dynamic else "has no file for it"
+        raise DnslbError(
+            f"no key may change {first.zone}, and {first.server} {why}: allow a key as "
+            "docs/bind.md says, and run this again"
+        )
+    settings = {
+        "provider": "file",
+        "file-reload-command": first.reload,
+        "verify-servers": str(server),
+    }
+    place = Place(first.zone, keeper, (server,), settings, file=first.file)
+    return replace(place, config=_load("\n".join(toml_lines([place]))))
+
+
+async def _with_key(name: str, place: Place, keys: Sequence[Path]) -> Place:
+    """With a key that may change the addresses of ``name``: others may be there for certificates or
+    DHCP. Raises `DnslbError`."""
+    (server,) = place.servers
+    why: DnslbError | None = None
+    for key in keys:
+        settings = {
+            "provider": "bind",
+            "bind-server": server.address if server.port == 53 else str(server),
+            "bind-key-file": str(key),
+        }
+        found = replace(place, settings=settings)
+        try:
+            config = _load("\n".join(toml_lines([found])))
+            await rehearse(config, place.zone, name)
+            return replace(found, config=config)
+        except DnslbError as error:
+            why = error
+    assert why is not None
+    raise why
+
+
+def _load(toml: str) -> Config:
+    """Raises `DnslbError` with all that is wrong."""
+    with tempfile.NamedTemporaryFile("w", suffix=".toml", encoding="utf-8") as file:
+        file.write(toml)
+        file.flush()
+        try:
+            return load_config([*FOR_NOW, "-cfg", file.name], os.environ)
+        except ConfigProblems as problems:
+            raise DnslbError("; ".join(one.sentence for one in problems.problems)) from problems
+
+
+def _in_database(zone: str, server: Server, database: PowerDns) -> Place:
+    """Return a PowerDNS zone with the steps to write it: by the API, unless only updates are on."""
+    if database.takes_updates and not database.has_api:
+        missing = (
+            f"PowerDNS keeps {zone} in a database, which dnslb changes by signed updates: make a "
+            f"key as docs/bind.md says, and name it with -provider bind -bind-server {server} "
+            "-bind-key-file FILE"
+        )
+    else:
+        steps = "" if database.has_api else "set api=yes and api-key in pdns.conf, restart it, "
+        url = ""
+        if database.api_address is None:
+            steps += "put an HTTPS proxy in front of the API, which does not listen on loopback, "
+            url = " -powerdns-url https://HOST"
+        elif database.api_address != DEFAULT_API:
+            host, port = database.api_address
+            url = f" -powerdns-url http://{f'[{host}]' if ':' in host else host}:{port}"
+        missing = (
+            f"PowerDNS keeps {zone} in a database, which dnslb changes through its API "
+            f"(docs/powerdns.md): {steps}write the API key to a file, and run dnslb init again "
+            f"with -provider powerdns -powerdns-key file:FILE{url}"
+        )
+    return Place(zone, "PowerDNS on this machine", (server,), missing=missing)
+
+
+async def _elsewhere(name: str, machine: Machine) -> Place:
+    if machine.is_serving and (zone := await zone_at(HERE, name)):
+        if machine.troubles:
+            raise DnslbError(f"{zone} is kept on this machine, but {machine.troubles[0]}")
+        # Added while the server runs, or by a catalog zone.
+        missing = (
+            f"{zone} is kept on this machine, but no configuration shows how: name a key that may "
+            "change it with -provider bind -bind-server 127.0.0.1 -bind-key-file FILE"
+        )
+        return Place(zone, "a name server on this machine", (HERE,), missing=missing)
+    # The zone may belong to a server that is down because of this very problem.
+    unread = "".join(f". A local name server was skipped: {one}" for one in machine.troubles[:1])
+    try:
+        zone, servers, hosts = await _look_up(name)
+    except DnslbError as error:
+        raise DnslbError(f"{error}{unread}") from error
+    if (service := service_of(hosts)) is not None:
+        return at_service(zone, servers, service)
+    if all(is_within(host, zone) for host in hosts):
+        missing = (
+            f"the name servers of {zone} are {listed(hosts, 3)}: run dnslb init on the one where "
+            f"the zone is kept, or name it with {_HOW_TO_UPDATE}"
+        )
+    else:
+        missing = (
+            f"the name servers of {zone} are {listed(hosts, 3)}: if that is a service, look for a "
+            "provider in docs/octodns.md; if there is none, let it delegate a part of the zone to "
+            f"a name server of yours; if they are your own, name one with {_HOW_TO_UPDATE}"
+        )
+    return Place(zone, listed(hosts, 3), servers, missing=missing + unread)
+
+
+def at_service(zone: str, servers: tuple[Server, ...], service: Service) -> Place:
+    if not service.class_name:
+        settings = {"provider": "autodns", **service.settings}
+        return Place(zone, service.title, servers, settings, service=service)
+    settings = {"provider": "octodns", "octodns-class": service.class_name}
+    place = Place(
+        zone, service.title, servers, settings, octodns=service.arguments, service=service
+    )
+    with suppress(DnslbError):  # which `dnslb plan` tells
+        return replace(
+            place, config=_load("\n".join([*toml_lines([place]), *octodns_lines(place)]))
+        )
+    return place
+
+
+async def _look_up(name: str) -> tuple[str, tuple[Server, ...], tuple[str, ...]]:
+    """The zone of a name, and the addresses and names of its servers."""
+    try:
+        zone, hosts = await SystemResolver().find_zone(name.removeprefix("*."))
+        if "." not in zone:
+            raise DnslbError(f"there is no zone for {name}: is it spelled right, and registered?")
+        servers: list[Server] = []
+        for host in hosts:
+            try:
+                servers += [Server(address, name=host) for address in await _addresses(host)]
+            except LookupFailed:
+                if host == hosts[-1] and not servers:
+                    raise
+    except LookupFailed as error:
+        raise DnslbError(
+            f"{name} {error}: look at the network, or say with -provider where its zone is"
+        ) from error
+    return zone, tuple(sorted(servers, key=lambda one: ":" in one.address)), hosts
+
+
+def is_address(text: str) -> bool:
+    try:
+        read_address(text)
+    except InvalidValue:
+        return False
+    return True
+
+
+async def _addresses(host: str) -> tuple[str, ...]:
+    """Raises `LookupFailed`."""
+    if is_address(host):
+        return (host,)
+    return (await SystemResolver().find_addresses(f"{host}.")).records
+
+
+def toml_lines(place: Sequence[Place]) -> list[str]:
+    """The settings of the provider that writes all of these zones."""
+    first = place[0]
+    lines = [f"{key} = {json.dumps(value)}" for key, value in first.settings.items()]
+    if (file := first.file) is None or "file-dir" in first.settings:
+        return lines
+    files = {one.zone: one.file for one in place if one.file}
+    lines.append(f"file-dir = {json.dumps(str(file.parent))}")
+    odd = {zone: one for zone, one in files.items() if not _is_usual(zone, one, file.parent)}
+    if odd:
+        named = ", ".join(f"{json.dumps(k)} = {json.dumps(str(v))}" for k, v in odd.items())
+        lines.append(f"file-zones = {{ {named} }}")
+    return lines
+
+
+def octodns_lines(place: Place) -> list[str]:
+    return ["[octodns]", *(f"{key} = {json.dumps(value)}" for key, value in place.octodns.items())]
+
+
+def _is_usual(zone: str, file: Path, directory: Path) -> bool:
+    """Whether dnslb finds the file by itself."""
+    usual = (f"{zone}.zone", f"db.{zone}", f"{zone}.db")
+    if file.parent != directory or file.name not in usual:
+        return False
+    return not any((directory / one).exists() for one in usual if one != file.name)

@@ -1,0 +1,68 @@
+"""``dnslb notify test``: sends an example to all that ``[notify]`` names."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Sequence
+
+from dnslb.cli.provider_access import load_given
+from dnslb.config.arguments import asks_for_help
+from dnslb.config.config import Config
+from dnslb.config.errors import found
+from dnslb.errors import DnslbError
+
+USAGE = "usage: dnslb notify test -cfg F [flags of the daemon]"
+
+
+def run(argv: Sequence[str]) -> int:
+    """0 if all was taken. Raises `DnslbError`."""
+    verb, *arguments = argv or [""]
+    if asks_for_help(argv) or asks_for_help(arguments):
+        print(USAGE)
+        return 0
+    if verb != "test":
+        raise DnslbError(f"expected notify test, {found(verb)}; {USAGE}")
+    config = load_given(arguments, os.environ)
+    notify = config.notify
+    if notify is None:
+        raise DnslbError("notify test: the configuration has no [notify], so nobody is told")
+    for warning in config.warnings:
+        if ": notify" in warning:
+            print(f"dnslb: warning: {warning}", file=sys.stderr)
+    from dnslb.cli.async_runner import run_verb  # noqa: PLC0415 - lazy: errors come first
+
+    if notify.receiver is not None:
+        run_verb(lambda: _send(config))
+        print(f"{notify.receiver} took a test message and its end")
+    if notify.heartbeat is not None:
+        url = notify.heartbeat.reveal()
+        run_verb(lambda: _call(url, f"{notify.heartbeat_receiver}"))
+        print(f"{notify.heartbeat_receiver} was called, and waits for the next call")
+    return 0
+
+
+async def _call(url: str, receiver: str) -> None:
+    from dnslb.daemon.notify.delivery import WebReceiver  # noqa: PLC0415 - as above
+    from dnslb.net.clock import wall_s  # noqa: PLC0415
+
+    if (refused := await WebReceiver(url).ask("GET", wall_s())) is not None:
+        raise DnslbError(f"notify test: {receiver} {refused.why}")
+
+
+async def _send(config: Config) -> None:
+    """The end, too, so that no incident stays open at the receiver."""
+    from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - as above
+    from dnslb.daemon.notify.incidents import Message  # noqa: PLC0415
+    from dnslb.model.incident import Incident  # noqa: PLC0415
+    from dnslb.model.status import Attention  # noqa: PLC0415
+    from dnslb.net.clock import wall_s  # noqa: PLC0415
+
+    assert config.notify is not None
+    delivery, wall = Delivery(config.notify, config.instance_id), wall_s()
+    sentence = f"this is a test of {config.instance_id}: nothing is wrong"
+    row = Attention("warning", "test", config.instance_id, wall, sentence, "do nothing")
+    incident = Incident(f"test-{int(wall)}", "warning", wall, sentence, ())
+    for message in (Message(incident, "firing", (row,)), Message(incident, "resolved")):
+        if (refused := await delivery.deliver(message, wall)) is not None:
+            raise DnslbError(f"notify test: {refused.why}")

@@ -1,0 +1,302 @@
+"""``dnslb plan --apply ID``: the running leader does exactly what a plan has shown.
+
+The ID is a digest of all that a plan would change in DNS. If the leader's own open changes give the
+same ID, those that it holds are approved. Each approval names one change by its content, so nothing
+else goes out, whatever has happened meanwhile (`safety.md` 4.6).
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+import trio
+
+from dnslb.api.messages import Change, Endpoint, StandingOrder, Status
+from dnslb.api.version import STALE_HEADER
+from dnslb.cli.control_client import NotRunning, ask
+from dnslb.config.config import Config
+from dnslb.config.load import socket_directories
+from dnslb.decide.phrases import listed, plural
+from dnslb.errors import CommandRefused, LocalError
+from dnslb.model.fingerprint import digest_of
+from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.operator_commands import scopes_over
+
+APPROVALS_MAX = 100
+"""What one command may name."""
+ADVICE_S_MAX = 5.0
+EFFECT_S_MAX = 30.0
+LOOK_AGAIN_S = 0.2
+SHOWN_MAX = 20
+_ITSELF = "it makes these changes itself, but for those that it holds for approval"
+_OPEN = ("applying", "pending", "held")
+_ID = re.compile(r"[0-9a-f]{12}")
+_CHANGE = re.compile(r"[0-9a-f]{8}")
+
+
+class NetChange(NamedTuple):
+    """The total change of one RRset, whatever steps it takes. ``after`` empty: it is deleted."""
+
+    zone: str
+    name: str
+    type: str
+    before: tuple[str, ...]
+    after: tuple[str, ...]
+    ttl: int
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        return self[:3]
+
+
+def net_changes(changes: Iterable[Change]) -> tuple[NetChange, ...]:
+    """The sum of the open changes. A leader may have several for one RRset: some addresses may
+    change at once, while others are held."""
+    found: dict[tuple[str, str, str], NetChange] = {}
+    for change in sorted((c for c in changes if c["state"] in _OPEN), key=_step):
+        for rtype, before, after in _by_type(change):
+            key = (change["zone"], change["name"], rtype)
+            first = found[key].before if key in found else before
+            found[key] = NetChange(*key, first, after, change["ttl"] if after else 0)
+    return tuple(sorted(found.values()))
+
+
+def _step(change: Change) -> int:
+    """Held changes begin where the others end. Those of the configuration end there."""
+    if change["state"] != "held":
+        return 0
+    return 2 if change["cause"] == "configuration" else 1
+
+
+def _by_type(change: Change) -> Iterator[tuple[str, tuple[str, ...], tuple[str, ...]]]:
+    """A held change of the configuration has both address families of a name."""
+    for rtype in ("A", "AAAA"):
+        before, after = (
+            tuple(value for value in change[side] if rtype_of(value) == rtype)
+            for side in ("before", "after")
+        )
+        if before != after or rtype == change["type"]:
+            yield rtype, before, after
+
+
+def plan_id(changes: Sequence[NetChange]) -> str:
+    return digest_of(tuple(map(tuple, changes)), 6).hex()
+
+
+async def advise(config: Config, changes: Sequence[NetChange]) -> str | None:
+    """How to let the running leader make these changes; None if no instance can be asked."""
+    socket = _find_socket(config)
+    with trio.move_on_after(ADVICE_S_MAX), suppress(CommandRefused, LocalError):
+        status: Status = (await ask(socket, "/status")).value
+        _check_leader(status)
+        rows: list[Change] = (await ask(socket, "/changes")).value
+        theirs = net_changes(rows)
+        if theirs != tuple(changes):
+            why = await why_different(config, changes, theirs)
+            return f"the running dnslb plans something else: {why}"
+        if (pause := _pause_on(changes, status)) is not None:
+            return pause
+        zones = {change.zone for change in changes}
+        if errors := [z["error"] for z in status["zones"] if z["error"] and z["name"] in zones]:
+            return f"the running dnslb cannot make all of these changes: {errors[0]}"
+        if all(row["state"] != "held" for row in rows):
+            return "the running dnslb makes these changes itself"
+        return (
+            "the running dnslb holds this for approval; to have it do exactly this, add --apply "
+            f"{plan_id(changes)}"
+        )
+    return None
+
+
+def _find_socket(config: Config) -> Path:
+    """The control socket of the running instance. It may run as another user, who has another
+    default."""
+    default = config.control_socket
+    others = (place / default.name for place in socket_directories(os.environ))
+    return next((path for path in (default, *others) if os.path.exists(path)), default)
+
+
+async def ask_leader(config: Config, *, to_write: bool = False) -> tuple[Status, list[Change]]:
+    """The status of the running instance, and the open changes of its leader. Raises `DnslbError`
+    where there is none, or none that could write. ``to_write``: a dry run does not do, either."""
+    socket = _find_socket(config)
+    try:
+        status: Status = (await ask(socket, "/status")).value
+    except NotRunning as error:
+        advice = f"and {_ITSELF}" if to_write else "with -dry-run to write nothing"
+        raise LocalError(f"{error}; start it, {advice}") from error
+    if to_write or not status["dry_run"]:
+        _check_leader(status)
+    answer = await ask(socket, "/changes")
+    if why := answer.headers.get(STALE_HEADER.lower()):
+        raise CommandRefused(f"the leader cannot be asked, and nothing was changed: {why}")
+    return status, [change for change in answer.value if change["state"] in _OPEN]
+
+
+async def carry_out(config: Config, wanted: str) -> tuple[NetChange, ...] | None:
+    """Has the leader do what the plan ``wanted`` showed; None when DNS is so. If the leader would
+    do something else, nothing is changed, and that is returned. Raises `DnslbError`."""
+    status, rows = await ask_leader(config, to_write=True)
+    changes = net_changes(rows)
+    if plan_id(changes) != wanted:
+        return changes
+    if (pause := _pause_on(changes, status)) is not None:
+        raise CommandRefused(f"nothing was changed: {pause}")
+    socket = _find_socket(config)
+    held = [change for change in rows if change["state"] == "held"]
+    _check_rejected(held, (await ask(socket, "/overrides")).value)
+    for start in range(0, len(held), APPROVALS_MAX):
+        ids = [change["id"] for change in held[start : start + APPROVALS_MAX]]
+        reason = f"dnslb plan --apply {wanted}"
+        await ask(socket, "/commands", {"kind": "approve", "subjects": ids, "reason": reason})
+    rows = await _wait_effect(socket, changes)
+    for change in changes:
+        print(_outcome(change, rows))
+    return None
+
+
+def check_id(text: str) -> None:
+    """Raises `CommandRefused`."""
+    if _ID.fullmatch(text):
+        return
+    hint = f"; to approve a single change: dnslbctl approve {text}" * bool(_CHANGE.fullmatch(text))
+    raise CommandRefused(
+        f"--apply takes the ID that dnslb plan shows, 12 digits from 0 to f, not {text[:40]!r}"
+        f"{hint}"
+    )
+
+
+def _check_leader(status: Status) -> None:
+    leader = status["leader"]
+    if status["dry_run"]:
+        raise CommandRefused(
+            "the running dnslb is a dry run and writes nothing; start it without -dry-run, and "
+            f"{_ITSELF}"
+        )
+    if leader is None:
+        raise CommandRefused(
+            "there is no leader now, so nobody can write, and nothing was changed; see dnslbctl "
+            "status, and try again"
+        )
+    if status["role"] != "leader" and status["election"] != "raft":
+        raise CommandRefused(
+            f"{leader['id']} writes DNS, and only there a plan can be applied; nothing was changed"
+        )
+
+
+def _pause_on(changes: Iterable[NetChange], status: Status) -> str | None:
+    providers = {zone["name"]: zone.get("provider", "") for zone in status["zones"]}
+    names = {s for c in changes for s in scopes_over(providers.get(c.zone, ""), c.zone, c.name)}
+    for pause in status["pauses"]:
+        if (scope := pause["scope"]) in names:
+            command = f"dnslbctl resume {scope}".rstrip()
+            what = f"changes of {scope or 'everything'} ({pause['reason']})"
+            return f"{pause['by']} paused {what}; {command} ends that"
+    return None
+
+
+def _check_rejected(held: Iterable[Change], orders: Iterable[StandingOrder]) -> None:
+    """A person who applies a plan may not know that somebody else has rejected a part of it."""
+    rejected = {order["subject"]: order["by"] for order in orders if order["kind"] == "drop"}
+    for change in held:
+        if by := rejected.get(change["id"]):
+            raise CommandRefused(
+                f"{by} rejected the change of {change['name']} {change['type']}, so nothing was "
+                f"changed; dnslbctl approve {change['id']} lets it go out all the same"
+            )
+
+
+async def _wait_effect(socket: Path, changes: Sequence[NetChange]) -> list[Change]:
+    """Waits until none of the changes is open, and returns the leader's list. Raises
+    `CommandRefused` with the changes that were not made, and why."""
+    rows: list[Change] = []
+    left: list[Change] = []
+    with trio.move_on_after(EFFECT_S_MAX):
+        while True:
+            rows = (await ask(socket, "/changes")).value
+            still = {change.key for change in net_changes(rows)} & {c.key for c in changes}
+            names = {name for _, name, _ in still}
+            left = [row for row in rows if row["state"] in _OPEN and row["name"] in names]
+            if all(row["error"] for row in left):
+                break
+            await trio.sleep(LOOK_AGAIN_S)
+    if left:
+        why = left[0]["error"] or left[0]["reason"]
+        raise CommandRefused(
+            f"not all of it is in DNS yet: {left[0]['name']} {left[0]['type']}: {why}; see "
+            "dnslbctl changes"
+        )
+    return rows
+
+
+def _outcome(change: NetChange, rows: Iterable[Change]) -> str:
+    """The records in DNS by the newest of the finished changes, which come first."""
+    what = f"{change.name} {change.type}"
+    done = (r for r in rows if (r["zone"], r["name"], r["type"]) == change.key and r["applied_at"])
+    newest = next(done, None)
+    if newest is None:
+        return f"{what} needs no change any more"
+    return f"{what} is {listed(newest['after'])} now"
+
+
+def differences(ours: Sequence[NetChange], theirs: Sequence[NetChange]) -> Iterator[str]:
+    """What the leader would not do in the same way, a line for each RRset and side."""
+    here, there = ({change.key: change for change in side} for side in (ours, theirs))
+    different = sorted(key for key in here | there if here.get(key) != there.get(key))
+    for key in different[:SHOWN_MAX]:
+        zone, name, rtype = key
+        yield f"{name} {rtype}  (zone {zone})"
+        yield f"  this plan:         {_told(here.get(key))}"
+        yield f"  the running dnslb: {_told(there.get(key))}"
+    if (more := len(different) - SHOWN_MAX) > 0:
+        yield f"and {plural(more, 'difference')} more"
+
+
+def _told(change: NetChange | None) -> str:
+    if change is None:
+        return "no change"
+    return f"{listed(change.before)} becomes {listed(change.after)} (ttl {change.ttl})"
+
+
+async def why_different(
+    config: Config, ours: Sequence[NetChange], theirs: Sequence[NetChange]
+) -> str:
+    """The likely cause, and what to do about it."""
+    socket = _find_socket(config)
+    status: Status = (await ask(socket, "/status")).value
+    if status["gate"] is not None:
+        return f"it writes nothing yet: {status['gate']}"
+    different = sorted(set(ours) ^ set(theirs))
+    for zone in status["zones"]:
+        if zone["error"] and any(change.zone == zone["name"] for change in different):
+            return f"it has a problem with zone {zone['name']}: {zone['error']}"
+    names = sorted({change.name for change in different})
+    for name in names[:SHOWN_MAX]:
+        if not await _knows(socket, config, name):
+            return (
+                f"it has another configuration of {name}; dnslbctl reload puts this one into force"
+            )
+    return f"it may have other settings, or see endpoints otherwise: dnslbctl why {names[0]}"
+
+
+async def _knows(socket: Path, config: Config, name: str) -> bool:
+    """Whether the running instance has the same endpoints there."""
+    lb = next((lb for lb in config.loadbalancers if lb.name == name), None)
+    plain = set() if lb is None else {server.address for server in lb.visits.servers}
+
+    def key(endpoint: str, address: str, priority: int) -> tuple[str, str, int]:
+        """How a plain address is checked is learned, and not part of the configuration."""
+        return "" if address in plain else endpoint, address, priority
+
+    wanted = set() if lb is None else {key(e.label, e.address, e.priority) for e in lb.endpoints}
+    try:
+        rows: list[Endpoint] = (await ask(socket, f"/endpoints?lb={name}")).value
+    except CommandRefused:
+        return not wanted
+    known = {key(row["endpoint"], row["address"], row["priority"]) for row in rows}
+    return wanted <= known if lb is not None and lb.sources else wanted == known

@@ -1,0 +1,73 @@
+"""``dnslb raft recover --from FILE``: makes a new cluster of a snapshot, where no member is."""
+
+from __future__ import annotations
+
+import secrets
+from collections.abc import Callable
+from pathlib import Path
+
+from dnslb.config.config import Config
+from dnslb.decide.phrases import plural
+from dnslb.election import state_codec
+from dnslb.election.raft.backup import is_empty
+from dnslb.election.raft.log import Member
+from dnslb.election.raft.recovery import restore
+from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
+from dnslb.election.state_directory import StateDirectory
+from dnslb.errors import DnslbError
+from dnslb.model.lease import next_epoch
+from dnslb.net.clock import wall_s
+from dnslb.net.file_access import read_file
+
+SNAPSHOT_BYTES_MAX = 256 << 20
+
+
+def restore_from(config: Config, path: Path, newest_marker: Callable[[], int]) -> int:
+    """``newest_marker``: the newest epoch of our owner id in a zone. Raises `DnslbError`."""
+    assert config.raft is not None
+    directory = config.raft.directory
+    if (directory / DATABASE_NAME).exists():
+        raise DnslbError(
+            f"{directory} is the directory of a member already; move it away if that member and "
+            "its cluster are gone. Nothing was changed."
+        )
+    saved = state_codec.from_bytes(_read(path), str(path), "take another snapshot")
+    if is_empty(saved.state):
+        raise DnslbError(
+            f"--from {path}: the snapshot has no records or overrides; use another one, or start "
+            "a new cluster with -raft-bootstrap. Nothing was changed."
+        )
+    if config.dry_run:
+        print(f"{path} can be restored. Nothing was changed (-dry-run).")
+        return 0
+    cluster_id = secrets.token_hex(8)
+    epoch = next_epoch(wall_s(), newest_marker())
+    us = Member(config.instance_id, str(config.raft.address), "voter", secrets.token_hex(8))
+    directory.parent.mkdir(parents=True, exist_ok=True)
+    lock = StateDirectory(directory)
+    try:
+        store = SqliteStore(directory)
+        try:
+            store.commit(restore(saved, us, cluster_id=cluster_id, epoch=epoch))
+        finally:
+            store.close()
+    finally:
+        lock.close()
+    orders = len(saved.state.operator.overrides) + len(saved.state.operator.pauses)
+    print(f"{us.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
+    records = len(saved.state.checkpoint.owned)
+    print(
+        f"It has {plural(records, 'record')} of its own, and {plural(orders, 'order')} of people."
+    )
+    print("Start it, and add the others with dnslbctl raft add_voter.")
+    return 0
+
+
+def _read(path: Path) -> bytes:
+    try:
+        data = read_file(path, SNAPSHOT_BYTES_MAX)
+    except OSError as error:
+        raise DnslbError(f"--from {path}: {error.strerror}. Nothing was changed.") from error
+    if len(data) > SNAPSHOT_BYTES_MAX:
+        raise DnslbError(f"--from {path}: this is no snapshot: it is too long")
+    return data

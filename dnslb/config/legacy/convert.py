@@ -1,0 +1,518 @@
+"""Converts a configuration of the Go program, in YAML, to TOML: key by key, in its order.
+
+Keys that the new file does not have stay in it as comments, and so do the operator's own comments.
+If a value cannot be converted, that is an error with its line, and no file is written. No message
+contains a secret.
+"""
+
+from __future__ import annotations
+
+import re
+import textwrap
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+import tomli_w
+
+from dnslb.config.config import AutodnsConfig, Config, EtcdConfig, KubernetesConfig, RaftConfig
+from dnslb.config.errors import Findings, found, similar
+from dnslb.config.flag_types import NAME, Flag, Kind, Unshown, is_loopback
+from dnslb.config.legacy.yaml_nodes import Node, YamlFile
+from dnslb.config.loadbalancers import EXPECTED_ENDPOINT
+from dnslb.errors import InvalidValue
+from dnslb.model.loadbalancer import Monitor
+from dnslb.model.names import MARKER_LABEL, to_name
+from dnslb.model.normalize import read_url
+
+
+class Becomes(NamedTuple):
+    """``flag``: the new name of the key. ``comment``: what has changed, "" for nothing."""
+
+    flag: Flag[Any]
+    comment: str = ""
+
+
+UPLOAD = (
+    "Now the least time between two writes to one zone: the first change goes out at once. The Go "
+    "program looked for changes so often, by default every 60 s; here it is 1 s or less by default."
+)
+DOWNLOAD = (
+    "Time between full comparisons with the provider. The Go program's default was 3600; here it "
+    "is 300, since what others changed is seen no sooner."
+)
+AGENTS = (
+    'A silent or stale agent has no vote now; the Go program counted it as "down". An address '
+    "enters or leaves DNS when more than half of these agents freshly say so; else it stays. An "
+    "instance whose own name (without instance-identifier: its host's) is among them checks by "
+    "itself and votes under that name, so give it another than a healthagent has."
+)
+ETCD = (
+    "Changes are followed as they happen, by the same v2 API where etcd has it. The list under "
+    '"monitors" is written by the instance that may write DNS, and mended when it differs.'
+)
+LISTEN = (
+    "/metrics and /healthz answer at 127.0.0.1 now; the Go program answered at every address. For "
+    "a Prometheus or a kubelet elsewhere:"
+)
+PASSWORD = (
+    "Better env:NAME or file:PATH: then this file holds no secret. Without either, keep it to "
+    "its owner (chmod 600)."
+)
+RAFT_DIR = (
+    "Nothing of the Go program's own state there is read: the two cannot be members of one "
+    "cluster. Begin a new one, in a directory of its own."
+)
+BOOTSTRAP = "On the first member alone, as before; ignored where there is state."
+
+# In lower case: the Go program's reader (viper) ignores the case of keys.
+BECOMES: dict[str, Becomes] = {
+    "port": Becomes(Config.port),
+    "debug": Becomes(Config.debug),
+    "json-logging": Becomes(Config.json_logging),
+    "dump-http": Becomes(Config.dump_http, "Secrets are no longer in what it shows."),
+    "agents": Becomes(Config.agents, AGENTS),
+    "etcendpoint": Becomes(EtcdConfig.urls, ETCD),
+    "etcd-interval-monitoring": Becomes(
+        EtcdConfig.interval_monitoring_s,
+        "Now only the longest time between two looks, beside following what changes.",
+    ),
+    "dnsprovider": Becomes(Config.provider),
+    "election": Becomes(Config.election),
+    "instance-identifier": Becomes(Config.instance_id),
+    "zone-sync-interval-upload": Becomes(Config.upload_interval_s, UPLOAD),
+    "zone-sync-interval-download": Becomes(Config.download_interval_s, DOWNLOAD),
+    "k8s-kubeconfig": Becomes(KubernetesConfig.kubeconfig),
+    "k8s-lock-name": Becomes(KubernetesConfig.lock_name),
+    "k8s-lock-namespace": Becomes(KubernetesConfig.lock_namespace),
+    "raft-address": Becomes(RaftConfig.address),
+    "raft-dir": Becomes(RaftConfig.directory, RAFT_DIR),
+    "raft-bootstrap": Becomes(RaftConfig.bootstrap, BOOTSTRAP),
+    "autodns-username": Becomes(AutodnsConfig.username),
+    "autodns-password": Becomes(AutodnsConfig.password, PASSWORD),
+}
+GONE: dict[str, str] = {
+    "mockzonepath": "There is no mock provider: see -dry-run, dnslb plan and dnslb demo.",
+    "mockzonestatepath": "There is no mock provider: see -dry-run, dnslb plan and dnslb demo.",
+    "bully-address": "The Go program reads it and does nothing with it; so does this one.",
+    "bully-proto": "The Go program reads it and does nothing with it; so does this one.",
+    "bully-peer": "The Go program reads it and does nothing with it; so does this one.",
+}
+NO_PROVIDER = "Decisions are shown and nothing is published, until a provider is configured."
+OWNER_ID = (
+    "New: who owns the names' records at the provider, written to a TXT record _dnslb.ZONE. The "
+    "same on all instances of this installation, and on no other's. This one is made of the names "
+    "below; choose another now rather than later."
+)
+OWNER_CHOSEN = (
+    "New: who owns the names' records at the provider, written to a TXT record _dnslb.ZONE. The "
+    "same on all instances of this installation, and on no other's."
+)
+ADOPT = (
+    "New: a name whose addresses differ from the wanted ones when it is first seen is held until "
+    "dnslbctl approve. To take over without asking:"
+)
+VERIFY = (
+    "New: after each write the zone's name servers are asked whether they answer it. Where they "
+    "cannot be reached from here, name others, or:"
+)
+LEASE = (
+    "As the Go program has them, so that both may compete for one lock. When no Go program is "
+    "left, take these three out: 15, 10 and 2 are enough, and a take-over is faster."
+)
+INSECURE = (
+    "The Go program's members spoke without TLS, so this is needed to do the same. dnslb pki makes "
+    "certificates: put raft-ca, raft-crt and raft-key in place of this line (docs/tls.md)."
+)
+LB = (
+    "Checks, thresholds and what happens when all are down can be set for each name now. When all "
+    "are down, the records stay, as before. An address that lives again is published at once, and "
+    "later if it comes and goes (up-after). dnslb's own agents vote after two checks in a row "
+    "(rise, fall); the old agents vote as ever."
+)
+TTL = (
+    "Records get a ttl of 60 unless a name says otherwise, and a name whose records stand there "
+    "with another one is held as well when it is first seen. To keep theirs, write the name in the "
+    "long form:"
+)
+GUARD = (
+    "New: from 10 published addresses up, what would leave beyond this share within a minute is "
+    "held until dnslbctl approve, or until it lives again. The Go program let all of it go."
+)
+RENAMED = (
+    "Was {name}, which is an agent's name too. Here that would mean that this instance checks by "
+    "itself and votes as that agent, beside the healthagent that is called so."
+)
+SHARED = (
+    "{host} has several monitors here: it lives only when all of them say so. With the Go program "
+    "each gave an agent a vote of its own."
+)
+SAME = "was listed twice, and stands here once"
+
+
+WIDTH = 98
+_SEPARATORS = re.compile(r"[,\s]+")
+_AS_WRITTEN = re.compile(r"[1-9][0-9]*|0|true|false")
+_TRUE = ("true", "yes", "on")
+_LEASE = {
+    KubernetesConfig.lease_duration_s: 30,
+    KubernetesConfig.renew_deadline_s: 15,
+    KubernetesConfig.retry_period_s: 5,
+}
+_MOCKS = ("mock", "mockjson")
+
+
+class Conversion(NamedTuple):
+    toml: str
+    warnings: tuple[str, ...]
+
+
+def convert(file: YamlFile, owner_id: str | None = None) -> Conversion:
+    """Raises `ConfigProblems` with every mistake. ``owner_id``: chosen by a person."""
+    findings = Findings()
+    conversion = _Conversion(file, findings)
+    conversion.run()
+    findings.raise_if_fatal()
+    return Conversion(conversion.compose(owner_id), findings.warnings)
+
+
+@dataclass(slots=True)
+class _Conversion:
+    file: YamlFile
+    findings: Findings
+    settings: list[str] = field(default_factory=list)
+    tables: list[str] = field(default_factory=list)
+    given: dict[str, Any] = field(default_factory=dict)
+    """Flag → its value, typed; without those that were wrong or empty."""
+    names: dict[str, int] = field(default_factory=dict)
+    """Load balancers, and their lines."""
+    _carried: int = 0
+
+    def run(self) -> None:
+        if self.file.root.entries is None:
+            self._error(self.file.root, "", "expected keys and their values")
+            return
+        lines: dict[str, int] = {}
+        for key, node in self.file.root.entries:
+            name = (key.text or "").lower()
+            if (other := lines.setdefault(name, key.line)) != key.line:
+                self._error(key, key.text, f"is given twice; the other is in line {other}")
+            elif name == "lb":
+                self.tables += self._comments(key.line - 1)
+                self._loadbalancers(node)
+                self.tables += self._comments(node.end_line)
+            else:
+                self.settings += self._comments(key.line - 1)
+                self._convert(name, key, node)
+
+    def _convert(self, name: str, key: Node, node: Node) -> None:
+        if (becomes := BECOMES.get(name)) is not None:
+            if node.is_null or node.text == "" or node.items == ():
+                self._keep(self.settings, key, node, "Was empty, which is as if it was not there:")
+            elif becomes.flag is Config.provider and node.text in _MOCKS:
+                self._keep(self.settings, key, node, GONE["mockzonepath"], NO_PROVIDER)
+                self.given[Config.provider.name] = None
+                self.findings.warn(self._place(key), "there is no mock provider; see the comment")
+            else:
+                self._setting(becomes, key, node)
+            return
+        if (why := GONE.get(name)) is not None:
+            self._keep(self.settings, key, node, why)
+            return
+        known = {**dict.fromkeys(BECOMES), "lb": None}
+        hint = similar(name, known) if name else ""
+        self._keep(self.settings, key, node, "The Go program knows no such key, and skipped it:")
+        self.findings.warn(
+            self._place(key), f"the Go program knows no such key; kept as a comment{hint}"
+        )
+
+    # ------------------------------------------------------------------------------- one setting
+
+    def _setting(self, becomes: Becomes, key: Node, node: Node) -> None:
+        flag = becomes.flag
+        items = self._list(flag, key, node) if flag.kind.split else None
+        value = items if flag.kind.split else self._one(flag, key, node)
+        if value is None:
+            return
+        self.given[flag.name] = value
+        if flag is Config.instance_id and value in self._agent_names():
+            self._rename(key, str(value))
+        elif items:
+            lines = self._toml_list(flag.key, items)
+            self.settings += ["", *_comment(becomes.comment), *lines]
+        else:
+            self.settings += self._comments(max(key.end_line, node.end_line))
+            self.settings += _block(becomes.comment, {flag.key: value})
+        if flag is Config.port:
+            self._suggest(LISTEN, {Config.listen.key: "0.0.0.0"})
+        if flag is RaftConfig.address and not is_loopback(flag.kind.read(node.text or "").host):
+            self.settings += _block(INSECURE, {RaftConfig.insecure.key: True})
+            self.findings.warn(
+                self._place(key),
+                "the members go on speaking without TLS (raft-insecure), as the Go program's did",
+            )
+
+    def _agent_names(self) -> set[str]:
+        entries = self.file.root.entries or ()
+        found = [node for key, node in entries if (key.text or "").lower() == "agents"]
+        nodes = [item for node in found for item in node.items or (node,)]
+        return {name for node in nodes for name in _SEPARATORS.split(node.text or "")}
+
+    def _rename(self, key: Node, name: str) -> None:
+        """An instance with the name of an agent would vote as that agent."""
+        other = f"dnslb-{name}"
+        if self._read(Config.instance_id.kind, key, key, other) is not None:
+            self.settings += self._comments(key.end_line)
+            comment = RENAMED.format(name=name)
+            self.settings += _block(comment, {Config.instance_id.key: other})
+            sentence = f"{name!r} is an agent's name too; the instance is called {other!r} now"
+            self.findings.warn(self._place(key), f"{sentence}, since it would vote as that agent")
+
+    def _list(self, flag: Flag[Any], key: Node, node: Node) -> dict[str, int] | None:
+        """Its texts with their lines."""
+        items = self._items(node, key)
+        if items is None:
+            return None
+        texts: dict[str, int] = {}
+        for item in items:
+            text = item.text or ""
+            if flag is EtcdConfig.urls and "://" not in text:
+                text = f"http://{text}"
+            if self._read(flag.kind, key, item, text) is None:
+                return None
+            if text in texts:
+                self.findings.warn(self._place(key, item.line), f"{text!r} {SAME}")
+            texts.setdefault(text, item.line)
+        return texts
+
+    def _items(self, node: Node, key: Node) -> list[Node] | None:
+        """The scalars of a list; of a text, its parts between commas or white space."""
+        scalars = [node] if node.text is not None else node.items
+        if scalars is None or any(item.text is None or item.is_null for item in scalars):
+            wrong = next((i for i in scalars or () if i.text is None or i.is_null), node)
+            self._error(wrong, key.text, "expected a list of texts")
+            return None
+        return [
+            Node(item.line, item.end_line, part, item.kind)
+            for item in scalars
+            for part in _SEPARATORS.split((item.text or "").strip())
+        ]
+
+    def _one(self, flag: Flag[Any], key: Node, node: Node) -> object:
+        if node.text is None:
+            self._error(node, key.text, f"expected {flag.kind.expected}")
+            return None
+        text = node.text
+        if node.kind == "bool" and flag.kind.is_switch:
+            text = "true" if text.lower() in _TRUE else "false"
+        value = self._read(flag.kind, key, node, text)
+        if isinstance(value, bool | int):
+            return value
+        if isinstance(value, float):
+            return int(value) if value.is_integer() else value
+        return None if value is None else text
+
+    def _read(self, kind: Kind[Any], key: Node, node: Node, text: str) -> object:
+        """The value as the daemon would read it; None if it has a mistake, which is reported."""
+        if kind.is_secret and text.startswith(("env:", "file:")):
+            sentence = "begins with env: or file:, which names another place now"
+            self._error(node, key.text, f"{sentence}; write it to a file and give file:PATH")
+            return None
+        is_text = kind.toml_types == (str,)
+        if is_text and node.kind not in ("str", "") and not _AS_WRITTEN.fullmatch(text):
+            sentence = f"stands there without quotes, as a {node.kind}; taken as it is written"
+            self.findings.warn(self._place(key, node.line), sentence)
+        try:
+            value: object = kind.read(text)
+        except Unshown as error:
+            self._error(node, key.text, str(error))
+        except ValueError as error:
+            said = str(error) if isinstance(error, InvalidValue) else f"expected {kind.expected}"
+            self._error(node, key.text, said if kind.is_secret else f"{said}, {found(text)}")
+        else:
+            return value
+        return None
+
+    # ---------------------------------------------------------------------------- load balancers
+
+    def _loadbalancers(self, node: Node) -> None:
+        """A mapping of names; or texts as -lb has them: ``name=url,url``."""
+        if node.entries is not None:
+            for key, below in node.entries:
+                self.tables += self._comments(key.line - 1)
+                self._loadbalancer(key, below)
+            return
+        for item in node.items if node.items is not None else (node,):
+            name, equals, urls = (item.text or "").partition("=")
+            if item.is_null or not equals:
+                self._error(item, "lb", "expected a name and its list of endpoints")
+                continue
+            self.tables += self._comments(item.line - 1)
+            key = Node(item.line, item.line, name)
+            self._loadbalancer(key, Node(item.line, item.end_line, urls, "str"))
+
+    def _loadbalancer(self, key: Node, node: Node) -> None:
+        if node.is_null or node.text == "" or node.items == ():
+            self._keep(self.tables, key, node, "Has no endpoints, so nothing was done for it:")
+            self.findings.warn(
+                self._place(key), "has no endpoints; kept as a comment, and its records stay"
+            )
+            return
+        name = self._name(key)
+        items = self._items(node, key)
+        if name is None or items is None:
+            return
+        urls: dict[str, int] = {}
+        monitors: set[Monitor] = set()
+        for item in items:
+            url = item.text or ""
+            try:
+                monitor = Monitor.from_url(read_url(url))
+            except InvalidValue as error:
+                said = str(error) if url else f"expected {EXPECTED_ENDPOINT}"
+                self._error(item, key.text, said)
+                continue
+            if monitor in monitors:
+                self.findings.warn(self._place(key, item.line), f"{url} {SAME}")
+                continue
+            monitors.add(monitor)
+            urls[url] = item.line
+        hosts = Counter(monitor.host for monitor in monitors)
+        for host in sorted(host for host, count in hosts.items() if count > 1):
+            self.tables += _comment(SHARED.format(host=host))
+        if urls:
+            self.tables += self._toml_list(name, urls)
+
+    def _name(self, key: Node) -> str | None:
+        try:
+            name = to_name(key.text or "")
+            if name.partition(".")[0] == MARKER_LABEL:
+                raise InvalidValue(f"{MARKER_LABEL} is reserved for the fencing marker")
+        except InvalidValue as error:
+            self._error(key, "lb", str(error))
+            return None
+        if name in self.names:
+            self._error(key, key.text, f"is given twice; the other is in line {self.names[name]}")
+            return None
+        self.names[name] = key.line
+        return name
+
+    # ----------------------------------------------------------------------------------- the file
+
+    def compose(self, owner_id: str | None) -> str:
+        """The complete text. ``settings`` and ``tables`` also have those that neither program was
+        given."""
+        self._add_new(owner_id)
+        head = _comment(
+            f"Written by dnslb config convert from {self.file.name}. What has changed its meaning "
+            "says so. See docs/migration.md, and dnslb check -cfg for what it amounts to."
+        )
+        self.tables += self._comments(len(self.file.lines))
+        ttl = _comment(
+            TTL, '"www.example.org" = { endpoints = ["http://192.0.2.1:80"], ttl = 300 }'
+        )
+        apart = [""] if any(self.tables[:1]) else []
+        lb = [*_comment(LB), "[lb]", *ttl, *apart, *self.tables]
+        guard = [*_comment(GUARD), *_comment("[guard]", 'max-withdraw-total = "100%"')]
+        return "\n".join([*head, *self.settings, "", *lb, "", *guard]) + "\n"
+
+    def _add_new(self, owner_id: str | None) -> None:
+        given = self.given
+        if Config.port.name not in given:
+            self._suggest(LISTEN, {Config.listen.key: "0.0.0.0"})
+        for flag, comment in (
+            (Config.upload_interval_s, UPLOAD),
+            (Config.download_interval_s, DOWNLOAD),
+        ):
+            if flag.name not in given:
+                self._suggest(comment, {flag.key: int(flag.default or 1)})
+        election = given.get(Config.election.name)
+        has_lock = any(
+            name in given
+            for name in (KubernetesConfig.lock_name.name, KubernetesConfig.lock_namespace.name)
+        )
+        if election == "k8s" or (election is None and has_lock):
+            lease = {flag.key: seconds for flag, seconds in _LEASE.items()}
+            self.settings += _block(LEASE, lease)
+        if given.get(Config.provider.name, "autodns") is not None:
+            chosen = owner_id or _owner_id(self.names)
+            words = OWNER_ID if owner_id is None else OWNER_CHOSEN
+            self.settings += _block(words, {Config.owner_id.key: chosen})
+            self._suggest(ADOPT, {Config.adopt_existing.key: True})
+            self._suggest(VERIFY, {Config.verify_servers.key: "off"})
+
+    def _suggest(self, comment: str, setting: Mapping[str, object]) -> None:
+        self.settings += ["", *_comment(comment), *(f"# {line}" for line in _toml(setting))]
+
+    def _keep(self, out: list[str], key: Node, node: Node, *comments: str) -> None:
+        """The lines of the old file, as comments."""
+        end = max(key.end_line, node.end_line)
+        lines = self.file.lines[key.line - 1 : end]
+        self._comments(end)  # they stand in these lines
+        out += ["", *_comment(*comments)]
+        out += [f"#   {_printable(line)}".rstrip() for line in lines]
+
+    def _toml_list(self, key: str, items: Mapping[str, int]) -> list[str]:
+        """One item on each line, with the operator's comments."""
+        first, *lines, last = _toml({key: list(items)})
+        out = [first]
+        for line, number in zip(lines, items.values(), strict=True):
+            out += [f"    {text}" for text in self._comments(number - 1) if text]
+            beside = "".join(f"  {text}" for text in self._comments(number) if text)
+            out.append(line + beside)
+        return [*out, last]
+
+    def _comments(self, until_line: int) -> list[str]:
+        """The operator's comments up to a line, if they were not converted yet."""
+        some = []
+        comments = self.file.comments
+        while self._carried < len(comments) and comments[self._carried].line <= until_line:
+            some.append(_printable(comments[self._carried].text))
+            self._carried += 1
+        return ["", *some] if some else []
+
+    def _place(self, key: Node, line: int = 0) -> str:
+        name = _printable(key.text or "").expandtabs(1)
+        return self.file.place(line or key.line, name[:80])
+
+    def _error(self, node: Node, key: str | None, sentence: str) -> None:
+        self.findings.error(self._place(Node(node.line, node.line, key)), sentence)
+
+
+def _owner_id(names: Iterable[str]) -> str:
+    """Made of what the names have in common, so that it is the same on every instance, whatever its
+    own file has."""
+    common: Sequence[str] | None = None
+    for name in names:
+        labels = name.split(".")[::-1]
+        labels = labels[:-1] if len(labels) > 2 else labels
+        if common is None:
+            common = labels
+        common = [a for i, a in enumerate(common) if common[: i + 1] == labels[: i + 1]]
+    candidate = "-".join(reversed(common or []))
+    try:
+        return str(NAME.read(candidate)) if common and len(common) > 1 else "dnslb"
+    except ValueError:
+        return "dnslb"
+
+
+def _comment(*paragraphs: str) -> list[str]:
+    lines = []
+    for paragraph in filter(None, paragraphs):
+        lines += textwrap.wrap(paragraph, WIDTH - 2, break_long_words=False, break_on_hyphens=False)
+    return [f"# {line}" for line in lines]
+
+
+def _block(comment: str, setting: Mapping[str, object]) -> list[str]:
+    """A setting's lines, with a comment and apart from what stands before it, or neither."""
+    return ["", *_comment(comment), *_toml(setting)] if comment else _toml(setting)
+
+
+def _toml(setting: Mapping[str, object]) -> list[str]:
+    return tomli_w.dumps(setting).rstrip("\n").split("\n")
+
+
+def _printable(text: str) -> str:
+    """A comment in TOML is one line and holds no control characters."""
+    return "".join(c if c.isprintable() or c == "\t" else "?" for c in text)

@@ -1,0 +1,67 @@
+"""Zones that several providers keep: the same name with an address of its own in each view.
+
+An endpoint says so by a table: ``address = { inside = "10.0.0.1", outside = "192.0.2.1" }``. So
+may ``fallback`` and ``endpoints-from``. Each provider gets a load balancer of its own
+(`dnslb.model.names`), whose table is made here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from dnslb.config.errors import found, similar
+from dnslb.config.table_keys import FROM
+
+NOT_THERE = object()
+"""Stands for an endpoint that a provider does not publish."""
+
+
+def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
+    """The table of a load balancer as it is for one of its providers."""
+    own = dict(table)
+    if isinstance(endpoints := table.get("endpoints"), list):
+        own["endpoints"] = [_endpoint_for(one, provider) for one in endpoints]
+    if isinstance(fallback := table.get("fallback"), dict):
+        own["fallback"] = fallback.get(provider, [])
+    if isinstance(places := table.get(FROM), dict):
+        del own[FROM]
+        if provider in places:
+            own[FROM] = places[provider]
+        elif own.get("endpoints", []) == []:
+            own["endpoints"] = [NOT_THERE]
+    return own
+
+
+def _endpoint_for(item: Any, provider: str) -> Any:
+    addresses = item.get("address") if isinstance(item, dict) else None
+    if not isinstance(addresses, dict):
+        return item
+    return {**item, "address": addresses[provider]} if provider in addresses else NOT_THERE
+
+
+def is_published(table: Mapping[str, Any]) -> bool:
+    """Whether the provider of this table, which is from `table_for`, gets any endpoint."""
+    endpoints = table.get("endpoints")
+    is_empty = isinstance(endpoints, list) and all(one is NOT_THERE for one in endpoints)
+    return FROM in table or not (endpoints and is_empty)
+
+
+def mistakes(table: Mapping[str, Any], providers: Sequence[str]) -> Iterator[tuple[str | int, str]]:
+    """What is wrong with the tables of addresses: where, and what."""
+    endpoints = table.get("endpoints")
+    given: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
+    for i, item in enumerate(endpoints if isinstance(endpoints, list) else ()):
+        given.append((i, item.get("address") if isinstance(item, dict) else None))
+    for place, addresses in given:
+        if not isinstance(addresses, dict):
+            continue
+        what = "places by provider" if place == FROM else "addresses by provider"
+        if not any(providers):
+            yield place, f"{what} need tables such as [provider.inside] whose zones have this name"
+        elif not addresses:
+            yield place, f"expected {what} ({', '.join(providers)}), found none"
+        for one in addresses:
+            if any(providers) and one not in providers:
+                known = f"this name is kept by {', '.join(providers)}"
+                yield place, f"{known}, {found(one)}{similar(one, providers)}"

@@ -1,0 +1,132 @@
+"""Finds the value of each flag on the command line, in the environment and in the file.
+
+A flag has priority over its environment variable, and that over its key in the file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from dnslb.config.arguments import read_arguments
+from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, TABLES, BindConfig, Config
+from dnslb.config.errors import Findings, FromVariable, KeyPath, Problem
+from dnslb.config.octodns_guard_tables import OWN_PREFIX
+from dnslb.config.setting_values import Given, Values, read_value
+from dnslb.config.table_keys import DEFAULT_KEYS, GUARD_KEYS, KEYS, hint
+from dnslb.config.toml import Document, FromFile, read_document
+from dnslb.config.value_parsing import is_open_to_all, open_to_all
+from dnslb.errors import ConfigError
+
+if TYPE_CHECKING:
+    from dnslb.providers.bind.server import TsigKey
+
+
+def gather(argv: Sequence[str], environ: Mapping[str, str], findings: Findings) -> Values:
+    """The effective value of each flag; the document stands there for its tables."""
+    by_flag = read_arguments(argv, FLAGS_BY_NAME, findings)
+    by_variable = {
+        flag.name: Given((text,), FromVariable(flag.variable))
+        for flag in FLAGS
+        if (text := environ.get(flag.variable))
+    }
+    values = Values()
+    named = {**by_variable, **by_flag}
+    if (cfg := named.get("cfg")) is not None:
+        read_value(Config.source, cfg, values, environ, findings)
+        values.document = _read_file(values, findings)
+    by_file = _file_flags(values.document, findings) if values.document else {}
+    for flag in FLAGS:
+        if flag is Config.source:
+            continue
+        below = by_file.get(flag.name)
+        given = named.get(flag.name, below)
+        if below is not None and given is not below:
+            # The value is not used, but its mistakes are reported.
+            read_value(flag, below, Values(), environ, findings)
+        if given is not None:
+            read_value(flag, given, values, environ, findings)
+    return values
+
+
+def _read_file(values: Values, findings: Findings) -> Document | None:
+    path = findings.source = values[Config.source]
+    if path is None:
+        return None
+    document = read_document(str(path))
+    if isinstance(document, Problem):
+        findings.error(*document)
+        values.broken.update(flag.name for flag in FLAGS)
+        return None
+    return document
+
+
+def _file_flags(document: Document, findings: Findings) -> dict[str, Given]:
+    given = {}
+    for key, value in document.values.items():
+        is_table = key in TABLES or (key == Config.provider.key and isinstance(value, dict))
+        if is_table or key in DEFAULT_KEYS:
+            continue
+        if (flag := FLAGS_BY_KEY.get(key)) is None:
+            findings.error(document.place((key,)), _unknown_key(key))
+        else:
+            given[flag.name] = Given((value,), FromFile(document, (key,)))
+    for path, value in _misplaced(document):
+        findings.error(document.place(path), "belongs above the first line with a [table]")
+        given.setdefault(
+            FLAGS_BY_KEY[str(path[-1])].name, Given((value,), FromFile(document, path))
+        )
+    return given
+
+
+def _misplaced(document: Document) -> list[tuple[KeyPath, object]]:
+    """Settings below a ``[table]``, where TOML makes them a part of it: an ``etcd`` below ``[lb]``
+    would be a load balancer. Takes them out of the tables."""
+    found: list[tuple[KeyPath, object]] = []
+    tables: list[tuple[KeyPath, object]] = [((key,), document.values.get(key)) for key in TABLES]
+    for path, table in tables:
+        if not isinstance(table, dict):
+            continue
+        for key, value in list(table.items()):
+            if key in FLAGS_BY_KEY and _is_foreign(path, key, value):
+                found.append(((*path, key), table.pop(key)))
+            elif path == ("lb",):
+                tables.append(((*path, key), value))
+    return found
+
+
+def _is_foreign(path: KeyPath, key: str, value: object) -> bool:
+    if path == ("octodns",):
+        return "-" in key and not key.startswith(OWN_PREFIX)  # no Python argument has a hyphen
+    if path == ("guard",):
+        return key not in GUARD_KEYS
+    return not isinstance(value, dict) if path == ("lb",) else key not in KEYS
+
+
+def _unknown_key(key: str) -> str:
+    if key == "cfg":
+        return "a file cannot name another file"
+    known = FLAGS_BY_NAME.get(key)
+    if known is not None:
+        return f"there is no such key; did you mean {known.key}?"
+    return f"there is no such key{hint(key, (*FLAGS_BY_KEY, *DEFAULT_KEYS, *TABLES))}"
+
+
+def read_tsig_key(values: Values, findings: Findings) -> TsigKey | None:
+    """The key that provider bind signs with; None for another provider, or if the file is wrong.
+
+    It is read with the configuration, so that its mistakes are reported with all others.
+    """
+    path = values[BindConfig.key_file]
+    if values[Config.provider] != "bind" or path is None:
+        return None
+    from dnslb.providers.bind.server import load_key  # noqa: PLC0415 - lazy: start-up cost
+
+    try:
+        key = load_key(path)
+    except ConfigError as error:
+        findings.error(values.place(BindConfig.key_file), str(error))
+        return None
+    if is_open_to_all(path):
+        findings.warn(values.place(BindConfig.key_file), open_to_all(path))
+    return key

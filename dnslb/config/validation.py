@@ -1,0 +1,422 @@
+"""Checks that settings fit together, one function for each topic.
+
+Single values were checked before. If one was wrong, that is reported already, and these checks must
+not conclude anything from it.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+from dnslb.config.config import (
+    FLAGS,
+    FLAGS_BY_NAME,
+    AutodnsConfig,
+    BindConfig,
+    Config,
+    EtcdConfig,
+    FileConfig,
+    HealthdConfig,
+    KubernetesConfig,
+    OctodnsConfig,
+    PowerdnsConfig,
+    RaftConfig,
+)
+from dnslb.config.errors import Findings, key_text
+from dnslb.config.flag_types import PATH, VERIFY_OFF, ZONE_FILES, Address, Flag, is_loopback
+from dnslb.config.setting_values import Values
+from dnslb.config.value_parsing import format_duration, is_open_to_all, open_to_all
+from dnslb.model.config_warnings import pitfalls
+from dnslb.model.decision_settings import AGENTS_MAX
+from dnslb.model.exec_check import EXEC
+from dnslb.model.loadbalancer import ANY_ADDRESS, LoadBalancer
+from dnslb.net import file_access
+
+_CLOCK_DRIFT = 0.1  # the drift between members that the safety argument assumes
+_RETRY_JITTER = 1.2  # as client-go has it: an attempt may be this much later than its period
+_KEEP_ALIVE_S = 30.0  # a health agent posts at least this often
+_SOCKET_PATH_BYTES_MAX = 107  # unix(7)
+
+
+def check(
+    values: Values,
+    loadbalancers: Sequence[LoadBalancer],
+    findings: Findings,
+    *,
+    has_tables: bool = False,
+) -> None:
+    """Reports everything that does not fit together. ``has_tables``: the providers have tables of
+    their own, which were checked."""
+    _check_election(values, findings)
+    _check_agents(values, findings)
+    if not has_tables:
+        _check_provider(values, findings)
+        _check_verification(values, findings)
+    _check_raft(values, findings)
+    _check_kubernetes(values, findings)
+    _check_files(values, findings)
+    _note_paths(values, findings, of_provider=False)
+    _check_etcd(values, findings)
+    _check_no_effect(values, findings, has_tables)
+    _check_report_age(values, loadbalancers, findings)
+    _check_commands(values, loadbalancers, findings)
+    _check_pitfalls(loadbalancers, findings)
+    if not loadbalancers and not findings.are_fatal:
+        findings.warn("", "no load balancer is configured: there is nothing to publish")
+    if not has_tables and values[Config.provider] is None and values.is_known(Config.provider):
+        findings.warn("", "no -provider is configured: decisions are shown, nothing is published")
+
+
+def _require(values: Values, findings: Findings, wanted_by: str, *wanted: Flag[Any]) -> None:
+    for flag in wanted:
+        if not values.is_given(flag) and values.is_known(flag):
+            where = f" (key {flag.key} in a file)" if flag.key and values.table is None else ""
+            findings.error(values.place(flag), f"must be given with {wanted_by}{where}")
+
+
+def _check_election(values: Values, findings: Findings) -> None:
+    if not values.is_given(Config.election) and values.is_known(Config.election):
+        findings.error("-election", f"must be given: expected {Config.election.kind.expected}")
+
+
+def _check_agents(values: Values, findings: Findings) -> None:
+    agents = values[Config.agents]
+    if not values.is_known(Config.agents):
+        return
+    receivers = [flag for flag in (EtcdConfig.urls, HealthdConfig.listen) if values.is_given(flag)]
+    for receiver in receivers[: 0 if agents else 1]:
+        _require(values, findings, f"-{receiver.name}", Config.agents)
+    for agent in sorted({agent for agent in agents if agents.count(agent) > 1}):
+        findings.error(values.place(Config.agents), f"agent {agent} is configured twice")
+    if len(agents) > AGENTS_MAX:
+        findings.error(values.place(Config.agents), f"more than {AGENTS_MAX} agents are configured")
+    if values[Config.election] == "raft" or not values.is_known(Config.election):
+        return
+    count = len(agents)
+    if agents and count < 3:
+        findings.warn(
+            values.place(Config.agents),
+            f"only {count} agent{'s vote' if count > 1 else ' votes'}: "
+            "fewer than three cannot outvote one that is wrong",
+        )
+    elsewhere = [agent for agent in agents if agent != values[Config.instance_id]]
+    if elsewhere and not receivers and values.is_known(HealthdConfig.listen):
+        findings.warn(
+            values.place(Config.agents),
+            f"votes of {', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''} cannot "
+            "arrive: there is neither -healthd-listen nor -etcd, and this instance is called "
+            f"{values[Config.instance_id]}",
+        )
+
+
+def check_table(values: Values, findings: Findings) -> None:
+    """The same for one provider of several."""
+    _check_provider(values, findings)
+    _check_verification(values, findings)
+    _check_paths(values, findings, [(FileConfig.directory, _why_no_directory)])
+    _note_paths(values, findings, of_provider=True)
+
+
+def _check_provider(values: Values, findings: Findings) -> None:
+    provider = values[Config.provider]
+    needs: dict[str | None, tuple[Flag[Any], ...]] = {
+        "autodns": (Config.owner_id, AutodnsConfig.username, AutodnsConfig.password),
+        "bind": (Config.owner_id, BindConfig.server, BindConfig.key_file),
+        "file": (FileConfig.directory,),
+        "octodns": (Config.owner_id, OctodnsConfig.class_name),
+        "powerdns": (Config.owner_id, PowerdnsConfig.key),
+    }
+    _require(values, findings, f"provider {provider}", *needs.get(provider, ()))
+    for name, flag, secret in (
+        ("autodns", AutodnsConfig.url, "password"),
+        ("powerdns", PowerdnsConfig.url, "API key"),
+    ):
+        if provider == name and not _keeps_credentials(url := values[flag]):
+            findings.error(
+                values.place(flag), f"https was expected: {url} would get the {secret} in the open"
+            )
+    election = values[Config.election]
+    is_local = (
+        provider == "file" and not values[FileConfig.shared] and values.is_known(FileConfig.shared)
+    )
+    if is_local and election in ("raft", "k8s"):
+        findings.error(
+            values.place(Config.provider),
+            f"file is local to one instance, so election {election} needs -file-shared "
+            "and a directory that all instances see",
+        )
+
+
+def _check_verification(values: Values, findings: Findings) -> None:
+    servers = values[Config.verify_servers]
+    if VERIFY_OFF in servers and len(servers) > 1:
+        findings.error(values.place(Config.verify_servers), "expected servers, or off alone")
+
+
+def _check_raft(values: Values, findings: Findings) -> None:
+    if values[Config.election] != "raft":
+        return
+    _require(values, findings, "election raft", RaftConfig.address, RaftConfig.directory)
+    _check_first_members(values, findings)
+    tls = (RaftConfig.ca, RaftConfig.crt, RaftConfig.key)
+    _check_complete(values, findings, tls)
+    if any(map(values.is_given, tls)) or values[RaftConfig.insecure]:
+        return
+    known = values.is_known(RaftConfig.insecure)
+    bind = RaftConfig.bind if values.is_given(RaftConfig.bind) else RaftConfig.address
+    address = values.get(bind)
+    if address is not None and known and not is_loopback(address.host):
+        findings.error(
+            values.place(bind),
+            f"{address} is no loopback address: without TLS (-raft-ca, -raft-crt, -raft-key) "
+            "only those are served, unless -raft-insecure",
+        )
+
+
+def _check_first_members(values: Values, findings: Findings) -> None:
+    flag = RaftConfig.first_members
+    members: tuple[tuple[str, Address], ...] = values[flag]
+    if not members:
+        return
+    from dnslb.election.raft.log import MEMBERS_MAX  # noqa: PLC0415 - start-up cost
+
+    if len(members) > MEMBERS_MAX:
+        findings.error(values.place(flag), f"a cluster has at most {MEMBERS_MAX} members")
+    if values[RaftConfig.bootstrap]:
+        founds = "-raft-bootstrap founds a cluster of this instance alone: give one of the two"
+        findings.error(values.place(flag), founds)
+    for what, all_values in (("id", [a for a, _ in members]), ("address", [b for _, b in members])):
+        if len(set(all_values)) < len(members):
+            findings.error(values.place(flag), f"two members have the same {what}")
+    address, listed = values.get(RaftConfig.address), dict(members).get(values[Config.instance_id])
+    if address is not None and listed not in (None, address):
+        findings.warn(
+            values.place(flag),
+            f"this instance is at {listed} there, and -raft-address is {address}",
+        )
+
+
+def _check_kubernetes(values: Values, findings: Findings) -> None:
+    if values[Config.election] != "k8s":
+        return
+    _require(values, findings, "election k8s", KubernetesConfig.lock_namespace)
+    if not all(
+        map(
+            values.is_known,
+            (
+                KubernetesConfig.lease_duration_s,
+                KubernetesConfig.renew_deadline_s,
+                KubernetesConfig.retry_period_s,
+            ),
+        )
+    ):
+        return
+    lease, renew = (
+        values[KubernetesConfig.lease_duration_s],
+        values[KubernetesConfig.renew_deadline_s],
+    )
+    retry = values[KubernetesConfig.retry_period_s]
+    if lease != int(lease):
+        findings.error(
+            values.place(KubernetesConfig.lease_duration_s),
+            f"expected whole seconds, which is all that a Lease can hold, found {lease:g}",
+        )
+    if renew * (1 + _CLOCK_DRIFT) >= lease:
+        findings.error(
+            values.place(KubernetesConfig.renew_deadline_s),
+            f"{format_duration(renew)} and a tenth for clocks that drift must be less than "
+            f"-k8s-lease-duration, which is {format_duration(lease)}",
+        )
+    if retry * _RETRY_JITTER >= renew:
+        findings.error(
+            values.place(KubernetesConfig.retry_period_s),
+            f"{format_duration(retry)} times {_RETRY_JITTER} must be less than "
+            f"-k8s-renew-deadline, which is {format_duration(renew)}",
+        )
+
+
+def _check_etcd(values: Values, findings: Findings) -> None:
+    if values[EtcdConfig.password] is None:
+        return
+    for url in values[EtcdConfig.urls]:
+        if not _keeps_credentials(url):
+            findings.warn(
+                values.place(EtcdConfig.urls),
+                f"{url} gets the password in the open; https was expected",
+            )
+
+
+def _check_complete(values: Values, findings: Findings, flags: Sequence[Flag[Any]]) -> None:
+    """It is a mistake to give some of them but not all."""
+    missing = [flag for flag in flags if not values.is_given(flag)]
+    given = [flag for flag in flags if values.is_given(flag)]
+    if given:
+        _require(values, findings, f"-{given[0].name}", *missing)
+
+
+def _check_files(values: Values, findings: Findings) -> None:
+    if values.is_given(HealthdConfig.listen):
+        wanted = (HealthdConfig.ca, HealthdConfig.crt, HealthdConfig.key)
+        _require(values, findings, "-healthd-listen", *wanted)
+    _check_complete(values, findings, (EtcdConfig.crt, EtcdConfig.key))
+    _check_complete(values, findings, (EtcdConfig.user, EtcdConfig.password))
+    readable = (
+        *(HealthdConfig.ca, HealthdConfig.crt, HealthdConfig.key),
+        *(RaftConfig.ca, RaftConfig.crt, RaftConfig.key),
+        *(EtcdConfig.ca, EtcdConfig.crt, EtcdConfig.key),
+        KubernetesConfig.kubeconfig,
+    )
+    looks = [(flag, _why_unreadable) for flag in readable]
+    _check_paths(values, findings, [*looks, (FileConfig.directory, _why_no_directory)])
+    socket = values.get(Config.control_socket)
+    if socket is not None and len(os.fsencode(socket)) > _SOCKET_PATH_BYTES_MAX:
+        findings.error(
+            values.place(Config.control_socket),
+            f"the path of a unix socket has at most {_SOCKET_PATH_BYTES_MAX} bytes",
+        )
+
+
+def _note_paths(values: Values, findings: Findings, *, of_provider: bool) -> None:
+    """``of_provider``: only the settings that the table of one provider has."""
+    table = "" if values.table is None else f"{values.table.place()}."
+    for flag in FLAGS:
+        if flag is Config.source or not values.is_given(flag) or flag.is_of_provider < of_provider:
+            continue
+        if flag.kind is PATH and (path := values.get(flag)) is not None:
+            findings.note_path(f"{table}{flag.key}", path)
+        elif flag.kind is ZONE_FILES:
+            for zone, file in values[flag]:
+                findings.note_path(f"{table}{flag.key} {zone}", file)
+
+
+_PRIVATE = (HealthdConfig.key, RaftConfig.key, EtcdConfig.key, KubernetesConfig.kubeconfig)
+
+Look = Callable[[Path], str | None]
+"""The mistake in a path."""
+
+
+def _check_paths(
+    values: Values, findings: Findings, looks: Iterable[tuple[Flag[Any], Look]]
+) -> None:
+    """All at once, since several of them may be on one mount that hangs."""
+    begun = [
+        (flag, path, file_access.Attempt(partial(look, path)))
+        for flag, look in looks
+        if (path := values.get(flag)) is not None
+    ]
+    wait_s = file_access.FILE_S_MAX
+    for flag, path, attempt in begun:
+        try:
+            why = attempt.result(wait_s)
+        except OSError as error:
+            # Also if a directory in the path may not be entered.
+            if isinstance(error, TimeoutError):
+                wait_s = 0.0  # the others have had the same time
+            why = f"{str(path)!r} cannot be read: {error.strerror}"
+        if why is not None:
+            findings.error(values.place(flag), why)
+        elif flag in _PRIVATE and is_open_to_all(path):
+            findings.warn(values.place(flag), open_to_all(path))
+
+
+def _why_unreadable(path: Path) -> str | None:
+    if not path.exists():
+        why = "there is no such file"
+    elif not path.is_file():
+        why = "this is no file"
+    elif not os.access(path, os.R_OK):
+        why = "permission denied"
+    else:
+        return None
+    return f"{str(path)!r} cannot be read: {why}"
+
+
+def _why_no_directory(path: Path) -> str | None:
+    if path.is_dir():
+        return None
+    return f"expected a directory that is there, found {str(path)!r}"
+
+
+def _check_no_effect(values: Values, findings: Findings, has_tables: bool) -> None:
+    for flag in FLAGS:
+        if flag.belongs_to is None or not values.is_given(flag):
+            continue
+        if has_tables and flag.is_of_provider:
+            continue
+        owner = FLAGS_BY_NAME[flag.belongs_to[0]]
+        wanted = flag.belongs_to[1]
+        if not values.is_known(owner):
+            continue
+        if values[owner] != wanted if wanted else not values.is_given(owner):
+            findings.warn(
+                values.place(flag), f"has no effect without -{owner.name} {wanted}".rstrip()
+            )
+    document = values.document
+    if document is None or "octodns" not in document.values or not values.is_known(Config.provider):
+        return
+    if has_tables:
+        return
+    if values[Config.provider] != "octodns":
+        findings.warn(document.place(("octodns",)), "has no effect without -provider octodns")
+
+
+def _check_report_age(
+    values: Values, loadbalancers: Sequence[LoadBalancer], findings: Findings
+) -> None:
+    age = values[Config.report_max_age_s]
+    receives = values.is_given(HealthdConfig.listen) or values.is_given(EtcdConfig.urls)
+    if receives and age <= _KEEP_ALIVE_S:
+        findings.warn(
+            values.place(Config.report_max_age_s),
+            f"{format_duration(age)} is not longer than the {format_duration(_KEEP_ALIVE_S)} after "
+            "which an agent posts without a change: its votes will come and go",
+        )
+    slowest = max(
+        (e.monitor.interval_s + e.monitor.timeout_s for lb in loadbalancers for e in lb.configured),
+        default=0.0,
+    )
+    if slowest >= age:
+        findings.warn(
+            values.place(Config.report_max_age_s),
+            f"{format_duration(age)} is not longer than the slowest check, whose interval and "
+            f"timeout are {format_duration(slowest)} together",
+        )
+
+
+def _check_commands(
+    values: Values, loadbalancers: Sequence[LoadBalancer], findings: Findings
+) -> None:
+    agents, instance_id = values[Config.agents], values[Config.instance_id]
+    if not agents or not any(
+        e.monitor.protocol == EXEC for lb in loadbalancers for e in lb.configured
+    ):
+        return
+    # Which other agents are instances of dnslb is not known here.
+    if instance_id not in agents or (values[Config.election] == "singleton" and len(agents) > 1):
+        findings.warn(
+            values.place(Config.agents),
+            "there will be no verdict on endpoints with exec: only dnslb itself runs commands, and "
+            "its vote is no majority of the agents",
+        )
+
+
+def _check_pitfalls(loadbalancers: Sequence[LoadBalancer], findings: Findings) -> None:
+    names = {lb.name for lb in loadbalancers}
+    for lb in loadbalancers:
+        configured = [one.address for one in lb.configured]
+        here = any(is_loopback(source.place) for source in lb.sources)
+        if here and ANY_ADDRESS in configured:
+            configured.append("127.0.0.1")
+        for one in pitfalls(lb, [a for a in configured if a != ANY_ADDRESS], names):
+            findings.warn(key_text(("lb", lb.name)), f"{one.sentence}; {one.mend}")
+
+
+def _keeps_credentials(url: str) -> bool:
+    """Whether nobody can read credentials that are sent there."""
+    parts = urlsplit(url)
+    return parts.scheme == "https" or is_loopback(parts.hostname or "")

@@ -1,0 +1,409 @@
+"""What orders would do now, for people who are about to give them. Nothing is carried out.
+
+Pure. The controller judges each order again when it is given (`decide.state.operator_commands`).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
+
+from dnslb.api import messages
+from dnslb.control.serializers import Votes
+from dnslb.errors import InvalidValue
+from dnslb.model.draining import Rest, rest_of
+from dnslb.model.instant import Now
+from dnslb.model.names import plain_name, to_shown_name, ways_to_say
+from dnslb.model.normalize import read_called
+from dnslb.model.operator_commands import Command
+from dnslb.model.sites import site_in, to_subject
+from dnslb.model.status import EndpointView, LoadBalancerView, Status
+
+SHOWN_MAX = 5
+_ADDRESSES_MAX = 6
+_HELD_ID = re.compile("[0-9a-f]{8}")
+_ON_ENDPOINTS = ("drain", "force-up", "force-down", "clear")
+
+
+class Concerned(NamedTuple):
+    """One load balancer, and those of its endpoints that the orders name. ``orders``: the place of
+    each order in the list. ``living``: addresses all of whose endpoints count as living;
+    ``remain``: those of them that no order names."""
+
+    view: LoadBalancerView
+    endpoints: tuple[EndpointView, ...]
+    orders: tuple[int, ...]
+    living: frozenset[str]
+    remain: frozenset[str]
+
+    @property
+    def name(self) -> str:
+        return self.view.name
+
+    @property
+    def leaving(self) -> frozenset[str]:
+        return frozenset(one.endpoint.address for one in self.endpoints)
+
+    @property
+    def rest(self) -> Rest:
+        """What a drain leaves."""
+        view = self.view
+        return rest_of(self.living, self.leaving, view.desired, view.min_published)
+
+
+def concerned(orders: Sequence[Command], status: Status) -> Iterator[Concerned | None]:
+    """What the orders name, one load balancer after the other, so that other tasks can run in
+    between; None for one that has nothing of it. Raises `InvalidValue`."""
+    if orders[0].kind not in _ON_ENDPOINTS:
+        return
+    wanted = [
+        (place, order.lb and to_shown_name(order.lb), read_called(order.subjects[0]))
+        for place, order in enumerate(orders)
+    ]
+    plain = {name and plain_name(name) for _, name, _ in wanted}
+    for name, view in status.loadbalancers.items():
+        if None in plain or plain_name(name) in plain:
+            said = (None, *ways_to_say(name, status.provider_of(name)))
+            yield _concerned(view, [(i, text) for i, of, text in wanted if of in said])
+
+
+def _concerned(view: LoadBalancerView, wanted: Sequence[tuple[int, str]]) -> Concerned | None:
+    """``wanted``: the place of each order, and what it calls its endpoint."""
+    by_name: dict[str, list[EndpointView]] = {called: [] for _, called in wanted}
+    for one in view.endpoints:
+        for called in by_name.keys() & {*one.endpoint.names}:
+            by_name[called].append(one)
+    places = tuple(place for place, called in wanted if by_name[called])
+    if not places:
+        return None
+    named = dict.fromkeys(one for _, called in wanted for one in by_name[called])
+    dead = {one.endpoint.address for one in view.endpoints if one.counts_as != "living"}
+    living = frozenset(one.endpoint.address for one in view.endpoints) - dead
+    leaving = {one.endpoint.address for one in named}
+    return Concerned(view, tuple(named), places, living, living - leaving)
+
+
+class Preview:
+    """``found``: what `concerned` said. ``changes``: those of the instance that may write."""
+
+    def __init__(
+        self,
+        orders: Sequence[Command],
+        found: Sequence[Concerned],
+        status: Status,
+        changes: Collection[messages.Change],
+        now: Now,
+    ) -> None:
+        self._orders = orders
+        self._found = sorted(found, key=lambda one: one.orders)
+        self._status = status
+        self._changes = {change["id"]: change for change in changes if change["state"] == "held"}
+        self._now = now
+        self._told: messages.Preview = {
+            "effects": [],
+            "forbids": None,
+            "confirm": False,
+            "left_out": [],
+            "insist": [],
+        }
+
+    def message(self) -> messages.Preview:
+        """Raises `InvalidValue`."""
+        order = self._orders[0]
+        if order.kind in ("approve", "drop"):
+            self._decide(order.kind)
+        elif order.kind == "release":
+            self._release(order)
+        elif order.kind == "drain" and site_in(order.subjects[0]):
+            self._drain_site()
+        elif order.kind == "clear" and (site := site_in(order.subjects[0])):
+            self._clear_site(site)
+        elif len(self._orders) == 1 and len(self._found) <= 1:
+            self._one(order)
+        else:
+            self._several(order.kind)
+        return self._told
+
+    def _say(self, text: str, name: str = "", *, warns: bool = False) -> None:
+        effect: messages.Effect = {"text": text}
+        if name:
+            effect["name"] = name
+        if warns:
+            effect["warns"] = True
+        self._told["effects"].append(effect)
+
+    def _warn(self, text: str, name: str = "") -> None:
+        self._say(text, name, warns=True)
+
+    # ------------------------------------------------------------------------------ one endpoint
+
+    def _one(self, order: Command) -> None:
+        if not self._found:
+            if order.kind == "clear" and self._is_overridden(order):
+                self._say("the agents decide again")
+            elif order.kind == "clear":
+                self._told["forbids"] = "nothing overrides it any more"
+            else:
+                where = f" of {order.lb} any more" if order.lb else ""
+                self._told["forbids"] = f"{order.subjects[0]} is no endpoint{where}"
+            return
+        one = self._found[0]
+        match order.kind:
+            case "drain":
+                self._drain_one(one)
+            case "force-up":
+                self._force_up(one)
+            case "force-down":
+                self._force_down(one)
+            case "clear":
+                self._clear_one(one, order)
+
+    def _drain_one(self, one: Concerned) -> None:
+        if not one.living & one.leaving:
+            self._say("it counts as dead or unknown already: the living stay as they are")
+            if one.rest == "nothing":
+                forbids = "no published address would be left; not even --yes does that"
+                self._told["forbids"] = forbids
+        else:
+            self._say(f"{_of_living(one)}, min-published {one.view.min_published}")
+            if one.rest == "nothing":
+                forbids = "it is the last living endpoint; not even --yes drains it"
+                self._told["forbids"] = forbids
+            self._check_few(one)
+        if self._told["forbids"] is None and any(row.published for row in one.endpoints):
+            self._say(f"out of DNS at once; clients follow within the TTL, {one.view.ttl} s")
+            self._next_priority(one)
+
+    def _check_few(self, one: Concerned) -> None:
+        if one.rest == "few":
+            self._warn("fewer than min-published remain: the rest gets all the load")
+            self._told["confirm"] = True
+            self._told["insist"] += one.orders
+
+    def _next_priority(self, one: Concerned) -> None:
+        """Of several priorities the lowest with a living endpoint is published, alone."""
+        left = [e.endpoint.priority for e in one.view.endpoints if e.endpoint.address in one.remain]
+        if left and min(left) > min(e.endpoint.priority for e in one.endpoints):
+            takes_over = _count(left.count(min(left)), "endpoint")
+            self._warn(f"priority {min(left)} takes over with {takes_over}")
+
+    def _force_up(self, one: Concerned) -> None:
+        self._say("it is published whatever the agents say")
+        row = one.endpoints[0]
+        if row.verdict.state != "up":
+            votes = self._votes(row)
+            self._warn(
+                f"{votes.count('d')} of {len(votes)} agents say that it is down: clients will be "
+                "sent there all the same"
+            )
+            self._told["confirm"] = True
+
+    def _force_down(self, one: Concerned) -> None:
+        if not one.remain and one.living & one.leaving:
+            self._warn(
+                "it is the last living endpoint: then nothing lives, and when-all-down decides "
+                "what is published"
+            )
+            self._told["confirm"] = True
+            return
+        self._say(f"{_of_living(one)}; it is treated as dead")
+        if len(one.remain) < (least := one.view.min_published):
+            self._warn(f"min-published is {least}: the set is not made smaller than that")
+
+    def _clear_one(self, one: Concerned, order: Command) -> None:
+        row = one.endpoints[0]
+        if row.override is None and not self._is_overridden(order):
+            self._told["forbids"] = "nothing overrides it any more"
+            return
+        self._say("the agents decide again")
+        votes, state = self._votes(row), row.verdict.state
+        effect = "as in DNS"
+        if state == "up" and not row.published:
+            effect = "it returns to DNS"
+        elif state == "down" and row.published:
+            effect = "it leaves DNS"
+        said = f"{votes.count('u')} of {len(votes)} say up, so the verdict is {state}"
+        self._say(f"{said}: {effect}")
+
+    def _is_overridden(self, order: Command) -> bool:
+        """Also an endpoint that left the configuration."""
+        lb, subject = order.lb or "", order.subjects[0]
+        overrides = self._status.operator.overrides
+        return (lb, subject) in overrides or (lb, read_called(subject)) in overrides
+
+    def _votes(self, row: EndpointView) -> str:
+        return Votes(self._status, self._now).letters(row)
+
+    # --------------------------------------------------------------------------- several of them
+
+    def _several(self, kind: str) -> None:
+        """What an order may not do to a name is left out, and all else is done."""
+        for one in self._found:
+            match kind:
+                case "drain":
+                    self._drain_several(one)
+                case "clear":
+                    self._clear_several(one)
+                case _:
+                    self._force_several(one, kind)
+        known = {place for one in self._found for place in one.orders}
+        gone = [place for place in range(len(self._orders)) if place not in known]
+        if gone:
+            self._warn(f"{_count(len(gone), 'endpoint')} left the configuration meanwhile")
+        self._told["left_out"] = sorted({*self._told["left_out"], *gone})
+        if len(self._told["left_out"]) == len(self._orders):
+            self._told["forbids"] = (
+                "no order on any of them can be ended here: the agents decide"
+                if kind == "clear"
+                else "none of them can be drained"
+            )
+
+    def _drain_several(self, one: Concerned) -> None:
+        if one.rest == "nothing":
+            self._warn("stays as it is: nothing else lives there", one.name)
+            self._told["left_out"] += one.orders
+        else:
+            least = one.view.min_published
+            self._say(f"{_of_living(one)}, min-published {least}", one.name)
+            self._check_few(one)
+            self._next_priority(one)
+        self._list(one.orders)
+
+    def _force_several(self, one: Concerned, kind: str) -> None:
+        if kind == "force-up":
+            dead = sum(row.verdict.state != "up" for row in one.endpoints)
+            self._say(f"{_count(len(one.endpoints), 'endpoint')} published anyway", one.name)
+            if dead:
+                self._warn(f"{dead} of them not up: clients will be sent there")
+            self._told["confirm"] |= dead > 0
+        else:
+            self._say(_of_living(one), one.name)
+            if one.living and not one.remain:
+                self._warn("nothing lives then: when-all-down decides what is published")
+                self._told["confirm"] = True
+        self._list(one.orders)
+
+    def _clear_several(self, one: Concerned) -> None:
+        """An endpoint that an order on its site holds is not cleared: that would free others, which
+        nobody chose."""
+        held = [row for row in one.endpoints if row.override is not None]
+        mine = [row for row in held if row.override and not row.override.site]
+        if of_site := len(held) - len(mine):
+            self._warn(
+                f"{of_site} held by an order on the whole site: c on one of them ends that",
+                one.name,
+            )
+        called = [read_called(order.subjects[0]) for order in self._orders]
+        cleared = [i for i in one.orders if any(r.endpoint.is_called(called[i]) for r in mine)]
+        if mine:
+            back = sum(row.verdict.state == "up" and not row.published for row in mine)
+            said = f"the agents decide again: {back} of {len(mine)} return to DNS"
+            self._say(said, one.name)
+            self._list(cleared)
+        self._told["left_out"] += [i for i in one.orders if i not in cleared]
+
+    def _list(self, places: Collection[int]) -> None:
+        """Each of them: nothing is ordered for a row that nobody sees here."""
+        subjects = [self._orders[place].subjects[0] for place in places]
+        self._told["effects"].append({"text": ", ".join(subjects), "lists": True})
+
+    # ------------------------------------------------------------------------------- whole sites
+
+    def _drain_site(self) -> None:
+        endpoints = _count(sum(len(one.endpoints) for one in self._found), "endpoint")
+        names = _count(len(self._found), "name")
+        self._say(f"{endpoints} of {names} leave DNS; later ones stay out, too")
+        if alone := [one.name for one in self._found if one.living and not one.remain]:
+            self._warn(f"nothing else lives for {_some(alone)}: there it still serves")
+        few = [one.name for one in self._found if 0 < len(one.remain) < one.view.min_published]
+        if few:
+            self._warn(f"fewer than min-published remain for {_some(few)}")
+            self._told["insist"] = [0]
+        self._told["confirm"] = True
+
+    def _clear_site(self, site: str) -> None:
+        if any(
+            one.endpoint == to_subject(site) for one in self._status.operator.overrides.values()
+        ):
+            self._say("the agents decide again on all of its endpoints")
+        else:
+            self._told["forbids"] = "nothing overrides the site any more"
+
+    # ------------------------------------------------------------------- held changes, old names
+
+    def _decide(self, kind: str) -> None:
+        subjects = [order.subjects[0] for order in self._orders]
+        if site_in(subjects[0]) or subjects[0] in self._status.loadbalancers:
+            self._return(kind, subjects[0])
+            return
+        if not all(map(_HELD_ID.fullmatch, subjects)):
+            raise InvalidValue(f"{kind}: the id of a held change, a name or a site was expected")
+        held = [self._changes[id_] for id_ in subjects if id_ in self._changes]
+        gone = [i for i, id_ in enumerate(subjects) if id_ not in self._changes]
+        self._told["left_out"] = gone
+        if not held:
+            which = ", ".join(subjects[:3])
+            self._told["forbids"] = f"{which} is not held any more, or is another now"
+        elif kind == "drop":
+            records = "these records" if len(held) > 1 else "this record"
+            self._say(f"DNS stays as it is for {records}")
+            self._say("life that returns, or another set of addresses, ends the decision")
+        else:
+            self._approve(held)
+            if gone:
+                self._say(f"{len(gone)} of them: not held any more, or another change now")
+
+    def _return(self, kind: str, subject: str) -> None:
+        """Of addresses that wait for a person, at a site or of a name."""
+        waiting = {row.subject for row in self._status.attention if row.kind == "held-return"}
+        if subject not in waiting:
+            self._told["forbids"] = "nothing waits to return there any more"
+        elif kind == "approve":
+            self._say("they enter DNS at once")
+        else:
+            self._say("they stay out until you approve it")
+
+    def _approve(self, held: Sequence[messages.Change]) -> None:
+        self._told["confirm"] = True
+        gone = sum(len({*c["before"]} - {*c["after"]}) for c in held)
+        come = sum(len({*c["after"]} - {*c["before"]}) for c in held)
+        self._say(f"written at once: {_count(gone, 'address', 'es')} out, {come} in")
+        empty = [change for change in held if not change["after"]]
+        for change in empty[:3]:
+            addresses = ", ".join(change["before"][:_ADDRESSES_MAX])
+            record = f"{change['name']} {change['type']}"
+            self._warn(f"deletes the record {record} with {addresses}")
+        if len(empty) > 3:
+            self._warn(f"and {len(empty) - 3} more records")
+        if gone:
+            self._warn("a guard holds this back: it lets go of addresses on your word")
+        self._say("valid for exactly these addresses, for ten minutes")
+        for change in held if len(held) > 1 else ():
+            before, after = {*change["before"]}, {*change["after"]}
+            out = [f"-{address}" for address in change["before"] if address not in after]
+            into = [f"+{address}" for address in change["after"] if address not in before]
+            self._say(" ".join(out + into), f"{change['name']} {change['type']}")
+
+    def _release(self, order: Command) -> None:
+        name = order.subjects[0]
+        if name not in self._status.released:
+            self._told["forbids"] = f"{name} waits for no release any more"
+        elif order.delete:
+            self._warn("its address records are deleted from DNS: the name stops resolving")
+            self._told["confirm"] = True
+        else:
+            self._say("dnslb forgets the name; its records stay in DNS, and are yours")
+
+
+def _of_living(one: Concerned) -> str:
+    return f"living {len(one.living)} → {len(one.remain)}"
+
+
+def _count(number: int, noun: str, plural: str = "s") -> str:
+    return f"{number:,} {noun}{'' if number == 1 else plural}"
+
+
+def _some(names: Sequence[str]) -> str:
+    more = f" and {len(names) - SHOWN_MAX} more" if len(names) > SHOWN_MAX else ""
+    return f"{', '.join(names[:SHOWN_MAX])}{more}"

@@ -1,0 +1,112 @@
+"""Adds up how available names and endpoints were, by what several members saw. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from dnslb.api import messages
+from dnslb.api.codec import from_time
+from dnslb.control.history.merge import CLOCKS_APART_S_MAX, is_elsewhere
+from dnslb.model.availability import Availability, Timelines, Turn
+from dnslb.model.health import VerdictState
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.names import plain_name
+
+
+def available(
+    seen: Sequence[Timelines], changes: Iterable[messages.Change], until_wall: float
+) -> Iterator[Availability]:
+    """Names in their order, each before its endpoints. ``seen``: by each member, our own first."""
+    withdrawn = _withdrawals(changes)
+    for lb in _without_strays(seen):
+        of_lb = [one[lb] for one in seen if lb in one]
+        for id_ in _in_order(of_lb):
+            lines = [one[id_] for one in of_lb if id_ in one]
+            turns = lines[0] if len(lines) == 1 else combined(lines)
+            walls: Sequence[float] = ()
+            if id_ and lb in withdrawn:
+                walls = withdrawn[lb].get(Endpoint.from_id(id_).address, ())
+            yield _added_up(lb, id_, turns, sorted(walls), until_wall)
+
+
+def _without_strays(seen: Sequence[Timelines]) -> list[str]:
+    """Until an instance has loaded its state, it may call a name of a shared zone otherwise. Of
+    such a name no state was ever known."""
+    names = _in_order(seen)
+    spellings = Counter(map(plain_name, names))
+
+    def was_known(lb: str) -> bool:
+        turns = (turn for one in seen for line in one.get(lb, {}).values() for turn in line)
+        return any(state in ("up", "down") for _, state in turns)
+
+    return [lb for lb in names if spellings[plain_name(lb)] == 1 or was_known(lb)]
+
+
+def _in_order(known: Iterable[Mapping[str, object]]) -> list[str]:
+    return [*dict.fromkeys(key for one in known for key in one)]
+
+
+class _Piece(NamedTuple):
+    """``member``: which of the lines tells the ``state``; -1 where none does."""
+
+    wall: float
+    member: int
+    state: VerdictState | None
+
+
+def combined(lines: Sequence[Sequence[Turn]]) -> list[Turn]:
+    """The state at each time by the first member that knew it."""
+    kept: list[_Piece] = []
+    for piece in _pieces(lines):
+        if len(kept) > 1 and _is_late(kept[-2], kept[-1], piece):
+            kept.pop()
+        elif not kept or kept[-1].state != piece.state:
+            kept.append(piece)
+    return [Turn(piece.wall, piece.state) for piece in kept]
+
+
+def _pieces(lines: Sequence[Sequence[Turn]]) -> Iterator[_Piece]:
+    states: list[VerdictState | None] = [None] * len(lines)
+    turns = ((wall, index, state) for index, line in enumerate(lines) for wall, state in line)
+    for wall, index, state in sorted(turns, key=lambda turn: turn[0]):
+        states[index] = state
+        known = [i for i, state in enumerate(states) if state in ("up", "down")]
+        seen = known or [i for i, state in enumerate(states) if state is not None]
+        yield _Piece(wall, seen[0], states[seen[0]]) if seen else _Piece(wall, -1, None)
+
+
+def _is_late(before: _Piece, between: _Piece, after: _Piece) -> bool:
+    """Whether ``between`` is no turn: members notice the same one at slightly different times."""
+    is_short = after.wall - between.wall < CLOCKS_APART_S_MAX
+    is_same = before.state == after.state
+    return is_short and is_same and len({before.member, between.member, after.member}) > 1
+
+
+def _added_up(
+    lb: str, id_: str, turns: Sequence[Turn], withdrawn: Sequence[float], until_wall: float
+) -> Availability:
+    """``withdrawn``: when its address was taken out of DNS, oldest first."""
+    one = Availability(lb, id_)
+    index = 0
+    for wall, state in (*turns, Turn(until_wall, None)):
+        # The member that wrote may have noticed the outage a little earlier.
+        ends = wall if one.out_since is not None else wall - CLOCKS_APART_S_MAX
+        while index < len(withdrawn) and withdrawn[index] < ends:
+            if one.out_since is not None:
+                one.withdrawals_s.append(max(0.0, withdrawn[index] - one.out_since))
+            index += 1
+        one.turn(state, min(wall, until_wall))
+    return one
+
+
+def _withdrawals(changes: Iterable[messages.Change]) -> dict[str, dict[str, list[float]]]:
+    """When each address was taken out of DNS because of its health, by name and address."""
+    found: dict[str, dict[str, list[float]]] = {}
+    for change in changes:
+        if change["applied_at"] and change["cause"] == "health" and not is_elsewhere(change):
+            for address in {*change["before"]} - {*change["after"]}:
+                walls = found.setdefault(change["name"], {}).setdefault(address, [])
+                walls.append(from_time(change["applied_at"]))
+    return found

@@ -1,0 +1,283 @@
+"""Answers about the past, by the journals of this instance and of the other members.
+
+Every member hears all agents, but not while it does not run, and only the one that led at that time
+knows what it planned and wrote. No leader is needed now.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import zlib
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from typing import Any, Generic, NamedTuple, TypeVar
+
+import trio
+
+from dnslb.api import messages
+from dnslb.api.codec import from_time, to_time
+from dnslb.api.version import PREFIX
+from dnslb.control import serializers
+from dnslb.control.history.availability import available
+from dnslb.control.history.merge import (
+    KnownChanges,
+    Recollection,
+    is_elsewhere,
+    merged_changes,
+    merged_events,
+)
+from dnslb.control.why import why_message
+from dnslb.errors import NotKept
+from dnslb.model.cluster import MemberAnswers
+from dnslb.model.status import ChangeView, LogEntry
+from dnslb.ports import Archive
+
+EVENTS_MAX = 100_000
+"""In one answer; the newest ones are shown."""
+ANSWER_BYTES_MAX = 256 << 20
+"""Of another member, uncompressed."""
+T = TypeVar("T")
+
+AskMembers = Callable[[str, Mapping[str, str]], Awaitable[MemberAnswers]]
+"""What each other member answers by itself."""
+
+
+async def alone(path: str, parameters: Mapping[str, str]) -> MemberAnswers:
+    """The `AskMembers` of an instance that knows no others."""
+    return MemberAnswers({}, {})
+
+
+class Told(NamedTuple, Generic[T]):
+    """``missing``: what may be missing, since some members could not be asked; "" if nothing."""
+
+    value: T
+    missing: str = ""
+
+
+class PastAnswers:
+    """Raises `NotKept` for a time that nobody remembers."""
+
+    def __init__(self, archive: Archive, ask_members: AskMembers = alone) -> None:
+        self._archive = archive
+        self._ask_members = ask_members
+
+    async def why(self, name: str, at_wall: float) -> Told[messages.Why]:
+        """``name``: of a load balancer."""
+        not_kept: NotKept | None = None
+        found: list[_Explained] = []
+        try:
+            found.append(await self._read(lambda archive: _explained(archive, name, at_wall)))
+        except NotKept as error:
+            not_kept = error
+        others = _Others({}, {})
+        if not (found and found[0].led and found[0].why["plan_id"]):
+            parameters = {"at": to_time(at_wall)}
+            others = await self._others(f"{PREFIX}/why/{name}", parameters)
+            found += (_Explained(**answer) for answer in others.told.values())
+        if not found:
+            raise not_kept or NotKept(f"nobody remembers {name} at {to_time(at_wall)}")
+        best = next((one for one in found if one.led), found[0])
+        for one in found:
+            best.why["plan_id"] = best.why["plan_id"] or one.why["plan_id"]
+            best.why["term"] = one.why["term"] if best.why["term"] is None else best.why["term"]
+        return Told(best.why, "" if best.led else others.missing("the plan and its reasons"))
+
+    async def changes(
+        self,
+        since_wall: float,
+        newest: Sequence[ChangeView] = (),
+        heard: Sequence[messages.Change] = (),
+    ) -> Told[list[messages.Change]]:
+        """Newest first. What only the stored state tells of is left out if its writer answers.
+        ``newest``: those that the journal may not have yet. ``heard``: what a member answered that
+        may not run any more."""
+        ours, kept_since = await self._read(lambda a: (a.changes(since_wall), a.kept_since()))
+        recent = [one for one in reversed(newest) if one.ended_wall >= since_wall]
+        others = await self._others(f"{PREFIX}/changes", {"since": to_time(since_wall)})
+        theirs = [*others.told.values(), *others.heard, [*heard]]
+        rows = _all_changes([*reversed(ours), *recent], theirs)
+        return Told(rows, others.missing("some reasons", since_wall, kept_since))
+
+    async def availability(
+        self, since_wall: float, now_wall: float
+    ) -> Told[list[messages.Availability]]:
+        """Names in their order, each before its endpoints."""
+        ours = await self._read(
+            lambda a: (a.timelines(since_wall), a.changes(since_wall), a.kept_since())
+        )
+        parameters = {"since": to_time(since_wall)}
+        others = await self._others(f"{PREFIX}/availability", parameters)
+        theirs = others.told.values()
+
+        def add_up() -> list[messages.Availability]:
+            seen = [ours[0], *(one["timelines"] for one in theirs)]
+            changes = _all_changes(ours[1][::-1], (one["changes"] for one in theirs))
+            return [
+                serializers.availability_message(row) for row in available(seen, changes, now_wall)
+            ]
+
+        rows = await trio.to_thread.run_sync(add_up, abandon_on_cancel=True)
+        missing = others.missing("some outages and times to DNS", since_wall, ours[2])
+        return Told(rows, missing)
+
+    async def events(self, since_wall: float, newest: Sequence[LogEntry]) -> Told[list[LogEntry]]:
+        """Oldest first, up to the last of ``newest``, which the journal may not have yet."""
+        known_wall = newest[0].at_wall if newest else math.inf
+        ours, kept_since = await self._read(
+            lambda archive: (_recollection(archive, since_wall, known_wall), archive.kept_since())
+        )
+        recent = [entry for entry in newest if entry.at_wall >= since_wall]
+        ours = ours._replace(events=[*ours.events, *recent])
+        others = await self._others(f"{PREFIX}/events", {"since": to_time(since_wall)})
+
+        def merge() -> list[LogEntry]:
+            theirs = {
+                name: Recollection(one["runs"], [LogEntry(*entry) for entry in one["events"]])
+                for name, one in others.told.items()
+            }
+            return merged_events(ours, theirs)[-EVENTS_MAX:]
+
+        events = await trio.to_thread.run_sync(merge, abandon_on_cancel=True)
+        return Told(events, others.missing("some events", since_wall, kept_since))
+
+    async def own(
+        self, path: str, parameters: Mapping[str, str], heard: Iterable[messages.Change] = ()
+    ) -> bytes:
+        """For another member that has to answer a client: what only this instance knows, which
+        `_others` reads. b"": nothing. ``heard``: as for `changes`."""
+        wall = from_time(parameters.get("at") or parameters.get("since", ""))
+
+        def answer(archive: Archive) -> bytes:
+            if math.isinf(kept_since := archive.kept_since()):
+                return b""
+            question = path.split("/")[2:]
+            message = {"told": _own(archive, question, wall), "kept_since": kept_since}
+            if question == ["changes"]:
+                message["heard"] = [one for one in heard if one["applied_at"]]
+            return zlib.compress(serializers.to_json(message))
+
+        try:
+            return await self._read(answer)
+        except NotKept:
+            return b""
+
+    async def _read(self, ask: Callable[[Archive], T]) -> T:
+        """In a thread, since that may take seconds."""
+        try:
+            return await trio.to_thread.run_sync(ask, self._archive, abandon_on_cancel=True)
+        except OSError as error:
+            why = f"{error.filename}: {error.strerror}" if error.strerror else error
+            raise NotKept(f"the journal cannot be read: {why}") from error
+
+    async def _others(self, path: str, parameters: Mapping[str, str]) -> _Others:
+        answers, silent = await self._ask_members(path, parameters)
+
+        def read() -> _Others:
+            told: dict[str, Any] = {}
+            heard: list[list[messages.Change]] = []
+            kept_since = math.inf
+            for name, data in sorted(answers.items()):
+                try:
+                    answer = _unpacked(data) if data else None
+                except (zlib.error, ValueError):  # a leader of an older release answers otherwise
+                    silent[name] = "its answer cannot be read: it may be of another release"
+                    continue
+                if answer is not None:
+                    told[name] = answer["told"]
+                    heard.append(answer.get("heard", []))  # an older release does not say it
+                    kept_since = min(kept_since, answer["kept_since"])
+            return _Others(told, silent, kept_since, heard)
+
+        return await trio.to_thread.run_sync(read, abandon_on_cancel=True)
+
+
+class _Others(NamedTuple):
+    """What the other members know, by their ids, and why some could not be asked. ``kept_since``:
+    when the first of their journals begins. ``heard``: changes that each was told of by a leader,
+    which may not run any more."""
+
+    told: dict[str, Any]
+    silent: Mapping[str, str]
+    kept_since: float = math.inf
+    heard: Sequence[list[messages.Change]] = ()
+
+    def missing(self, what: str, since_wall: float = math.inf, kept_since: float = math.inf) -> str:
+        """``what`` a silent member may know. ``since_wall``: from when on was asked;
+        ``kept_since``: when our own journal begins."""
+        sentences = []
+        if since_wall < (begins := min(kept_since, self.kept_since)) < math.inf:
+            sentences.append(
+                f"what was before {to_time(begins)} is unknown: the journal begins there"
+            )
+        if self.silent:
+            members = ", ".join(f"{name} ({why})" for name, why in sorted(self.silent.items()))
+            sentences.append(f"could not ask {members}, so {what} may be missing")
+        return "; ".join(sentences)
+
+
+class _Explained(NamedTuple):
+    """``led``: whether the member that says so led at that time."""
+
+    why: messages.Why
+    led: bool
+
+
+def _own(archive: Archive, question: Sequence[str], wall: float) -> object:
+    match question:
+        case ["why", name]:
+            return _explained(archive, name, wall)._asdict()
+        case ["changes"]:
+            return _own_changes(archive.changes(wall))
+        case ["availability"]:
+            changes = _own_changes(archive.changes(wall))
+            return {"timelines": archive.timelines(wall), "changes": changes}
+        case ["events"]:
+            return _recollection(archive, wall)._asdict()
+    raise NotKept(f"there is no past of {'/'.join(question)}")
+
+
+def _unpacked(data: bytes) -> Any:
+    return json.loads(zlib.decompressobj().decompress(data, ANSWER_BYTES_MAX))
+
+
+def _explained(archive: Archive, name: str, at_wall: float) -> _Explained:
+    status, then = archive.status_at(at_wall)
+    view = status.loadbalancers.get(name)
+    if view is None:
+        raise NotKept(f"{name} was no load balancer at {to_time(at_wall)}")
+    why = why_message(status, view, then)
+    if status.lease is None:
+        why["term"] = archive.term_at(at_wall)
+    return _Explained(why, led=status.lease is not None)
+
+
+def _recollection(
+    archive: Archive, since_wall: float, until_wall: float = math.inf
+) -> Recollection:
+    events = (entry for entry in archive.events(since_wall) if entry.at_wall < until_wall)
+    return Recollection(archive.runs(since_wall), [*deque(events, maxlen=EVENTS_MAX)])
+
+
+def _own_changes(oldest_first: Iterable[ChangeView]) -> list[messages.Change]:
+    by_birth = {(one.id, one.created_wall): one for one in oldest_first}
+    return [
+        serializers.change_message(one) for one in by_birth.values() if one.state != "superseded"
+    ]
+
+
+def _all_changes(
+    ours: Iterable[ChangeView], theirs: Iterable[list[messages.Change]]
+) -> list[messages.Change]:
+    """``ours``: oldest first. The result is newest first."""
+    members: list[KnownChanges] = []
+    known: set[tuple[str, str]] = set()
+    for answer in (_own_changes(ours), *theirs):
+        written: list[messages.Change] = []
+        for change in answer:
+            birth = change["id"], change["created_at"]
+            if not is_elsewhere(change) and birth not in known:
+                known.add(birth)
+                written.append(change)
+        members.append(KnownChanges(written, [*filter(is_elsewhere, answer)]))
+    return merged_changes(members)

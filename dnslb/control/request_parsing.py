@@ -1,0 +1,285 @@
+"""Turns requests to the control API into values of the model, and checks who may send them over the
+network. Does no I/O.
+
+Unknown keys are refused: a mistyped ``expires_at`` must not mean "for ever".
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from ipaddress import ip_address
+
+from dnslb.api import codec
+from dnslb.api.codec import Malformed
+from dnslb.api.text import without_joiners
+from dnslb.api.version import PREFIX
+from dnslb.model.cluster import ClusterCommand
+from dnslb.model.operator_commands import COMMAND_KINDS, Command, CommandKind
+from dnslb.net.http.messages import Request
+from dnslb.net.listeners import Peer
+
+TEXT_LENGTH_MAX = 1000
+DATA_LENGTH_MAX = 64 * 1024
+"""Of an argument of `apply_log`, which is kept and applied as nothing; how many bytes it may be is
+the cluster's to say."""
+SUBJECTS_MAX = 100
+ORDERS_MAX = 50
+FORESEEN = ("drain", "force-up", "force-down", "clear", "approve", "drop", "release")
+"""Kinds of commands of which `preview` says what they would do."""
+TIMEOUT_DEFAULT_S = 30.0
+TIMEOUT_S_MAX = 3600.0
+_KEYS = frozenset(
+    (
+        *("kind", "subjects", "reason", "lb", "expires_at", "for_seconds"),
+        *("insist", "delete", "timeout", "wait"),
+    )
+)
+_SUBJECTS: Mapping[CommandKind, tuple[int, int, str]] = {
+    "drain": (1, 1, "one endpoint or site"),
+    "force-up": (1, 1, "one endpoint or site"),
+    "force-down": (1, 1, "one endpoint or site"),
+    "clear": (1, 1, "one endpoint or site"),
+    "pause": (0, 1, "at most one name or zone"),
+    "resume": (0, 1, "at most one name or zone"),
+    "approve": (1, SUBJECTS_MAX, "the ids of held changes"),
+    "drop": (1, SUBJECTS_MAX, "the ids of held changes"),
+    "release": (1, 1, "one name"),
+    "sync": (0, SUBJECTS_MAX, "zones, or none for all"),
+    "learn": (1, 1, "one name"),
+}
+
+
+def to_command(body: bytes, by: str, wall_s: float) -> tuple[Command, float]:
+    """The command and how many seconds to wait for its effect; raises `Malformed`."""
+    return _to_command(_object(body), by, wall_s)
+
+
+def to_orders(body: bytes, wall_s: float) -> list[list[Command]]:
+    """Lists of commands whose effect is asked for; raises `Malformed`."""
+    orders = _object(body).get("orders")
+    lists = orders if isinstance(orders, list) else []
+    if not 0 < len(lists) <= ORDERS_MAX:
+        raise Malformed(f"orders: 1 to {ORDERS_MAX} lists of commands were expected")
+    return [[*_alike(commands, wall_s)] for commands in lists]
+
+
+def _alike(commands: object, wall_s: float) -> Iterator[Command]:
+    if not isinstance(commands, list) or not 0 < len(commands) <= SUBJECTS_MAX:
+        raise Malformed(f"orders: 1 to {SUBJECTS_MAX} commands were expected in each list")
+    for fields in commands:
+        if not isinstance(fields, dict) or fields.get("kind") != commands[0].get("kind"):
+            raise Malformed("orders: commands of one kind were expected in each list")
+        command, _ = _to_command(fields, "", wall_s)
+        if command.kind not in FORESEEN or len(command.subjects) != 1:
+            kinds = ", ".join(FORESEEN)
+            raise Malformed(f"orders: one of {kinds} on one subject was expected")
+        yield command
+
+
+def _to_command(fields: Mapping[str, object], by: str, wall_s: float) -> tuple[Command, float]:
+    for key in fields:
+        if key not in _KEYS:
+            raise Malformed(f"unknown key {key[:40]!r}; known are {', '.join(sorted(_KEYS))}")
+    kind = next((known for known in COMMAND_KINDS if known == fields.get("kind")), None)
+    if kind is None:
+        raise Malformed(f"kind: one of {', '.join(COMMAND_KINDS)} was expected")
+    subjects = _texts(fields, "subjects")
+    least, most, what = _SUBJECTS[kind]
+    if not least <= len(subjects) <= most:
+        raise Malformed(f"subjects: {kind} takes {what}")
+    command = Command(
+        kind=kind,
+        subjects=subjects,
+        by=by,
+        reason=_reason(fields),
+        lb=_text(fields, "lb") or None,
+        expires_wall=_expiry(fields, wall_s),
+        insist=_flag(fields, "insist"),
+        delete=_flag(fields, "delete"),
+        wait=_flag(fields, "wait"),
+    )
+    if command.wait and kind not in ("drain", "clear"):
+        raise Malformed("wait: only drain and clear can wait until DNS answers so")
+    timeout_s = _number(fields, "timeout")
+    return command, min(timeout_s or TIMEOUT_DEFAULT_S, TIMEOUT_S_MAX)
+
+
+def to_cluster_command(body: bytes, by: str) -> ClusterCommand:
+    """A raft command with its arguments as written; raises `Malformed`."""
+    fields = _object(body)
+    for key in fields:
+        if key not in ("command", "arguments", "async"):
+            raise Malformed(f"unknown key {key[:40]!r}; known are arguments, async, command")
+    name = _text(fields, "command")
+    if not name:
+        raise Malformed("command: the name of a raft command was expected")
+    most = DATA_LENGTH_MAX if name == "apply_log" else TEXT_LENGTH_MAX
+    return ClusterCommand(name, _texts(fields, "arguments", most), by, _flag(fields, "async"))
+
+
+def to_flag(parameters: Mapping[str, str], name: str) -> bool:
+    """A field of a query that is 1 or 0 or absent; raises `Malformed`."""
+    value = parameters.get(name, "0")
+    if value not in ("0", "1"):
+        raise Malformed(f"{name}: 0 or 1 was expected, not {value[:40]!r}")
+    return value == "1"
+
+
+def to_count(parameters: Mapping[str, str], name: str) -> int:
+    """A field of a query that is a whole number, 0 when absent; raises `Malformed`."""
+    value = parameters.get(name, "0")
+    if not (value.isascii() and value.isdecimal()) or len(value) > 18:
+        raise Malformed(f"{name}: a whole number was expected, not {value[:40]!r}")
+    return int(value)
+
+
+def _object(body: bytes) -> dict[str, object]:
+    value = codec.decode(body, codec.REQUEST_BYTES_MAX)
+    if not isinstance(value, dict):
+        raise Malformed("a JSON object was expected")
+    return value
+
+
+def _text(fields: Mapping[str, object], key: str) -> str:
+    value = fields.get(key)
+    return "" if value is None else _check_text(value, key)
+
+
+def _reason(fields: Mapping[str, object]) -> str:
+    text = _text(fields, "reason")
+    return text if without_joiners(text).strip() else ""
+
+
+def _texts(
+    fields: Mapping[str, object], key: str, length_max: int = TEXT_LENGTH_MAX
+) -> tuple[str, ...]:
+    values = fields.get(key)
+    if values is None:
+        return ()
+    if not isinstance(values, Sequence) or isinstance(values, str):
+        raise Malformed(f"{key}: a list of texts was expected")
+    if len(values) > SUBJECTS_MAX:
+        raise Malformed(f"{key}: at most {SUBJECTS_MAX} were expected")
+    return tuple(_check_text(value, key, length_max) for value in values)
+
+
+def _check_text(value: object, key: str, length_max: int = TEXT_LENGTH_MAX) -> str:
+    if not isinstance(value, str) or len(value) > length_max:
+        raise Malformed(f"{key}: a text of at most {length_max} characters was expected")
+    # This text is shown on terminals, and kept in logs for a long time.
+    if not without_joiners(value).isprintable():
+        raise Malformed(f"{key}: one line without control characters was expected")
+    return value
+
+
+def _flag(fields: Mapping[str, object], key: str) -> bool:
+    value = fields.get(key)
+    if value is None or isinstance(value, bool):
+        return bool(value)
+    raise Malformed(f"{key}: true or false was expected")
+
+
+def _number(fields: Mapping[str, object], key: str) -> float | None:
+    value = fields.get(key)
+    if value is None:
+        return None
+    if isinstance(value, bool) or not isinstance(value, int | float):
+        raise Malformed(f"{key}: a number of seconds was expected")
+    if not (0 < value < 1e10 and math.isfinite(value)):
+        raise Malformed(f"{key}: a number of seconds above 0 was expected")
+    return float(value)
+
+
+def _expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
+    """When an order ends, on the wall clock. None: it has no end."""
+    for_s = _number(fields, "for_seconds")
+    at = _text(fields, "expires_at")
+    if for_s is not None and at:
+        raise Malformed("expires_at and for_seconds exclude each other")
+    if for_s is not None:
+        return wall_s + for_s
+    return codec.from_time(at) if at else None
+
+
+OPERATOR = "operator"
+LOOKS = frozenset((OPERATOR, "viewer", "member"))
+RAFT_QUESTIONS = frozenset(
+    (
+        *("applied_index", "get_configuration", "last_contact", "last_index", "leader"),
+        *("state", "stats", "verify_leader"),
+    )
+)
+
+
+class Denied(Exception):
+    """``str()`` is a sentence. ``kind`` and ``more`` are added to the answer."""
+
+    def __init__(self, sentence: str, kind: str = "denied", **more: str) -> None:
+        super().__init__(sentence)
+        self.kind = kind
+        self.more: Mapping[str, str] = more
+
+
+@dataclass(frozen=True, slots=True)
+class Permission:
+    """What a client at one network port may do, by the roles in its certificate.
+
+    Anything that is not known to be read-only counts as a command, and needs the role operator. No
+    role implies another. The control socket does not use this, since its file mode decides.
+    ``socket``: the path of the control socket. ``insecure``: without TLS, clients on other machines
+    are answered, too (-raft-insecure).
+    """
+
+    socket: str
+    insecure: bool = False
+
+    def check(self, request: Request) -> None:
+        """Raises `Denied`, or `Malformed` if it is neither a read request nor a command."""
+        changes = not is_question(request)
+        if request.peer.certificate is None:
+            self._check_plain(request.peer, changes)
+        else:
+            _check_roles(request.peer, request.peer.certificate.roles, changes)
+
+    def _check_plain(self, peer: Peer, changes: bool) -> None:
+        if not (self.insecure or _is_local(peer)):
+            raise Denied(
+                "without TLS this member answers on its own machine only: run dnslbctl there, or "
+                "give all members certificates (dnslb pki init, -raft-ca, -raft-crt, -raft-key)"
+            )
+        if changes:
+            raise Denied(
+                "without TLS this port answers questions only: commands go through the control "
+                f"socket {self.socket} on its machine",
+                "control-socket",
+                socket=self.socket,
+            )
+
+
+def _check_roles(peer: Peer, roles: frozenset[str], changes: bool) -> None:
+    if roles & (LOOKS if not changes else {OPERATOR}):
+        return
+    having = f"role {', '.join(sorted(roles))}" if roles else "no role"
+    wanted = OPERATOR if changes else f"viewer or {OPERATOR}"
+    may = "may look, but not steer" if roles & LOOKS else "may do nothing here"
+    raise Denied(
+        f"{peer} {may}: its certificate has {having}, and this takes {wanted} "
+        f"(dnslb pki issue NAME -role {wanted.split()[0]})"
+    )
+
+
+def is_question(request: Request) -> bool:
+    """Whether the request is read-only. Raises `Malformed`."""
+    if request.method in ("GET", "HEAD"):
+        return True
+    if (request.method, request.path) == ("POST", f"{PREFIX}/preview"):
+        return True
+    if (request.method, request.path) != ("POST", f"{PREFIX}/raft"):
+        return False
+    return to_cluster_command(request.body, "").name in RAFT_QUESTIONS
+
+
+def _is_local(peer: Peer) -> bool:
+    return peer.address is not None and ip_address(peer.address[0].split("%")[0]).is_loopback

@@ -1,0 +1,672 @@
+"""Turns the model into the messages of the API. Does no I/O.
+
+Only this module computes ages, from instants of one clock. Unknown values are null, never zero or
+empty. Large answers are made in pieces of a few milliseconds, so that other tasks can run in
+between and no complete answer is held in memory.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from operator import attrgetter
+from typing import Final, NamedTuple
+
+import msgspec
+
+from dnslb.api import messages
+from dnslb.api.about import about, not_serving
+from dnslb.api.codec import to_time
+from dnslb.api.messages import AgentVote, Vote
+from dnslb.control.served_records import answers_message
+from dnslb.model.availability import Availability
+from dnslb.model.cluster import ClusterView
+from dnslb.model.exec_check import EXEC, NOT_RUN_BY_AGENTS
+from dnslb.model.health import UNKNOWN, Report
+from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.model.normalize import read_called
+from dnslb.model.operator_commands import Approval, Override, Pause
+from dnslb.model.status import (
+    AgentView,
+    Attention,
+    ChangeView,
+    Decision,
+    EndpointView,
+    LoadBalancerView,
+    LogEntry,
+    SiteView,
+    Status,
+    ZoneView,
+)
+
+TROUBLED_MAX = 20
+OVERRIDES_MAX = 20
+ENDED_SHOWN_S = 3600.0
+STATE_ORDER = ("down", "unknown", "degraded", "healthy")
+_OPEN = frozenset({"pending", "held", "applying", "failed"})
+
+
+@dataclass(slots=True)
+class InstanceInfo:
+    """About the process. Only ``provider`` and ``fenced`` change, if a reload adds a provider.
+
+    ``started``: the instant on all three clocks. ``address``: where members and clients on other
+    machines reach it, or "".
+    """
+
+    instance_id: str
+    version: str
+    election: str
+    port: int
+    started: Now
+    socket: str = ""
+    owner_id: str | None = None
+    provider: str | None = None
+    fenced: bool = False
+    address: str = ""
+
+
+def time_or_none(wall_s: float | None) -> str | None:
+    return None if wall_s is None else to_time(wall_s)
+
+
+# -------------------------------------------------------------------------------------- status
+
+
+def attention_message(row: Attention) -> messages.Attention:
+    return {
+        "severity": row.severity,
+        "kind": row.kind,
+        "subject": row.subject,
+        "since": to_time(row.since_wall),
+        "sentence": row.sentence,
+        "next": row.next,
+    }
+
+
+def status_message(
+    info: InstanceInfo, status: Status, cluster: ClusterView, now: Now
+) -> messages.Status:
+    lbs = list(status.loadbalancers.values())
+    states = [view.state for view in lbs]
+    changes = [change.state for change in status.changes]
+    leader = cluster.leader
+    troubled = sorted(
+        (view for view in lbs if view.state != "healthy"),
+        key=lambda view: (view.frozen is None, STATE_ORDER.index(view.state), view.name),
+    )
+    overrides = sorted(status.operator.overrides.values(), key=attrgetter("created_wall"))
+    return {
+        "instance_id": info.instance_id,
+        "owner_id": info.owner_id,
+        "version": info.version,
+        "election": info.election,
+        "role": cluster.role,
+        "leader": None if leader is None else {"id": leader[0], "address": leader[1]},
+        "term": cluster.term,
+        "provider": info.provider,
+        "fenced": info.fenced,
+        "paused": status.paused,
+        "dry_run": status.dry_run,
+        "uptime_seconds": round(now.boot - info.started.boot, 3),
+        "port": info.port,
+        "loadbalancers": {
+            "total": len(lbs),
+            "healthy": states.count("healthy"),
+            "degraded": states.count("degraded"),
+            "down": states.count("down"),
+            "unknown": states.count("unknown"),
+        },
+        "pending_changes": changes.count("pending") + changes.count("applying"),
+        "held_changes": changes.count("held"),
+        "stale": leader is None,
+        "attention": [
+            {
+                **attention_message(row),
+                "part_of": row.part_of,
+                "about": about(row.kind, row.subject, row.sentence, row.next, status.loadbalancers),
+            }
+            for row in status.attention
+        ],
+        "at": to_time(now.wall),
+        "revision": status.revision,
+        "cluster_id": cluster.cluster_id,
+        "socket": info.socket,
+        # Uses the counts in the views: looking at each endpoint would make ten thousand views.
+        "endpoints": {
+            "total": sum(view.total for view in lbs),
+            "living": sum(view.living for view in lbs),
+        },
+        "published_addresses": sum(len(view.published or ()) for view in lbs),
+        "unread_names": sum(view.published is None for view in lbs),
+        "troubled": [summary_message(view) for view in troubled[:TROUBLED_MAX]],
+        "agents": [agent_message(agent, now) for agent in status.agents],
+        "zones": [zone_message(zone) for zone in status.zones.values()],
+        "pauses": [pause_message(pause) for pause in status.operator.pauses.values()],
+        "gate": status.gate,
+        "released": list(status.released),
+        "sites": [site_message(site) for site in status.sites],
+        **answers_message(status),
+        "overrides": [override_order(override) for override in overrides[:OVERRIDES_MAX]],
+        "overrides_total": len(overrides),
+    }
+
+
+def site_message(site: SiteView) -> messages.Site:
+    return {
+        "name": site.name,
+        "names": site.names,
+        "addresses": {"total": site.counts.total, "living": site.counts.living},
+        "published_addresses": site.counts.published,
+        "override": override_message(site.override),
+    }
+
+
+def summary_message(view: LoadBalancerView) -> messages.LoadBalancerSummary:
+    return {
+        "name": view.name,
+        "zone": view.zone,
+        "state": view.state,
+        "published": None if view.published is None else list(view.published),
+        "desired": list(view.desired),
+        "endpoints": {"total": view.total, "living": view.living},
+        "rule": view.rule,
+        "sentence": view.sentence,
+        "frozen": view.frozen,
+    }
+
+
+def agent_message(agent: AgentView, now: Now) -> messages.Agent:
+    age_s = None if agent.seen_mono is None else max(now.mono - agent.seen_mono, 0.0)
+    return {
+        "name": agent.name,
+        "fresh": agent.fresh,
+        "suspect": agent.suspect,
+        "age_seconds": None if age_s is None else round(age_s, 3),
+        "seen_at": None if age_s is None else to_time(now.wall - age_s),
+        "healthy": agent.healthy,
+        "skew_seconds": agent.skew_s,
+        "sentence": agent.sentence,
+    }
+
+
+def zone_message(zone: ZoneView) -> messages.Zone:
+    return {
+        "name": zone.name,
+        "last_read_at": time_or_none(zone.last_read_wall),
+        "last_success_at": time_or_none(zone.last_success_wall),
+        "in_flight": zone.in_flight,
+        "failures": zone.failures,
+        "error": zone.error,
+        "blocked": zone.blocked,
+        "lagging": [
+            {
+                "server": lag.server,
+                "silent": lag.silent,
+                "sentence": lag.sentence,
+                "names": list(lag.names),
+                "count": lag.count,
+                "since": to_time(lag.since_wall),
+                "overdue": lag.overdue,
+            }
+            for lag in zone.lagging
+        ],
+        "unasked": list(zone.unasked),
+        "unverified": zone.unverified,
+        "provider": zone.provider,
+        "not_serving": not_serving(zone.unasked),
+    }
+
+
+def pause_message(pause: Pause) -> messages.Pause:
+    return {
+        "scope": pause.scope,
+        "reason": pause.reason,
+        "by": pause.by,
+        "created_at": to_time(pause.created_wall),
+        "expires_at": time_or_none(pause.expires_wall),
+    }
+
+
+def member_messages(cluster: ClusterView) -> list[messages.Member]:
+    return [
+        {
+            "id": member.id,
+            "address": member.address,
+            "suffrage": member.suffrage,
+            "role": member.role,
+            "self": member.is_self,
+            "last_contact_seconds": member.last_contact_s,
+            "match_index": member.match_index,
+            "lag": member.lag,
+            "reached": member.reached,
+            "version": member.version,
+            "config_digest": member.config_digest,
+        }
+        for member in cluster.members
+    ]
+
+
+# ----------------------------------------------------------------------------------- endpoints
+
+
+def endpoint_message(lb: str, view: EndpointView, votes: Votes) -> messages.Endpoint:
+    message = _endpoint_message(lb, view, votes)
+    if view.asks:
+        message["asks"] = view.asks
+    return message
+
+
+def _endpoint_message(lb: str, view: EndpointView, votes: Votes) -> messages.Endpoint:
+    return {
+        "lb": lb,
+        "endpoint": view.endpoint.label,
+        "address": view.endpoint.address,
+        "state": view.verdict.state,
+        "override": override_message(view.override),
+        "published": view.published,
+        "since": to_time(view.since_wall),
+        "votes": votes.of(view),
+        "reason": view.reason,
+        "counts_as": view.counts_as,
+        "priority": view.endpoint.priority,
+        "flaps": view.flaps,
+        "site": view.endpoint.site or None,
+        "history": votes.recent.levels(view.monitor_index).together,
+        "settles_at": time_or_none(view.settles_wall),
+    }
+
+
+def override_message(override: Override | None) -> messages.EndpointOverride | None:
+    if override is None:
+        return None
+    return {
+        "kind": override.kind,
+        "reason": override.reason,
+        "by": override.by,
+        "expires_at": time_or_none(override.expires_wall),
+        "site": override.site,
+    }
+
+
+# ----------------------------------------------------------------------- changes, orders, events
+
+
+def is_shown(change: ChangeView, now: Now) -> bool:
+    """Whether ``changes`` without ``--all`` lists it: open, or ended within the last hour."""
+    if change.state in _OPEN:
+        return True
+    ended = change.published_wall or change.applied_wall or change.created_wall
+    is_cached = change.cached_until_wall is not None and now.wall < change.cached_until_wall
+    return change.state != "superseded" and (now.wall - ended <= ENDED_SHOWN_S or is_cached)
+
+
+def change_message(change: ChangeView) -> messages.Change:
+    return {
+        "id": change.id,
+        "zone": change.zone,
+        "name": change.key.name,
+        "type": change.key.rtype,
+        "before": list(change.before),
+        "after": list(change.after),
+        "ttl": change.ttl,
+        "reason": change.reason,
+        "state": change.state,
+        "created_at": to_time(change.created_wall),
+        "not_before": time_or_none(change.not_before_wall),
+        "attempts": change.attempts,
+        "error": change.error,
+        "applied_at": time_or_none(change.applied_wall),
+        "published_at": time_or_none(change.published_wall),
+        "cause": change.cause,
+        "plan_id": change.plan_id,
+        "failover_seconds": None if change.failover_s is None else round(change.failover_s, 3),
+        "cached_until": time_or_none(change.cached_until_wall),
+    }
+
+
+def availability_message(row: Availability) -> messages.Availability:
+    endpoint = Endpoint.from_id(row.endpoint) if row.endpoint else None
+    withdrawal_s = row.withdrawal_s
+    return {
+        "lb": row.lb,
+        "endpoint": None if endpoint is None else endpoint.label,
+        "address": None if endpoint is None else endpoint.address,
+        "available": None if row.share is None else round(row.share, 6),
+        "up_seconds": round(row.up_s, 3),
+        "down_seconds": round(row.down_s, 3),
+        "unknown_seconds": round(row.unknown_s, 3),
+        "outages": row.outages,
+        "longest_outage_seconds": round(row.longest_s, 3),
+        "withdrawal_seconds": None if withdrawal_s is None else round(withdrawal_s, 3),
+        "covers_since": time_or_none(row.covers_since),
+    }
+
+
+def override_order(override: Override) -> messages.StandingOrder:
+    return {
+        "kind": override.kind,
+        "subject": override.subject,
+        "lb": override.lb or None,
+        "endpoint": None if override.site else override.endpoint,
+        "reason": override.reason,
+        "by": override.by,
+        "created_at": to_time(override.created_wall),
+        "expires_at": time_or_none(override.expires_wall),
+    }
+
+
+def order_messages(status: Status) -> list[messages.StandingOrder]:
+    """All orders of operators that are in force, overrides first."""
+    operator = status.operator
+    rows = [override_order(override) for override in operator.overrides.values()]
+    rows += [
+        {
+            "kind": "pause",
+            "subject": pause.scope or "all DNS changes",
+            "lb": None,
+            "endpoint": None,
+            "reason": pause.reason,
+            "by": pause.by,
+            "created_at": to_time(pause.created_wall),
+            "expires_at": time_or_none(pause.expires_wall),
+        }
+        for pause in operator.pauses.values()
+    ]
+    rows += [_approval_message("approve", id_, a) for id_, a in operator.approvals.items()]
+    rows += [_approval_message("drop", id_, a) for id_, a in operator.dropped.items()]
+    rows += [_approval_message("delete", name, a) for name, a in operator.deletions.items()]
+    return rows
+
+
+def _approval_message(kind: str, subject: str, approval: Approval) -> messages.StandingOrder:
+    return {
+        "kind": kind,  # type: ignore[typeddict-item]
+        "subject": subject,
+        "lb": None,
+        "endpoint": None,
+        "reason": "",
+        "by": approval.by,
+        "created_at": to_time(approval.created_wall),
+        "expires_at": None,
+    }
+
+
+def event_message(seq: int, entry: LogEntry) -> dict[str, object]:
+    """The fields of the entry, beside the four that every event has."""
+    return {
+        **entry.fields,
+        "seq": seq,
+        "at": to_time(entry.at_wall),
+        "kind": entry.kind,
+        "message": entry.message,
+    }
+
+
+def decision_message(decision: Decision) -> messages.PastDecision:
+    return {
+        "at": to_time(decision.at_wall),
+        "desired": list(decision.desired),
+        "rule": decision.rule,
+        "sentence": decision.sentence,
+    }
+
+
+WORDS: Final[tuple[Vote, Vote, Vote]] = ("unknown", "up", "down")
+LETTERS: Final = "?ud"
+_TO_LETTERS: Final = LETTERS.encode().ljust(256, b"?")
+
+RoundTrip = Callable[[Monitor], float | None]
+"""Seconds that the answer to the last check of a monitor took; None: nobody knows."""
+
+
+def unmeasured(monitor: Monitor) -> None:
+    """The `RoundTrip` of an instance that checks nothing itself."""
+
+
+StatusOf = Callable[[Monitor], int]
+"""The HTTP status code of that answer, if it was good; else 0."""
+
+
+def unanswered(monitor: Monitor) -> int:
+    """The `StatusOf` of an instance that checks nothing itself."""
+    return 0
+
+
+def _why_no_vote(report: Report, index: int) -> str:
+    """Of an agent that gives no reason: older releases never do."""
+    monitor = report.monitors.monitors[index]
+    if monitor.protocol == EXEC:
+        return NOT_RUN_BY_AGENTS
+    if not report.complete:
+        return "not checked yet"
+    if monitor.is_plain:
+        return "no vote; its machine or network prevents the check"
+    return "no vote; its machine or network prevents the check, or its release cannot make it"
+
+
+class OwnAgent(NamedTuple):
+    """The agent of this instance. Only its checks can be timed here."""
+
+    name: str
+    round_trip_s: RoundTrip
+    status_of: StatusOf = unanswered
+
+
+class Votes:
+    """The agents' votes in one `Status` as of ``now``, by endpoint. An agent without a fresh report
+    votes unknown.
+
+    Right after a reload, a report may be for another monitor list than the present one. Its votes
+    are then found by their monitors. ``own``: the agent whose round trips are shown. They are not
+    part of a `Status`, because it would then change with every check and wake all watchers.
+    ``recent``: those of the last minutes.
+    """
+
+    def __init__(self, status: Status, now: Now, own: OwnAgent | None = None) -> None:
+        self.recent = status.recent.at(now.wall)
+        self._own = own
+        self._monitors = status.monitors
+        self._agents = status.agents
+        self._ages = [
+            None if agent.seen_mono is None else round(max(now.mono - agent.seen_mono, 0.0), 3)
+            for agent in status.agents
+        ]
+
+    @cached_property
+    def _letters(self) -> list[str]:
+        """For each agent a letter for each monitor; "" if they have to be found one by one."""
+        found = []
+        for agent in self._agents:
+            report = agent.report
+            if report is None or not agent.fresh:
+                found.append("?" * len(self._monitors))
+            elif report.monitors is self._monitors:
+                found.append(report.votes.translate(_TO_LETTERS).decode("ascii"))
+            else:
+                found.append("")
+        return found
+
+    def _vote(self, agent: AgentView, monitor_index: int | None) -> tuple[int | None, str]:
+        """The newest vote of an agent on a monitor, or None, and its message."""
+        report = agent.report
+        if report is None:
+            return None, "no report yet"
+        index = monitor_index
+        if index is not None and report.monitors is not self._monitors:
+            index = report.monitors.index_of.get(self._monitors.monitors[index])
+        if index is None:
+            return None, "not checked yet"
+        vote, message = report.votes[index], report.messages.get(index, "")
+        if vote == UNKNOWN and not message:
+            message = _why_no_vote(report, index)
+        return vote, message
+
+    def of(self, view: EndpointView) -> dict[str, AgentVote]:
+        """Each agent's vote, its age in seconds, and what the agent says about it."""
+        votes: dict[str, AgentVote] = {}
+        recent = self.recent.levels(view.monitor_index).by_agent
+        for agent, age_s in zip(self._agents, self._ages, strict=True):
+            vote, message = self._vote(agent, view.monitor_index)
+            word = WORDS[vote or 0]
+            if vote is not None and not agent.fresh:
+                why = "no fresh report"
+                if agent.is_disregarded:
+                    why = agent.sentence.removeprefix(f"{agent.name} ")
+                message = f"{why}; its last word was {word}"
+                word = "unknown"
+            votes[agent.name] = {
+                "vote": word,
+                "age_seconds": age_s,
+                "message": message,
+            }
+            if agent.name in recent:
+                votes[agent.name]["history"] = recent[agent.name]
+        own = self._own
+        if own is not None and own.name in votes:
+            trip_s = own.round_trip_s(view.endpoint.monitor)
+            if trip_s is not None:
+                votes[own.name]["round_trip_seconds"] = round(trip_s, 6)
+            if status := own.status_of(view.endpoint.monitor):
+                votes[own.name]["status"] = status
+        return votes
+
+    def letters(self, view: EndpointView) -> str:
+        """The same as one letter for each agent: u, d or ?."""
+        index = view.monitor_index
+        if index is None:
+            return "?" * len(self._agents)
+        return "".join(
+            [
+                letters[index] if letters else LETTERS[self._vote(agent, index)[0] or 0]
+                for letters, agent in zip(self._letters, self._agents, strict=True)
+            ]
+        )
+
+
+VOTES_PER_PIECE = 600
+
+_encoder = msgspec.json.Encoder(enc_hook=str)
+_patient = json.JSONEncoder(default=str, ensure_ascii=False, separators=(",", ":"))
+
+
+def to_json(value: object) -> bytes:
+    """``value`` as compact JSON. Types that JSON does not have become text."""
+    try:
+        return _encoder.encode(value)
+    except UnicodeEncodeError:  # a lone surrogate, which only the slow encoder stands
+        return _patient.encode(value).encode("utf-8", "replace")
+
+
+def per_piece(status: Status) -> int:
+    """How many endpoints."""
+    return max(VOTES_PER_PIECE // (len(status.agents) + 1), 1)
+
+
+def endpoint_pieces(
+    status: Status,
+    now: Now,
+    own: OwnAgent | None = None,
+    *,
+    lb: str | None = None,
+    called: str | None = None,
+) -> Iterator[bytes]:
+    """The list of `messages.Endpoint`. ``lb``: only those of this load balancer, at all providers
+    that are meant. ``called``: only those that an operator means by this text."""
+    lbs = None if lb is None else status.meant(lb, status.loadbalancers)
+    votes = Votes(status, now, own)
+    called = None if called is None else read_called(called)
+    at_once = per_piece(status)
+    lead = b"["
+    piece: list[bytes] = []
+    for view in status.loadbalancers.values():
+        if lbs is not None and view.name not in lbs:
+            continue
+        for endpoint in view.endpoints:
+            if called is None or endpoint.endpoint.is_called(called):
+                message = endpoint_message(view.name, endpoint, votes)
+                if view.published is None:
+                    message["unread"] = True
+                piece.append(to_json(message))
+            if len(piece) >= at_once:
+                yield lead + b",\n".join(piece)
+                lead = b",\n"
+                piece = []
+        if not piece and called is not None:
+            yield b""  # nothing found so far: a chance for others nevertheless
+    yield (lead if piece or lead == b"[" else b"") + b",\n".join(piece) + b"]\n"
+
+
+def list_pieces(rows: Iterable[object], per_piece: int = 200) -> Iterator[bytes]:
+    """A list of small objects, one by one."""
+    lead = b"["
+    piece: list[bytes] = []
+    for row in rows:
+        piece.append(to_json(row))
+        if len(piece) >= per_piece:
+            yield lead + b",\n".join(piece)
+            lead, piece = b",\n", []
+    yield (lead if piece or lead == b"[" else b"") + b",\n".join(piece) + b"]\n"
+
+
+# ------------------------------------------------------------------------------ the watch stream
+
+
+def watch_row(view: EndpointView, votes: Votes) -> messages.WatchRow:
+    """The fields of `messages.WATCH_ROW`."""
+    return [
+        view.endpoint.label,
+        view.endpoint.address,
+        view.verdict.state,
+        view.counts_as,
+        view.published,
+        to_time(view.since_wall),
+        votes.letters(view),
+        override_message(view.override),
+        view.endpoint.priority,
+        view.flaps,
+        view.reason,
+        view.endpoint.site or None,
+        *votes.recent.levels(view.monitor_index).run,
+        time_or_none(view.settles_wall),
+    ]
+
+
+def watch_head(view: LoadBalancerView) -> messages.WatchLoadBalancer:
+    """A load balancer without its rows."""
+    head: messages.WatchLoadBalancer = {
+        "zone": view.zone,
+        "state": view.state,
+        "published": None if view.published is None else list(view.published),
+        "desired": list(view.desired),
+        "rule": view.rule,
+        "sentence": view.sentence,
+        "frozen": view.frozen,
+        "ttl": view.ttl,
+        "min_published": view.min_published,
+    }
+    if view.sources:
+        head["sources"] = list(view.sources)
+    return head
+
+
+def watch_lb_pieces(status: Status, votes: Votes) -> Iterator[bytes]:
+    """``{"name":{...,"rows":[...]},...}`` over all load balancers."""
+    at_once = per_piece(status)
+    piece: list[bytes] = [b"{"]
+    rows = 0
+    for number, view in enumerate(status.loadbalancers.values()):
+        head = to_json(watch_head(view))[:-1] + b',"rows":['
+        piece.append((b"," if number else b"") + to_json(view.name) + b":" + head)
+        for index, endpoint in enumerate(view.endpoints):
+            piece.append((b"," if index else b"") + to_json(watch_row(endpoint, votes)))
+            rows += 1
+            if rows >= at_once:
+                yield b"".join(piece)
+                piece, rows = [], 0
+        piece.append(b"]}")
+    piece.append(b"}")
+    yield b"".join(piece)

@@ -1,0 +1,271 @@
+"""Tells an operator the result of a command: whether it is in force, and what is in DNS now.
+
+Compares the status before the command with the newest one. Each address that the command names gets
+a sentence. It says "left" or "entered" only after the provider accepted the write. Does no I/O.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from dnslb.decide.alerts.wording import OF_ONE_NAME
+from dnslb.decide.events import Answer
+from dnslb.decide.phrases import listed
+from dnslb.decide.write_dispatch import WRITTEN_SOON
+from dnslb.errors import InvalidValue
+from dnslb.model.names import longest_zone, to_shown_name
+from dnslb.model.operator_commands import ANY_SCOPE, Command
+from dnslb.model.sites import site_in
+from dnslb.model.status import ChangeView, EndpointView, LoadBalancerView, Status, ZoneView
+
+Published = Mapping[str, tuple[str, ...] | None]
+"""Load balancer → the addresses in DNS; None while that is not known."""
+
+
+def published_of(status: Status) -> Published:
+    return {name: view.published for name, view in status.loadbalancers.items()}
+
+
+def is_settled(status: Status, command: Command, answer: Answer, since_wall: float) -> bool:
+    """Whether waiting longer would tell the operator nothing new."""
+    if command.kind == "pause":
+        scope = command.subjects[0] if command.subjects else ANY_SCOPE
+        return not any(status.zones[zone].in_flight for zone in _zones_of(status, scope))
+    if command.kind == "sync":
+        zones = [status.zones[name] for name in _synced(status, command)]
+        return all(_is_compared(zone, since_wall) for zone in zones)
+    if command.kind == "release" and command.delete:
+        waiting = [name for name in answer.lbs if name in status.released]
+        return all(_why_standing(status, name) for name in waiting)
+    if command.kind == "clear" and any(e.verdict.state == "up" for e in awaited(status, answer)):
+        return False
+    return all(_why_not(status, name) != _UNDER_WAY for name in answer.lbs)
+
+
+def awaited(status: Status, answer: Answer) -> Iterator[EndpointView]:
+    """Of the endpoints that may return: those that are not seen alive, or not for long enough."""
+    for name in answer.lbs:
+        view = status.loadbalancers.get(name)
+        if view is None or view.frozen is not None:
+            continue
+        for one in view.endpoints:
+            is_meant = one.endpoint.address in answer.addresses and one.override is None
+            if is_meant and not one.published and one.counts_as in ("dead", "unknown"):
+                yield one
+
+
+def sentences(
+    before: Published, status: Status, command: Command, answer: Answer
+) -> tuple[str, ...]:
+    """One for each address that the command names, by load balancer."""
+    if command.kind == "pause":
+        if not is_settled(status, command, answer, 0.0):
+            return ("a write that had begun before is still under way",)
+        return ()
+    if command.kind == "sync":
+        return tuple(_of_zone(status.zones[name]) for name in _synced(status, command))
+    if command.kind == "resume":
+        return tuple(_of_resumed(status))
+    if command.kind == "release":
+        gone = [name for name in answer.lbs if name not in status.released]
+        waiting = [name for name in answer.lbs if name in status.released]
+        return (
+            *(f"the records of {name} are gone" for name in gone),
+            *(
+                f"the records of {name} still stand: {_why_standing(status, name) or _UNDER_WAY}"
+                for name in waiting
+            ),
+        )
+    if command.kind in _OVERRIDING and site_in(command.subjects[0]) is not None:
+        return tuple(_of_site(before, status, answer))
+    return tuple(
+        sentence
+        for name in answer.lbs
+        for address in answer.addresses
+        if (sentence := _of_address(before, status, name, address)) is not None
+    )
+
+
+# ---------------------------------------------------------------------------------- addresses
+
+_UNDER_WAY = "the change is under way"
+_OVERRIDING = ("drain", "force-up", "force-down", "clear")
+
+
+def _of_address(before: Published, status: Status, name: str, address: str) -> str | None:
+    view = status.loadbalancers.get(name)
+    if view is None or not any(e.endpoint.address == address for e in view.endpoints):
+        return None
+    if view.published is None:
+        return f"what is published at {name} is not known yet{_because(status, name)}"
+    was, wanted = address in (before.get(name) or ()), address in view.desired
+    if is_unsure(status, view) and wanted == (address in view.published):
+        return f"whether {address} stays as it is at {name} is not known{_because(status, name)}"
+    if address in view.published:
+        if not wanted:
+            return f"{address} is still published at {name}{_because(status, name)}"
+        return f"{address} {'stays in' if was else 'entered'} DNS at {name}"
+    if wanted:
+        return f"{address} is not yet published at {name}{_because(status, name)}"
+    if was:
+        return f"{address} left DNS at {name}"
+    return f"{address} is not published at {name}: {_reason(view, address)}"
+
+
+def _of_site(before: Published, status: Status, answer: Answer) -> Iterable[str]:
+    """How many addresses changed, and the names where DNS is not as wanted yet."""
+    site = frozenset(answer.addresses)
+    left = entered = 0
+    open_: dict[str, list[str]] = {}
+    for name in answer.lbs:
+        view = status.loadbalancers.get(name)
+        if view is None:
+            continue
+        was, now = (
+            site.intersection(before.get(name) or ()),
+            site.intersection(view.published or ()),
+        )
+        left, entered = left + len(was - now), entered + len(now - was)
+        if why := _why_not(status, name):
+            open_.setdefault(why, []).append(name)
+    for count, verb in ((left, "left"), (entered, "entered")):
+        if count:
+            yield f"{count} address{'' if count == 1 else 'es'} {verb} DNS"
+    if not (left or entered or open_):
+        yield "nothing had to change in DNS"
+    for why, names in open_.items():
+        yield f"DNS is not as wanted yet at {listed(names)}: {why}"
+
+
+def _reason(view: LoadBalancerView, address: str) -> str:
+    mine = [e.reason for e in view.endpoints if e.endpoint.address == address]
+    return mine[0] if mine else view.sentence
+
+
+def _because(status: Status, name: str) -> str:
+    why = _why_not(status, name)
+    return f": {why}" if why else ""
+
+
+def _why_not(status: Status, name: str) -> str | None:
+    """Why DNS is not as wanted at ``name``; None when it is."""
+    view = status.loadbalancers.get(name)
+    if view is None:
+        return None
+    is_wanted = view.published is not None and set(view.published) == set(view.desired)
+    if is_wanted and not is_unsure(status, view):
+        return None
+    if (why := why_stopped(status, view)) is not None:
+        return why
+    change = _open_change(status, view)
+    if change is not None and change.state == "held":
+        return why_held(change)
+    zone = status.zones.get(view.zone or "")
+    if zone is not None and zone.error is not None and name in (zone.refused or (name,)):
+        return f"zone {zone.name}: {zone.error}"
+    if change is not None and change.state == "failed":
+        return change.error or "the write failed"
+    if status.gate is not None:
+        return status.gate
+    if view.zone is None:
+        return "no zone is known for it"
+    return _why_left_alone(status, name) or _UNDER_WAY
+
+
+def is_unsure(status: Status, view: LoadBalancerView) -> bool:
+    """Whether an earlier write may still change its records: its result is not known."""
+    zone = status.zones.get(view.zone or "")
+    return zone is not None and view.name in zone.unsure
+
+
+def why_stopped(status: Status, view: LoadBalancerView) -> str | None:
+    """Why nothing is written for it until a person acts."""
+    if view.frozen is not None:
+        return f"the load balancer is frozen: {view.frozen}"
+    return _why_paused(status, view.zone or "", view.name)
+
+
+def why_held(change: ChangeView) -> str:
+    return f"held as {change.id} until a person decides: {change.reason}"
+
+
+def _why_standing(status: Status, name: str) -> str | None:
+    """Why the records of a released name are not deleted yet; None if they may be in a moment."""
+    if (why := _why_left_alone(status, name)) is not None:
+        return why
+    zone = status.zones.get(longest_zone(name, status.zones) or "")
+    if zone is None:
+        return "no zone is known for them"
+    if zone.error is not None:
+        return f"zone {zone.name}: {zone.error}"
+    return _why_paused(status, zone.name, name)
+
+
+def _why_left_alone(status: Status, name: str) -> str | None:
+    rows = (row for row in status.attention if row.kind in OF_ONE_NAME)
+    return next((row.sentence for row in rows if row.subject.partition(" ")[0] == name), None)
+
+
+def _why_paused(status: Status, zone: str, name: str) -> str | None:
+    pauses = status.pauses_on(zone, name)
+    return f"paused by {pauses[0].by}: {pauses[0].reason}" if pauses else None
+
+
+def _open_change(status: Status, view: LoadBalancerView) -> ChangeView | None:
+    """Of those that stand between DNS and what is wanted. An address that waits to return is not
+    wanted yet."""
+    mine = [
+        change
+        for change in status.changes
+        if change.key.name == view.name
+        and frozenset(change.after).difference(change.before).issubset(view.desired)
+    ]
+    for state in ("held", "failed"):
+        newest = [change for change in mine if change.state == state]
+        if newest:
+            return max(newest, key=lambda change: change.created_wall)
+    return None
+
+
+# -------------------------------------------------------------------------------------- zones
+
+
+def _synced(status: Status, command: Command) -> list[str]:
+    return sorted({zone for s in command.subjects or ("",) for zone in _zones_of(status, s)})
+
+
+def _is_compared(zone: ZoneView, since_wall: float) -> bool:
+    """A failure from before the command says nothing about its result."""
+    if (zone.failed_wall or 0.0) >= since_wall:
+        return True
+    is_read = (zone.last_read_wall or 0.0) >= since_wall
+    return is_read and (zone.error is None or zone.blocked not in (None, *WRITTEN_SOON))
+
+
+def _zones_of(status: Status, subject: str) -> list[str]:
+    """The zones that ``name`` stands for: a zone, that of a load balancer, or all if it is
+    empty."""
+    if subject == ANY_SCOPE:
+        return list(status.zones)
+    try:
+        scope = to_shown_name(subject)
+    except InvalidValue:
+        return []
+    if zones := status.meant(scope, status.zones):
+        return zones
+    views = (status.loadbalancers[name] for name in status.meant(scope, status.loadbalancers))
+    return [view.zone for view in views if view.zone is not None and view.zone in status.zones]
+
+
+def _of_zone(zone: ZoneView) -> str:
+    if zone.error is not None:
+        return f"zone {zone.name}: {zone.error}"
+    return f"zone {zone.name} was read and compared"
+
+
+def _of_resumed(status: Status) -> Iterable[str]:
+    """What will be written now that the pause is over."""
+    for change in status.changes:
+        if change.state in ("pending", "applying"):
+            after = ", ".join(change.after) or "nothing"
+            yield f"{change.key} will be {after}: {change.reason}"

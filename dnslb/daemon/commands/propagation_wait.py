@@ -1,0 +1,179 @@
+"""Says from when on people get of DNS what an order wanted, for commands that wait for it.
+
+Written is not enough: a server may only be stopped when no name server answers its address any
+more, and resolvers have forgotten the answers from before. Does no I/O.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator
+from itertools import takewhile
+
+from dnslb.daemon.commands.outcome import is_unsure, why_held, why_stopped
+from dnslb.decide import phrases
+from dnslb.decide.balancer import override_of
+from dnslb.decide.change_history import DONE_MAX
+from dnslb.decide.events import Answer
+from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.operator_commands import Command, Override
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import ChangeView, LoadBalancerView, Status
+
+_LONGER_FOR = "give a longer --for"
+
+
+def why_in_vain(status: Status, command: Command, answer: Answer) -> str | None:
+    """Why waiting longer does not help: a person has to do something first."""
+    for view, address in _meant(status, answer):
+        order = _order_on(status, view, address)
+        if command.kind == "clear" and order is not None:
+            return f"{address} is still {phrases.spoken(order)}"
+        if command.kind == "drain" and order is None:
+            if (command.expires_wall or math.inf) <= status.at.wall:
+                return f"the drain of {address} at {view.name} was over too soon: {_LONGER_FOR}"
+            return f"somebody has ended the drain of {address} at {view.name}"
+        is_in, is_wanted = address in (view.published or ()), address in view.desired
+        if command.kind == "drain" and is_in and is_wanted and _is_known(view, address):
+            return f"{address} still serves {view.name}: {view.sentence}"
+        if is_in != is_wanted and (why := _why_stopped(status, view, address)) is not None:
+            return f"DNS stays as it is at {view.name}: {why}"
+    return None
+
+
+def is_in_force(status: Status, answer: Answer) -> bool:
+    """Whether there is still an order on all that was named."""
+    return all(_order_on(status, view, address) for view, address in _meant(status, answer))
+
+
+def _order_on(status: Status, view: LoadBalancerView, address: str) -> Override | None:
+    mine = (one.endpoint for one in view.endpoints if one.endpoint.address == address)
+    orders = (override_of(status.operator, view.name, endpoint) for endpoint in mine)
+    return next((order for order in orders if order is not None), None)
+
+
+def _is_known(view: LoadBalancerView, address: str) -> bool:
+    """Whether what is wanted was decided with the order on the address."""
+    return any(one.endpoint.address == address and one.override for one in view.endpoints)
+
+
+def _why_stopped(status: Status, view: LoadBalancerView, address: str) -> str | None:
+    if (why := why_stopped(status, view)) is not None:
+        return why
+    key = RRsetKey(view.name, rtype_of(address))
+    held = (change for change in status.changes if change.state == "held" and change.key == key)
+    mine = (one for one in held if (address in one.before) != (address in one.after))
+    return next(map(why_held, mine), None)
+
+
+def since_wall(status: Status, command: Command, answer: Answer, began_wall: float) -> float | None:
+    """From when on people get what the order wanted; None if that cannot be said yet. May be in the
+    future: then old answers run out. ``began_wall``: since when changes are known."""
+    found = [began_wall]
+    done = [c for c in status.changes if c.state in ("applied", "published")]
+    if len(done) >= DONE_MAX:
+        began_wall = max(began_wall, done[-1].ended_wall)
+    for view, address in _meant(status, answer):
+        is_wanted = address in view.desired
+        if command.kind == "clear" and not _lives(view, address):
+            return None
+        if command.kind == "drain" and is_wanted:
+            return None
+        key = RRsetKey(view.name, rtype_of(address))
+        mine = [change for change in done if change.key == key]
+        answered = _answered_wall(status, view, address, mine, began_wall)
+        if answered is None:
+            return None
+        found.append(answered)
+        if not is_wanted:
+            found += _run_out(view, address, mine, answered)
+    return max(found)
+
+
+def _meant(status: Status, answer: Answer) -> Iterator[tuple[LoadBalancerView, str]]:
+    for name in answer.lbs:
+        if (view := status.loadbalancers.get(name)) is not None:
+            configured = {one.endpoint.address for one in view.endpoints}
+            yield from ((view, address) for address in answer.addresses if address in configured)
+
+
+def _lives(view: LoadBalancerView, address: str) -> bool:
+    return any(e.endpoint.address == address and e.counts_as == "living" for e in view.endpoints)
+
+
+def _answered_wall(
+    status: Status,
+    view: LoadBalancerView,
+    address: str,
+    changes: list[ChangeView],
+    began_wall: float,
+) -> float | None:
+    """Since when all name servers that can be asked answer with the address, or without it, as is
+    wanted. If none can be asked, since when it is written. ``changes``: the newest first."""
+    is_wanted, zone = address in view.desired, status.zones.get(view.zone or "")
+    if zone is None or view.published is None or (address in view.published) != is_wanted:
+        return None
+    if is_unsure(status, view):
+        return None
+    since = [*takewhile(lambda change: (address in change.after) == is_wanted, changes)]
+    if seen := [one.published_wall for one in since if one.published_wall is not None]:
+        return min(seen)
+    if zone.unverified is not None or view.name in zone.proxied:
+        return since[-1].ended_wall if since else began_wall
+    if zone.is_answered and not zone.lagging:
+        return status.at.wall if since else began_wall
+    return None
+
+
+def _run_out(
+    view: LoadBalancerView, address: str, changes: list[ChangeView], gone_wall: float
+) -> Iterator[float]:
+    """When the answers with the address run out. Some may be older than a lower TTL."""
+    had = [change for change in changes if address in change.before]
+    yield gone_wall + (had[0].ttl_before if had else view.ttl)
+    yield from (change.ended_wall + change.ttl_before for change in had)
+
+
+def why_too_late(status: Status, answer: Answer, done_wall: float, *, is_over: bool) -> str:
+    """``is_over``: the drain ends by itself before."""
+    unseen = next(_unseen(status, answer), None)
+    gone = "no name server answers it any more"
+    if unseen is not None:
+        gone = f"{unseen}; the address has left the zone"
+    until = phrases.instant(done_wall)
+    late = f"{gone}, but resolvers may answer it until {until}"
+    if is_over:
+        return f"{late}, when the drain has ended: {_LONGER_FOR}"
+    return f"{late}: wait so long, or give a longer --timeout"
+
+
+def seen(status: Status, command: Command, answer: Answer) -> tuple[str, ...]:
+    """What DNS answers, and what nobody could see of that."""
+    unseen = [*_unseen(status, answer)]
+    if command.kind == "drain":
+        end = "the answers from before have run out"
+        return (*unseen, end if unseen else f"no name server answers it any more, and {end}")
+    return tuple(unseen) or ("all name servers answer so",)
+
+
+def _unseen(status: Status, answer: Answer) -> Iterator[str]:
+    for name in _zones(status, answer):
+        if (zone := status.zones.get(name)) is None:
+            continue
+        if zone.unverified is not None:
+            yield f"nobody saw what the name servers of {name} answer: {zone.unverified}"
+        elif zone.unasked:
+            yield f"some name servers of {name} cannot be asked: {phrases.listed(zone.unasked)}"
+        if proxied := sorted(zone.proxied.intersection(answer.lbs)):
+            yield f"DNS queries cannot verify proxied names ({phrases.listed(proxied)})"
+
+
+def lagging(status: Status, answer: Answer) -> Iterator[str]:
+    """Name servers that do not answer yet what was written."""
+    for name in _zones(status, answer):
+        zone = status.zones.get(name)
+        yield from (f"{lag.server}: {lag.sentence}" for lag in (zone.lagging if zone else ()))
+
+
+def _zones(status: Status, answer: Answer) -> Iterable[str]:
+    return dict.fromkeys(view.zone or "" for view, _ in _meant(status, answer))

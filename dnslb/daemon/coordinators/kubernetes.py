@@ -1,0 +1,142 @@
+"""``-election k8s``: one replica that competes for a Lease, with the state in a ConfigMap."""
+
+from __future__ import annotations
+
+import secrets
+from random import SystemRandom
+
+import trio
+
+from dnslb import __version__
+from dnslb.config.config import Config
+from dnslb.control.handlers import Handlers
+from dnslb.daemon.alerts import CONFIG_REFUSED
+from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.election.interfaces import Surroundings
+from dnslb.election.kubernetes.client import KubernetesClient, connector
+from dnslb.election.kubernetes.cluster_status import KubernetesCluster
+from dnslb.election.kubernetes.elector import (
+    CALLS,
+    STATE,
+    STUCK,
+    ElectorContext,
+    KubernetesElector,
+    LeaseIdentity,
+)
+from dnslb.election.kubernetes.lease import LeaseContest, Timing
+from dnslb.election.kubernetes.state_store import KubernetesStateStore
+from dnslb.election.kubernetes.successors import LeaseSuccessors
+from dnslb.errors import CommandRefused
+from dnslb.metrics.families import Counters
+from dnslb.model.handover import PROVIDER_UNREACHABLE
+from dnslb.model.lease import Lease
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.net.clock import Clock
+
+
+class KubernetesCoordinator(Coordinator):
+    def __init__(
+        self, config: Config, clock: Clock, counters: Counters, daemon: Surroundings
+    ) -> None:
+        kubernetes = config.kubernetes
+        assert kubernetes is not None
+        self._config = config
+        namespace, name = kubernetes.lock_namespace, kubernetes.lock_name
+        self._client = client = KubernetesClient(namespace, connector(kubernetes.kubeconfig))
+        store = KubernetesStateStore(
+            client,
+            namespace,
+            name,
+            clock,
+            daemon.alerts,
+            self._lease,
+            daemon.newest_epoch,
+            note=daemon.note,
+            hand_over=self._step_aside,
+        )
+        place = LeaseIdentity(
+            namespace=namespace,
+            name=name,
+            instance_id=config.instance_id,
+            owner_id=config.owner_id or config.instance_id,
+            nonce=secrets.token_hex(8),
+        )
+        timing = Timing(
+            duration_s=int(kubernetes.lease_duration_s),
+            deadline_s=kubernetes.renew_deadline_s,
+            retry_s=kubernetes.retry_period_s,
+        )
+        contest = self._contest = LeaseContest(place.identity, timing, SystemRandom().random)
+
+        def count_error() -> None:
+            counters.kubernetes_errors += 1
+
+        parts = ElectorContext(
+            client, store, daemon.workers, daemon.note, daemon.alerts, count_error
+        )
+        elector = self._elector = KubernetesElector(place, contest, parts, clock)
+        cluster = self._cluster = KubernetesCluster(
+            place, __version__, contest, clock, self._lease, takes_part=not config.dry_run
+        )
+        self._place = place
+        super().__init__(daemon, store, elector, cluster)
+        self.own_alerts = frozenset((CALLS, STATE, STUCK, CONFIG_REFUSED, PROVIDER_UNREACHABLE))
+        self.successors = self._successors = LeaseSuccessors(place, client, elector, daemon.probe)
+        self._serving = trio.CancelScope()
+
+    def _lease(self) -> Lease | None:
+        return self._elector.lease
+
+    async def _step_aside(self, reason: str) -> None:
+        await self._elector.step_aside(reason)
+
+    async def open(self) -> None:
+        """Loads how the API server is reached; asks it nothing yet. Raises `ConfigError`."""
+        await self._client.load()
+        self.reload(self._config)
+
+    async def serve(
+        self, handlers: Handlers, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        task_status.started()
+        with self._serving:
+            await self._successors.serve()
+
+    def shut(self) -> None:
+        self._serving.cancel()
+
+    def reload(self, config: Config) -> None:
+        """Says whether this replica decides by its own checks alone."""
+        self._daemon.alerts.clear("decides-alone")
+        if config.agents == (config.instance_id,):
+            self._daemon.alerts.put(
+                "info",
+                "decides-alone",
+                config.instance_id,
+                "this replica is its only agent, so what it cannot reach it takes for down, "
+                "whatever other replicas see",
+                "give all replicas the same reports: -etcd, or agents that post to each of them "
+                "(docs/kubernetes.md)",
+            )
+
+    async def leave(self, *, clean: bool) -> None:
+        """No mark of a clean stop is needed: the Lease is released only when no write is under
+        way."""
+        await self._elector.leave()
+
+    async def aclose(self) -> None:
+        await self._client.aclose()
+
+    @property
+    def could_lead(self) -> bool:
+        return self._contest.is_candidate
+
+    async def perform(self, command: Command, timeout_s: float) -> CommandReply:
+        """Here or not at all: replicas do not talk to each other. Raises `CommandRefused`."""
+        leader, place = self._cluster.leader_name(), self._place
+        if leader and leader != place.instance_id:
+            raise CommandRefused(
+                f"{leader} holds the Lease {place.subject}, and only it can do that: kubectl exec "
+                f"-n {place.namespace} {leader} -- dnslbctl ...; nothing was changed"
+            )
+        return await self._daemon.perform(command, timeout_s)

@@ -1,0 +1,211 @@
+"""``-election raft``: one member of a raft cluster, behind the raft address."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+import trio
+
+from dnslb import __version__
+from dnslb.config.config import Config
+from dnslb.config.digests import parts_of
+from dnslb.control.handlers import Handlers
+from dnslb.daemon.alerts import CONFIG_REFUSED
+from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.daemon.listeners import RaftListener
+from dnslb.daemon.publish.known_markers import KnownMarkers
+from dnslb.election.interfaces import Surroundings
+from dnslb.election.raft.member import MemberOptions, RaftElection
+from dnslb.election.raft.status import ADDRESS, LEADERLESS, REMOVED, MemberInfo
+from dnslb.election.raft.transport import dial_tcp
+from dnslb.election.store_watch import STATE_DIRECTORY
+from dnslb.metrics.families import Counters
+from dnslb.model.cluster import Backup, MemberAnswers
+from dnslb.model.health import Report
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.records import Plan
+from dnslb.model.status import Attention
+from dnslb.net.clock import Clock
+from dnslb.ports import Alerts, Fence
+
+
+class RaftCoordinator(Coordinator):
+    """A dry run shows what the member's directory holds, and takes no part: it opens no port and
+    votes in no election. Raises `LocalError` when the directory cannot be used."""
+
+    def __init__(
+        self, config: Config, clock: Clock, counters: Counters, daemon: Surroundings
+    ) -> None:
+        raft = config.raft
+        assert raft is not None
+        self._takes_part = not config.dry_run
+        self._member_scope = trio.CancelScope()
+        self._faulty = trio.CancelScope()
+        """While this member leaves the lead to others, since its configuration has a mistake."""
+        self._is_faulty = bool(config.faults)
+        self._new_epoch = raft.new_epoch
+        self._listener = RaftListener(raft, config.instance_id, config.control_socket, counters)
+        options = MemberOptions(
+            me=MemberInfo(config.instance_id, str(raft.address), __version__),
+            owner_id=config.owner_id or config.instance_id,
+            directory=raft.directory,
+            profile=raft.profile,
+            bootstrap=raft.bootstrap and not config.dry_run,
+            first_members={one: str(address) for one, address in raft.first_members},
+            dry_run=config.dry_run,
+            moved={str(old): str(new) for old, new in raft.moved},
+        )
+        self._member = member = RaftElection(
+            options,
+            replace(daemon, voters=self._change_voters),
+            clock,
+            random.SystemRandom(),
+            dial=self._listener.secured(dial_tcp),
+            prove=self._listener.prove,
+        )
+        super().__init__(daemon, member.store, member.watched_elector, member)
+        self.successors = member.successors
+        self._voting = VotingAgents(config.instance_id, member.voters)
+        self.voters, self.sources = self._voting.agents, (member.source,)
+        self.own_alerts = frozenset((LEADERLESS, REMOVED, ADDRESS, CONFIG_REFUSED, STATE_DIRECTORY))
+        member.tell_digest(config.digest, partial(parts_of, config))
+        # The others count on it as soon as it is in the log, committed or not.
+        voters = member.node.member.configuration.voters
+        if config.dry_run and config.instance_id in voters:
+            is_alone = len(voters) == 1
+            harm = "nobody leads it" if is_alone else "the others have one less to elect with"
+            daemon.alerts.put(
+                "warning",
+                "dry-run-voter",
+                config.instance_id,
+                f"{config.instance_id} votes in its cluster, and as a dry run it takes no part: "
+                f"{harm}",
+                "start it without -dry-run; or try things with an instance that is no member",
+            )
+
+    async def open(self) -> None:
+        if self._takes_part:
+            await self._listener.open()
+
+    async def serve(
+        self, handlers: Handlers, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        if not self._takes_part:
+            await super().serve(handlers, task_status)
+            return
+        async with trio.open_nursery() as serving:
+            await serving.start(self._listener.serve, handlers, self._member.accept)
+            with self._member_scope:
+                async with trio.open_nursery() as nursery:
+                    nursery.start_soon(self._listener.watch, self._member.own_alerts)
+                    if self._is_faulty:
+                        nursery.start_soon(self._let_others_lead)
+                    await nursery.start(self._member.run)
+                    task_status.started()
+
+    async def _let_others_lead(self) -> None:
+        with self._faulty:
+            await self._member.let_others_lead()
+
+    def reload(self, config: Config) -> None:
+        self._faulty.cancel()
+        self._member.tell_digest(config.digest, partial(parts_of, config))
+
+    async def leave(self, *, clean: bool) -> None:
+        """No mark of a clean stop is needed: leases end by themselves."""
+        await self._member.elector.leave()
+        await self._member.watch.check()
+
+    def shut(self) -> None:
+        self._listener.shut()
+        self._member.hang_up()
+        self._member_scope.cancel()
+
+    async def aclose(self) -> None:
+        try:
+            await self._listener.aclose()
+        finally:
+            self._member.close()
+
+    async def confirm(self, plan: Plan) -> str | None:
+        return await self._member.elector.confirm(plan.made_boot)
+
+    def guard(self, fence: Fence) -> Fence:
+        member = self._member
+        return KnownMarkers(
+            fence, member, new_epoch=self._new_epoch, alone_since=member.alone_since
+        )
+
+    @property
+    def member_alerts(self) -> Alerts:
+        return self._member.own_alerts
+
+    @property
+    def could_lead(self) -> bool:
+        return not self._member.watch.is_taken
+
+    async def perform(self, command: Command, timeout_s: float) -> CommandReply:
+        return await self._member.perform(command, timeout_s)
+
+    async def read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
+        return await self._member.read(path, parameters) if self._takes_part else None
+
+    async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
+        if not self._takes_part:
+            return await super().read_members(path, parameters)
+        return await self._member.read_members(path, parameters)
+
+    async def snapshot(self) -> Backup:
+        return await self._member.snapshot()
+
+    def share_report(self, report: Report) -> None:
+        self._member.report(report)
+        if self._voting.add_report(report):
+            self._daemon.voters(self._voting.agents)
+
+    def _change_voters(self, voters: tuple[str, ...]) -> None:
+        """The committed configuration has these voters now."""
+        self._voting.change(voters)
+        self._daemon.voters(self._voting.agents)
+
+    @property
+    def shared_reports(self) -> tuple[Report, ...]:
+        return self._member.source.heard
+
+    def share_attention(self, rows: Sequence[Attention]) -> None:
+        self._member.tell_needs(rows)
+
+
+class VotingAgents:
+    """Whose votes count where the voters of the cluster are the agents (`safety.md` 4.1).
+
+    A new voter counts once it has reported a full round; until then it would only keep the others
+    from a majority. Those that were voters when this instance started count at once: of three that
+    start together none may decide alone. This instance itself always counts. ``voters``: those at
+    the start."""
+
+    def __init__(self, instance_id: str, voters: tuple[str, ...]) -> None:
+        self._instance_id = instance_id
+        self._voters = voters
+        self._newcomers: frozenset[str] = frozenset()
+
+    @property
+    def agents(self) -> tuple[str, ...]:
+        return tuple(one for one in self._voters if one not in self._newcomers)
+
+    def change(self, voters: tuple[str, ...]) -> None:
+        """The committed configuration has these voters now."""
+        before = frozenset(self._voters)
+        new = frozenset(voters) - before if before else frozenset()
+        self._newcomers = (self._newcomers & frozenset(voters)) | (new - {self._instance_id})
+        self._voters = voters
+
+    def add_report(self, report: Report) -> bool:
+        """Returns whether the agents have changed."""
+        if report.agent not in self._newcomers or not report.complete:
+            return False
+        self._newcomers -= {report.agent}
+        return True

@@ -1,0 +1,95 @@
+"""``-election singleton``: one instance alone, with its state in a directory."""
+
+from __future__ import annotations
+
+import trio
+
+from dnslb import __version__
+from dnslb.config.config import Config
+from dnslb.control.handlers import Handlers
+from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.election.interfaces import Surroundings
+from dnslb.election.singleton import STATE_NAME, SingletonElector, StateFileStore
+from dnslb.election.state_directory import StateDirectory
+from dnslb.election.store_watch import STATE_DIRECTORY, StoreWatch, WatchedElector
+from dnslb.errors import CommandRefused
+from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView, Role
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.net.clock import Clock
+
+_RESTART_ADVICE = "first note what dnslbctl overrides shows, and repeat those commands afterwards"
+
+
+class SingletonCoordinator(Coordinator):
+    """Raises `LocalError` when the state directory cannot be used, or another process uses it."""
+
+    def __init__(self, config: Config, clock: Clock, daemon: Surroundings) -> None:
+        self._directory = StateDirectory(config.state_dir)
+        self._store = StateFileStore(self._directory.path / STATE_NAME, clock, self._directory)
+        self._watch = StoreWatch(
+            self._directory, self._store, daemon.alerts, daemon.note, _RESTART_ADVICE
+        )
+        self._watching = trio.CancelScope()
+        elector = SingletonElector(
+            self._store, instance_id=config.instance_id, owner_id=config.owner_id or ""
+        )
+        members = _OneMember(config.instance_id, config.election, elector, self._watch)
+        super().__init__(daemon, self._store, WatchedElector(elector, self._watch), members)
+        self.own_alerts = frozenset((STATE_DIRECTORY,))
+
+    async def serve(
+        self, handlers: Handlers, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        task_status.started()
+        with self._watching:
+            await self._watch.run()
+
+    async def perform(self, command: Command, timeout_s: float) -> CommandReply:
+        await self._watch.require_durable()
+        return await super().perform(command, timeout_s)
+
+    async def leave(self, *, clean: bool) -> None:
+        await super().leave(clean=clean)
+        await self._watch.check()
+        if clean and not self._watch.is_taken:
+            await self._store.record_clean_stop()
+
+    def shut(self) -> None:
+        self._watching.cancel()
+
+    async def aclose(self) -> None:
+        self._directory.close()
+        await super().aclose()
+
+
+class _OneMember:
+    """Implements `dnslb.ports.Cluster`: this instance, and nobody to add."""
+
+    def __init__(
+        self, instance_id: str, election: str, elector: SingletonElector, watch: StoreWatch
+    ) -> None:
+        self._watch = watch
+        self._instance_id = instance_id
+        self._election = election
+        self._elector = elector
+
+    async def execute(self, command: ClusterCommand) -> ClusterReply:
+        await trio.lowlevel.checkpoint()
+        raise CommandRefused(
+            f"{command.name} needs -election raft; this instance runs with -election "
+            f"{self._election}, so there are no members to administer"
+        )
+
+    def view(self) -> ClusterView:
+        lease = None if self._watch.is_taken else self._elector.lease
+        role: Role = "standby" if lease is None else "leader"
+        leader = None if lease is None else (self._instance_id, "")
+        member = MemberView(
+            id=self._instance_id,
+            address="",
+            suffrage="voter",
+            role=role,
+            is_self=True,
+            version=__version__,
+        )
+        return ClusterView(role, None if lease is None else lease.term, leader, (member,))

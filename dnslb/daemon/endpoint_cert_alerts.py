@@ -1,0 +1,52 @@
+"""Alerts about endpoints' certificates that end soon, as the agents see them."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from datetime import UTC, datetime
+
+from dnslb.decide.phrases import listed
+from dnslb.model.health import Report
+from dnslb.ports import Alerts
+
+EXPIRES = "certificate-expires"
+ROWS_MAX = 20
+_STEP = "renew it, and see why that did not happen by itself; then reload the server"
+
+
+class ExpiringCertificates:
+    """One alert for each day on which some end, since many endpoints may share a certificate."""
+
+    def __init__(self, alerts: Alerts) -> None:
+        self._alerts = alerts
+        self._seen: dict[str, Mapping[str, float]] = {}
+        self._days: frozenset[str] = frozenset()
+
+    def add_report(self, report: Report, agents: Collection[str]) -> None:
+        """``agents``: the configured ones; what others saw is forgotten."""
+        if not report.complete:
+            return  # an agent that has just started does not know yet
+        seen = {name: ends for name, ends in self._seen.items() if name in agents}
+        seen.pop(report.agent, None)
+        if report.expiring and report.agent in agents:
+            monitors = report.monitors.monitors
+            seen[report.agent] = {monitors[i].url: at for i, at in report.expiring.items()}
+        if seen != self._seen:
+            self._seen = seen
+            self._show()
+
+    def _show(self) -> None:
+        ends: dict[str, float] = {}
+        for one in self._seen.values():
+            for url, at in one.items():
+                ends[url] = min(at, ends.get(url, at))
+        by_day: dict[str, list[str]] = {}
+        for url, at in sorted(ends.items(), key=lambda item: (item[1], item[0])):
+            by_day.setdefault(datetime.fromtimestamp(at, UTC).date().isoformat(), []).append(url)
+        days = list(by_day)[:ROWS_MAX]
+        for day in self._days.difference(days):
+            self._alerts.clear(EXPIRES, day)
+        self._days = frozenset(days)
+        for day in days:
+            sentence = f"the certificate of {listed(by_day[day], 3)} ends on {day}"
+            self._alerts.put("warning", EXPIRES, day, sentence, _STEP)

@@ -1,0 +1,514 @@
+"""Makes the parts that the configuration names. The only module that knows their classes.
+
+It imports them inside its functions, so that a daemon loads only the parts that it uses.
+"""
+
+from __future__ import annotations
+
+import os
+from base64 import b64encode
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Protocol
+
+from dnslb import __version__
+from dnslb.config.config import (
+    AutodnsConfig,
+    BindConfig,
+    Config,
+    FileConfig,
+    OctodnsConfig,
+    PowerdnsConfig,
+)
+from dnslb.config.octodns_guard_tables import revealed, secrets_within
+from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.daemon.logs import file_of, hide, log_exchange
+from dnslb.daemon.publish.name_mapping import VerifierOfViews, with_views
+from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.decide.phrases import way_to_a_zone
+from dnslb.election.interfaces import Surroundings
+from dnslb.errors import ConfigError, ProviderError
+from dnslb.journal.files import DIRECTORY
+from dnslb.journal.recorder import Recorder
+from dnslb.metrics.families import Counters
+from dnslb.model.loadbalancer import Monitor
+from dnslb.model.names import plain_name
+from dnslb.model.records import ServerSerial
+from dnslb.net.clock import Clock
+from dnslb.net.dns.lookup import Resolver
+from dnslb.ports import (
+    Alerts,
+    MonitorListStore,
+    Source,
+    Verifier,
+    Watched,
+)
+
+if TYPE_CHECKING:
+    from dnslb.providers.bind.server import TsigKey
+    from dnslb.providers.zonefile.reload_verification import Ask
+    from dnslb.verify.dns_query import Exchange
+    from dnslb.verify.servers import ServerFinder
+
+
+def make_coordinator(
+    config: Config, clock: Clock, counters: Counters, daemon: Surroundings
+) -> Coordinator:
+    """Locks the state directory. Raises `LocalError` when it cannot be used, or another process
+    uses it."""
+    if config.election == "raft":
+        from dnslb.daemon.coordinators.raft import RaftCoordinator  # noqa: PLC0415 - lazy: start-up
+
+        return RaftCoordinator(config, clock, counters, daemon)
+    if config.election == "k8s":
+        from dnslb.daemon.coordinators.kubernetes import (  # noqa: PLC0415 - lazy: start-up
+            KubernetesCoordinator,
+        )
+
+        return KubernetesCoordinator(config, clock, counters, daemon)
+    from dnslb.daemon.coordinators.singleton import (  # noqa: PLC0415 - lazy: start-up
+        SingletonCoordinator,
+    )
+
+    return SingletonCoordinator(config, clock, daemon)
+
+
+def _keeps_files(config: Config) -> bool:
+    """Whether this process alone writes to the state directory: with k8s there may be none, and a
+    dry run may use that of a daemon."""
+    return not config.dry_run and (
+        config.election != "k8s" or config.by_flag.get("state-dir") is not None
+    )
+
+
+def make_recorder(config: Config, clock: Clock, alerts: Alerts) -> Recorder | None:
+    """None where the settings keep no journal, as in a dry run, which may run beside a daemon with
+    the same state directory."""
+    if config.journal_s_max == 0 or not _keeps_files(config):
+        return None
+    return Recorder(
+        config.state_dir / DIRECTORY,
+        config.journal_mb_max * 1_000_000,
+        config.journal_s_max,
+        instance=config.instance_id,
+        version=__version__,
+        clock=clock,
+        alerts=alerts,
+    )
+
+
+AUTODNS_CALLS_PER_S_BESIDE = 0.5
+"""Of the three that AutoDNS grants a daemon takes 2.5."""
+
+
+def make_publication(config: Config, clock: Clock, *, beside: bool = False) -> Publication:
+    """``config``: with one provider. Opens nothing yet. ``beside``: a daemon may be at work with
+    the same provider, so only what its call budget leaves is used. Raises `ConfigError` for
+    settings that make no sense."""
+    publication = _make_publication(config, clock, beside)
+    return with_views(publication, config.provider_name) if config.provider_name else publication
+
+
+def _make_publication(config: Config, clock: Clock, beside: bool) -> Publication:
+    if config.file is not None:
+        return _file(config, config.file, clock, beside)
+    if config.bind is not None:
+        return _bind(config.bind, config.owner_id or "", clock)
+    if config.autodns is not None:
+        return _autodns(config, config.autodns, clock, beside)
+    if config.octodns is not None:
+        return _octodns(config.octodns, config.owner_id or "", clock)
+    if config.powerdns is not None:
+        return _powerdns(config, config.powerdns, clock)
+    raise ConfigError("no provider is configured")
+
+
+def _file(config: Config, file: FileConfig, clock: Clock, beside: bool) -> Publication:
+    from dnslb.providers.zonefile.provider import ZoneFileProvider  # noqa: PLC0415 - lazy: start-up
+
+    servers = config.verify.servers
+    suffix = f"-{config.provider_name}" if config.provider_name else ""
+    keeps_files = not beside and _keeps_files(config)
+    provider = ZoneFileProvider(
+        file.directory,
+        None if config.dry_run else file.reload_command,
+        file.shared,
+        clock,
+        ask=_ask_serials(servers) if servers else None,
+        named=dict(file.zones),
+        memory=config.state_dir / f"zone-files{suffix}.json" if keeps_files else None,
+    )
+
+    def reload(new: Config) -> None:
+        if new.file is not None and not config.dry_run:
+            provider.use_reload_command(new.file.reload_command)
+
+    return Publication(
+        provider,
+        rehearse=provider.rehearse,
+        name_servers=provider.name_servers,
+        addresses=provider.addresses,
+        serials=provider.serials,
+        run=provider.run,
+        watch=provider.watch,
+        is_watched=True,
+        review=provider.review,
+        reload=reload,
+        aclose=provider.aclose,
+        finds_at_once=200,
+    )
+
+
+def _ask_serials(servers: tuple[tuple[str, int], ...]) -> Ask:
+    from dnslb.verify.dns_query import Exchange  # noqa: PLC0415 - lazy: start-up
+    from dnslb.verify.servers import (  # noqa: PLC0415 - lazy: start-up
+        NotKnown,
+        ServedSerials,
+        ServerFinder,
+    )
+
+    exchange = Exchange()
+    serials = ServedSerials(ServerFinder(exchange, named=servers), exchange)
+
+    async def ask(zone: str) -> Collection[ServerSerial]:
+        try:
+            return await serials.ask(zone)
+        except NotKnown:
+            return ()  # the verifier says so
+
+    return ask
+
+
+def unservable_names(config: Config) -> Iterator[tuple[str, str]]:
+    """Load balancers that name servers would not load, and why: the daemon runs, and does not
+    write these."""
+    if config.file is None:
+        return
+    from dnslb.providers.zonefile.disk import ZoneFiles  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.zonefile.edit import unservable  # noqa: PLC0415 - lazy: start-up
+
+    files = ZoneFiles(config.file.directory, dict(config.file.zones))
+    for lb in config.loadbalancers:
+        for sentence in unservable(files, lb):
+            yield lb.name, sentence
+
+
+def names_without_zone(config: Config) -> Iterator[tuple[str, str]]:
+    """Load balancers that have no zone file now, and what to do: the daemon runs, and looks for one
+    again and again."""
+    if config.file is None:
+        return
+    from dnslb.providers.zonefile.disk import ZoneFiles  # noqa: PLC0415 - lazy: start-up
+
+    files = ZoneFiles(config.file.directory, dict(config.file.zones))
+    for lb in config.loadbalancers:
+        try:
+            zone = files.zone_of(name := plain_name(lb.name))
+        except ProviderError as error:
+            yield lb.name, str(error)
+            continue
+        if zone is None:
+            yield (
+                lb.name,
+                f"there is no zone file for it; {way_to_a_zone(name, 'file')}",
+            )
+        elif not os.path.lexists(path := files.path(zone)):
+            yield lb.name, f"its zone file {path} does not exist"
+
+
+def _bind(bind: BindConfig, owner_id: str, clock: Clock) -> Publication:
+    from dnslb.providers.bind.provider import Rfc2136Provider  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.bind.server import load_key  # noqa: PLC0415 - lazy: start-up
+
+    key_file = bind.key_file
+
+    def read_key() -> TsigKey:
+        key = load_key(key_file)
+        hide(b64encode(key.secret).decode())
+        return key
+
+    def reload(config: Config) -> None:
+        nonlocal key_file
+        if config.bind is not None:
+            key_file = config.bind.key_file
+            provider.move(config.bind.server, config.bind.key)
+
+    provider = Rfc2136Provider(
+        bind.server, bind.key, owner_id, bind.ownership, clock=clock, read_key=read_key
+    )
+    return Publication(
+        provider,
+        provider.fence,
+        rehearse=provider.rehearse,
+        clock_skew_s=lambda: provider.clock_skew_s,
+        primary=lambda: provider.server,
+        key=lambda: provider.signer,
+        watch=provider.watch,
+        is_watched=True,
+        reload=reload,
+        aclose=provider.aclose,
+    )
+
+
+def _autodns(config: Config, autodns: AutodnsConfig, clock: Clock, beside: bool) -> Publication:
+    from dnslb.providers.autodns.provider import AutoDnsProvider  # noqa: PLC0415 - lazy: start-up
+    from dnslb.providers.autodns.rate_limit import CallBudget  # noqa: PLC0415 - lazy: start-up
+
+    provider = AutoDnsProvider(
+        autodns.url,
+        autodns.username,
+        autodns.password.reveal,
+        autodns.context,
+        config.owner_id or "",
+        password_file=file_of(autodns.password),
+        budget=CallBudget(AUTODNS_CALLS_PER_S_BESIDE) if beside else None,
+        bulk=autodns.bulk,
+        dump=log_exchange if config.dump_http else None,
+        clock=clock,
+    )
+
+    def reload(new: Config) -> None:
+        if new.autodns is not None:
+            password = new.autodns.password
+            provider.reload(password.reveal, file_of(password))
+
+    return Publication(
+        provider,
+        provider.fence,
+        clock_skew_s=lambda: provider.clock_skew_s,
+        name_servers=provider.name_servers,
+        run=provider.run,
+        watch=provider.watch,
+        reload=reload,
+    )
+
+
+def _octodns(octodns: OctodnsConfig, owner_id: str, clock: Clock) -> Publication:
+    from dnslb.providers.octodns.provider import OctodnsProvider  # noqa: PLC0415 - lazy: start-up
+
+    table = octodns.table
+    secrets = tuple(secrets_within(table.settings))
+    files = [file for secret in secrets if (file := file_of(secret)) is not None]
+
+    def renew() -> tuple[dict[str, object], list[str]] | None:
+        # All of them: a class may need several that belong together.
+        if not any([file.renew() for file in files]):  # noqa: C419
+            return None
+        return revealed(table.settings), [secret.reveal() for secret in secrets]
+
+    provider = OctodnsProvider(
+        octodns.class_name,
+        revealed(table.settings),
+        owner_id,
+        secrets=[secret.reveal() for secret in secrets],
+        renew=renew if files else None,
+        zones=table.zones,
+        accepted=table.accepted,
+        ownership=table.ownership,
+        clock=clock,
+    )
+    return Publication(provider, provider.fence)
+
+
+def _powerdns(config: Config, powerdns: PowerdnsConfig, clock: Clock) -> Publication:
+    from dnslb.providers.powerdns.provider import (  # noqa: PLC0415 - lazy: start-up
+        PowerDns,
+        PowerDnsProvider,
+    )
+
+    service = PowerDns(
+        powerdns.url,
+        powerdns.key.reveal,
+        file_of(powerdns.key),
+        dump=log_exchange if config.dump_http else None,
+    )
+    provider = PowerDnsProvider(service, config.owner_id or "", clock)
+
+    def reload(new: Config) -> None:
+        if new.powerdns is not None:
+            key = new.powerdns.key
+            service.key, service.key_file = key.reveal, file_of(key)
+
+    return Publication(
+        provider,
+        provider.fence,
+        name_servers=provider.name_servers,
+        reload=reload,
+    )
+
+
+RELOADED_BY_OTHERS_S = 600.0
+"""Without a reload command, cron or a deployment may tell the name server of new zone files."""
+
+
+def make_verifier(config: Config, publication: Publication, clock: Clock) -> Verifier | None:
+    """None if the settings say that no server is asked."""
+    if config.unverified(publication.provider.capabilities) is not None:
+        return None
+    from dnslb.verify.periodic import Observer  # noqa: PLC0415 - lazy: start-up
+    from dnslb.verify.propagation import Watch  # noqa: PLC0415 - lazy: start-up
+
+    exchange, finder = make_questions(config, publication)
+    reloads = config.file is None or config.file.reload_command is not None
+    watch = Watch(
+        finder,
+        exchange,
+        clock,
+        config.verify.timeout_s,
+        file_serials=publication.serials,
+        reload_s=0.0 if reloads else RELOADED_BY_OTHERS_S,
+    )
+    observer = Observer(watch, exchange, clock, is_quick=not publication.is_watched)
+    return VerifierOfViews(observer, config.provider_name) if config.provider_name else observer
+
+
+def make_questions(config: Config, publication: Publication) -> tuple[Exchange, ServerFinder]:
+    """How servers are asked what a zone answers, and which ones."""
+    from dnslb.verify.dns_query import Exchange  # noqa: PLC0415 - lazy: start-up
+    from dnslb.verify.servers import (  # noqa: PLC0415 - lazy: start-up
+        ServerFinder,
+        resolve_addresses,
+    )
+
+    async def addresses(host: str) -> tuple[str, ...]:
+        known = None
+        if publication.addresses is not None:
+            with suppress(ProviderError):  # it is said elsewhere that it fails
+                known = await publication.addresses(host)
+        return await resolve_addresses(host) if known is None else known
+
+    exchange = Exchange(publication.key)
+    finder = ServerFinder(
+        exchange,
+        named=config.verify.servers,
+        primary=publication.primary,
+        provider=publication.name_servers,
+        addresses=addresses,
+        guesses=config.guesses_servers,
+    )
+    return exchange, finder
+
+
+def make_resolver() -> Resolver:
+    """For host names in the configuration that stand for endpoints."""
+    from dnslb.net.dns.resolver import SystemResolver  # noqa: PLC0415 - lazy: start-up
+
+    return SystemResolver()
+
+
+class CheckCounts(Protocol):
+    """Totals. ``missed``: checks that were left out because there was no time for them."""
+
+    started: int
+    missed: int
+
+
+class LocalSource(Source, Protocol):
+    """A source whose checks run in this process, so they prove nothing after a long stall."""
+
+    def void_in_flight(self) -> None: ...
+
+    def doubt(self, monitors: Iterable[Monitor]) -> None: ...
+
+    def recheck(self, monitors: Iterable[Monitor]) -> None: ...
+
+    async def look(self, monitors: Collection[Monitor]) -> None: ...
+
+    def count_for(self, age_s_max: float) -> None: ...
+
+    def share_turns(self, number: int, count: int) -> None: ...
+
+    @property
+    def held(self) -> int:
+        """Connections that are open between checks now."""
+
+    @property
+    def counts(self) -> CheckCounts: ...
+
+    def round_trip_s(self, monitor: Monitor) -> float | None: ...
+
+    def status(self, monitor: Monitor) -> int: ...
+
+
+class OpenedSource(Source, Protocol):
+    """A source with files or sockets, which are opened before anything else begins."""
+
+    async def open(self) -> None: ...
+
+    async def aclose(self) -> None: ...
+
+
+class AgentSource(OpenedSource, Protocol):
+    """A source that hears agents, and can tell them something."""
+
+    def doubt(self, monitors: Iterable[Monitor], seen_by: str) -> None: ...
+
+    def recheck(self, monitors: Iterable[Monitor]) -> None: ...
+
+
+class StoreSource(OpenedSource, MonitorListStore, Protocol):
+    """A source that also stores the monitor list."""
+
+
+def make_prober(
+    config: Config, clock: Clock, tell_late: Callable[[str | None], None]
+) -> LocalSource:
+    """The built-in source, whose reports are this instance's vote. ``tell_late``: gets a sentence
+    while checks come late."""
+    from dnslb.sources.prober.prober import Prober  # noqa: PLC0415 - lazy: not all instances check
+
+    return Prober(config.instance_id, clock=clock, tell_late=tell_late)
+
+
+def make_receiver(
+    config: Config, clock: Clock, agents: Callable[[], Collection[str]], alerts: Alerts
+) -> AgentSource | None:
+    """Where agents report; None without ``-healthd-listen``."""
+    if config.healthd is None:
+        return None
+    from dnslb.net.tls import TlsFiles  # noqa: PLC0415 - lazy: start-up
+    from dnslb.sources.receiver.receiver import HealthdReceiver  # noqa: PLC0415 - lazy: start-up
+
+    healthd = config.healthd
+    return HealthdReceiver(
+        host=healthd.listen.host,
+        port=healthd.listen.port,
+        files=TlsFiles(ca=healthd.ca, cert=healthd.crt, key=healthd.key),
+        agents=agents,
+        clock=clock,
+        alerts=alerts,
+    )
+
+
+def make_store_source(
+    config: Config,
+    clock: Clock,
+    agents: Watched[tuple[str, ...]],
+    alerts: Alerts,
+    counters: Counters,
+) -> StoreSource | None:
+    """Where a healthd keeps its reports; None without ``-etcd``."""
+    if config.etcd is None:
+        return None
+    from dnslb.net.tls import TlsFiles  # noqa: PLC0415 - lazy: start-up
+    from dnslb.sources.etcd.client import EtcdHttp, Login  # noqa: PLC0415 - lazy: start-up
+    from dnslb.sources.etcd.source import EtcdSource  # noqa: PLC0415 - lazy: start-up
+
+    etcd = config.etcd
+    return EtcdSource(
+        EtcdHttp(etcd.urls, TlsFiles(ca=etcd.tls.ca, cert=etcd.tls.crt, key=etcd.tls.key)),
+        api=etcd.api,
+        look_s=etcd.interval_monitoring_s,
+        agents=agents,
+        clock=clock,
+        alerts=alerts,
+        # Agents that report straight get the whole list, so nobody has to act.
+        left_out="warning" if config.healthd is None else "info",
+        login=Login(
+            etcd.user,
+            etcd.password.reveal if etcd.password is not None else str,
+            file_of(etcd.password),
+        ),
+        on_error=counters.count_etcd_error,
+        observe_read_s=lambda seconds: counters.etcd_sync_ms.observe(seconds * 1000),
+    )

@@ -1,0 +1,159 @@
+"""Writes the monitor list where agents fetch it, and writes it again if somebody changes it.
+
+Only the lease holder writes it, through the same gate as DNS, and nothing waits between the gate
+and the first byte (`safety.md` 3.6). If another program keeps replacing the list, it is written
+less and less often: each change makes all agents start their checks anew.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+from collections import deque
+from collections.abc import Callable
+
+import trio
+
+from dnslb.daemon.publish.zone_worker import WriteGate
+from dnslb.decide.events import KeepMonitorList
+from dnslb.errors import SourceError
+from dnslb.model.lease import FencingToken
+from dnslb.net.clock import Backoff, Clock
+from dnslb.ports import Alerts, MonitorListStore, PreparedListing
+
+log = logging.getLogger("dnslb.daemon.monitor_list")  # JSON logs show this name
+
+PREPARE_S_MAX = 10.0
+SEND_S_MAX = 5.0
+CALM_S = 600.0
+"""Older writes do not count as a sign of another writer."""
+RIVAL_WRITES = 3
+WRITES_KEPT = 32
+FAILED, CONTESTED = "monitor-list", "monitor-list-contested"
+_PAUSE_S = 0.5
+"""After each attempt, also if the list was right already or the gate was closed."""
+_AFTER_FAILURE = Backoff(first_s=0.5, max_s=30.0, jitter=0.5)
+_AFTER_RIVAL = Backoff(first_s=5.0, max_s=300.0, jitter=0.5)
+
+
+class MonitorListWorker:
+    """``observe_s`` gets the seconds that each write took; ``on_error`` is called for each that
+    failed."""
+
+    def __init__(
+        self,
+        store: MonitorListStore,
+        gate: WriteGate,
+        clock: Clock,
+        alerts: Alerts,
+        *,
+        observe_s: Callable[[float], None] = lambda seconds: None,
+        on_error: Callable[[], None] = lambda: None,
+        jitter: Callable[[], float] = random.random,
+    ) -> None:
+        self._store = store
+        self._gate = gate
+        self._clock = clock
+        self._alerts = alerts
+        self._observe_s = observe_s
+        self._on_error = on_error
+        self._jitter = jitter
+        self._wanted: KeepMonitorList | None = None
+        self._changed = trio.Event()
+        self._scope: trio.CancelScope | None = None
+        self._writes: deque[float] = deque(maxlen=WRITES_KEPT)
+
+    def keep_nowait(self, wanted: KeepMonitorList) -> None:
+        """Writes this list from now on, or none. A write of an older list is cancelled."""
+        self._wanted = wanted
+        self._changed.set()
+        if self._scope is not None:
+            self._scope.cancel()
+
+    async def run(self) -> None:
+        """Works until cancelled."""
+        while True:
+            self._changed = trio.Event()
+            wanted = self._wanted
+            if wanted is not None and wanted.token is not None:
+                with trio.CancelScope() as self._scope:
+                    await self._keep(wanted, wanted.token)
+                self._scope = None
+            else:
+                self._alerts.clear(FAILED)
+                self._alerts.clear(CONTESTED)
+                await self._changed.wait()
+
+    async def _keep(self, wanted: KeepMonitorList, token: FencingToken) -> None:
+        failures = 0
+        self._writes.clear()
+        while True:
+            if not failures:
+                await self._wait_differs(wanted)
+            await trio.sleep(self._pause_s())
+            try:
+                if await self._write(wanted, token):
+                    self._count_write()
+            except SourceError as error:
+                failures += 1
+                self._say_failed(error)
+                await trio.sleep(_AFTER_FAILURE.delay_s(failures, self._jitter()))
+            else:
+                failures = 0
+                self._alerts.clear(FAILED)
+                await trio.sleep(_PAUSE_S)
+
+    async def _wait_differs(self, wanted: KeepMonitorList) -> None:
+        if self._writes:
+            with trio.move_on_after(CALM_S):
+                await self._store.wait_differs(wanted.monitors)
+                return
+            self._writes.clear()
+            self._alerts.clear(CONTESTED)
+        await self._store.wait_differs(wanted.monitors)
+
+    async def _write(self, wanted: KeepMonitorList, token: FencingToken) -> bool:
+        """Whether the list was written."""
+        if self._gate.refuses_token(token) is not None:
+            return False
+        prepared: PreparedListing | None = None
+        with trio.move_on_after(PREPARE_S_MAX) as scope:
+            prepared = await self._store.prepare(wanted.monitors)
+        if scope.cancelled_caught:
+            raise SourceError(f"reading it took longer than {PREPARE_S_MAX:g} s")
+        if prepared is None or self._gate.refuses_token(token) is not None:
+            return False
+        began_mono = self._clock.now().mono
+        with self._gate.pass_through(token, SEND_S_MAX):
+            await prepared.send()
+            self._observe_s(self._clock.now().mono - began_mono)
+            log.info("the monitor list was written")
+            return True
+        raise SourceError("the write was cut off, so whether it was done is not known")
+
+    # --------------------------------------------------------------------------------- a rival
+
+    def _count_write(self) -> None:
+        now_mono = self._clock.now().mono
+        self._writes.append(now_mono)
+        while self._writes[0] < now_mono - CALM_S:
+            self._writes.popleft()
+        if len(self._writes) >= RIVAL_WRITES:
+            sentence = (
+                "dnslb writes the monitor list again and again, since somebody else replaces it; "
+                f"it waits up to {_AFTER_RIVAL.max_s / 60:g} minutes each time"
+            )
+            step = "find the other writer: a second installation, or the Go program"
+            self._alerts.put("warning", CONTESTED, "monitors", sentence, step)
+
+    def _pause_s(self) -> float:
+        rival = len(self._writes) - RIVAL_WRITES + 1
+        return _AFTER_RIVAL.delay_s(rival, self._jitter()) if rival > 0 else 0.0
+
+    def _say_failed(self, error: SourceError) -> None:
+        self._on_error()
+        sentence = (
+            f"the monitor list cannot be written, so agents go on with the one they have: {error}"
+        )
+        step = "see the sentence; dnslb goes on trying"
+        self._alerts.put("warning", FAILED, "monitors", sentence, step)

@@ -1,0 +1,217 @@
+"""Delivers messages about incidents: to a command, or by HTTP as Standard Webhooks has it
+(https://www.standardwebhooks.com)."""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import os
+from base64 import b64encode
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from email.utils import parsedate_to_datetime
+from typing import NamedTuple
+
+import httpx
+import trio
+
+from dnslb.api.codec import encode, to_time
+from dnslb.config.http_options import read_headers
+from dnslb.config.notify import NotifyConfig, is_url, with_login
+from dnslb.config.value_parsing import format_duration
+from dnslb.control.serializers import attention_message
+from dnslb.daemon.logs import hide
+from dnslb.daemon.notify.incidents import Message
+from dnslb.errors import ConfigError, InvalidValue
+from dnslb.net.http.client import HttpAnswer, HttpClient, HttpFailure, TooSlow
+from dnslb.net.http.proxy import VARIABLES, proxy_for
+from dnslb.net.subprocesses import run_command, without_secrets
+from dnslb.net.tls import TlsFiles, client_context
+
+COMMAND_S_MAX = 30.0
+ANSWER_S_MAX = 10.0
+RETRY_AFTER_S_MAX = 300.0
+"""A receiver that is mistaken about `Retry-After` must not hold up alarms for long."""
+PROBLEMS_MAX = 20
+"""Listed in a message; the others are counted."""
+_ANSWER_SHOWN_MAX = 200
+
+
+class Refused(NamedTuple):
+    """``why``: follows the name of the receiver in a sentence. ``retry_after_s``: for so long it
+    wants to be left alone."""
+
+    why: str
+    retry_after_s: float = 0.0
+
+
+class WebReceiver:
+    """``url``: a secret, as a rule. Loading certificates takes some 20 ms."""
+
+    def __init__(self, url: str) -> None:
+        self._url = url
+        self._context = client_context(TlsFiles())
+
+    async def ask(
+        self, method: str, wall: float, *, headers: Mapping[str, str] = {}, content: bytes = b""
+    ) -> Refused | None:
+        """None: it has answered with a status from 200 to 299. Each request has a connection of its
+        own, which is closed with it."""
+        try:
+            answer = await self._answer(method, headers, content)
+        except TooSlow:
+            return Refused(f"did not answer within {ANSWER_S_MAX:g} s")
+        except ConfigError as error:
+            return Refused(f"cannot be reached: {error}")
+        except HttpFailure as failure:
+            return Refused(self._sentence(failure))
+        if 200 <= answer.status <= 299:
+            return None
+        said = answer.body[:_ANSWER_SHOWN_MAX].decode(errors="replace")
+        said = "".join(c if c.isprintable() else " " for c in said)
+        retry_after_s = _retry_after_s(answer.headers.get("retry-after", ""), wall)
+        return Refused(f"answered {answer.status} {said}".rstrip(), retry_after_s)
+
+    async def _answer(self, method: str, headers: Mapping[str, str], content: bytes) -> HttpAnswer:
+        """Of the body, only the beginning is of interest, and it may be missing."""
+        client = HttpClient(self._context, proxy=proxy_for(self._url))
+        try:
+            request = client.request(method, self._url, headers=headers, content=content)
+            return await client.ask(request, s_max=ANSWER_S_MAX, bytes_max=_ANSWER_SHOWN_MAX)
+        except HttpFailure as failure:
+            if failure.partial is None:
+                raise
+            return failure.partial
+        finally:
+            await client.aclose()
+
+    def _sentence(self, failure: HttpFailure) -> str:
+        if failure.sent:
+            return f"gave no valid answer: {failure}"
+        proxy = proxy_for(self._url)
+        way = f" by way of {proxy.rpartition('@')[2]}" if proxy else ""
+        return f"cannot be reached{way}: {failure}"
+
+
+def _retry_after_s(text: str, wall: float) -> float:
+    """Seconds or an instant (RFC 9110 10.2.3); 0 for anything else."""
+    if text.isascii() and text.isdigit():
+        return min(float(text), RETRY_AFTER_S_MAX)
+    try:
+        return min(max(parsedate_to_datetime(text).timestamp() - wall, 0.0), RETRY_AFTER_S_MAX)
+    except (ValueError, OverflowError):
+        return 0.0
+
+
+class Delivery:
+    """Loading what it needs takes 0.2 s."""
+
+    def __init__(self, config: NotifyConfig, instance_id: str) -> None:
+        self._config = config
+        self._instance_id = instance_id
+        self._web = None if config.webhook is None else WebReceiver(config.webhook.reveal())
+
+    async def deliver(self, message: Message, wall: float) -> Refused | None:
+        """None if the receiver has taken it; else ``why`` is a whole sentence."""
+        content = to_content(message, self._instance_id, wall)
+        body = encode(content)
+        if self._web is None:
+            refused = await _run(self._config.command, content, body)
+        else:
+            headers = httpx.Headers({"Content-Type": "application/json"})
+            headers.update({name: value.value for name, value in self._config.headers})
+            if self._config.key is not None:
+                headers.update(signature(self._config.key, message.id, int(wall), body))
+            refused = await self._web.ask("POST", wall, headers=headers, content=body)
+        if refused is None:
+            return None
+        if self._web is not None:
+            await trio.to_thread.run_sync(self._renew)
+        return refused._replace(why=f"{self._config.receiver} {refused.why}")
+
+    def _renew(self) -> None:
+        """The next attempt uses what the files of the secrets have by now. Blocks."""
+        old = self._config
+        assert old.webhook is not None
+        given = tuple((name, value.source) for name, value in old.webhook_headers)
+        url = old.webhook.read_again()
+        try:
+            config = replace(
+                old,
+                webhook=url,
+                webhook_secret=old.webhook_secret and old.webhook_secret.read_again(),
+                webhook_headers=read_headers(given, os.environ),
+                password=old.password and old.password.read_again(),
+                token=old.token and old.token.read_again(),
+            )
+            config = with_login(config, os.environ)
+            _ = config.key
+            is_whole = is_url(url)
+        except (InvalidValue, ValueError):
+            is_whole = False
+        if not is_whole:
+            return  # Somebody is writing them: the old ones stay until the next refusal.
+        for one in config.secrets:
+            hide(one.reveal())
+        self._config = config
+        self._web = WebReceiver(url.reveal())
+
+
+def to_content(message: Message, instance_id: str, wall: float) -> dict[str, object]:
+    """What receivers get. Its keys are a promise."""
+    incident, rows = message.incident, message.rows[:PROBLEMS_MAX]
+    return {
+        "id": incident.id,
+        "message_id": message.id,
+        "state": message.state,
+        "severity": incident.severity,
+        "summary": incident.summary,
+        "text": _to_text(message, wall),
+        "instance_id": instance_id,
+        "since": to_time(incident.since_wall),
+        "at": to_time(wall),
+        "problems": [attention_message(row) for row in rows],
+        "more_problems": len(message.rows) - len(rows),
+    }
+
+
+def _to_text(message: Message, wall: float) -> str:
+    incident = message.incident
+    if message.state == "resolved":
+        lasted_s = max(0, round(wall - incident.since_wall))
+        return f"resolved after {format_duration(lasted_s)}; it was: {incident.summary}"
+    lines = []
+    for row in message.rows[:PROBLEMS_MAX]:
+        lines += [f"{row.severity}: {row.sentence}", f"  {row.next}"]
+    if (more := len(message.rows) - PROBLEMS_MAX) > 0:
+        lines.append(f"and {more} more: dnslbctl status")
+    return "\n".join(lines)
+
+
+async def _run(
+    command: Sequence[str], content: Mapping[str, object], body: bytes
+) -> Refused | None:
+    environment = without_secrets(os.environ)
+    environment |= {name: os.environ[name] for name in VARIABLES if name in os.environ}
+    for key in ("id", "message_id", "state", "severity", "summary"):
+        environment[f"DNSLB_{key.upper()}"] = str(content[key]).replace("\0", "")
+    try:
+        code, last_words = await run_command(
+            command, COMMAND_S_MAX, environment=environment, stdin=body
+        )
+    except (OSError, ValueError) as error:
+        return Refused(f"cannot be started: {error}")
+    if code == 0:
+        return None
+    how = f"was ended after {COMMAND_S_MAX:g} s" if code is None else f"failed ({code})"
+    return Refused(f"{how}: {last_words}" if last_words else how)
+
+
+def signature(key: bytes, message_id: str, at: int, body: bytes) -> dict[str, str]:
+    """The headers by which a receiver knows who sent ``body``, and when."""
+    signed = hmac.digest(key, f"{message_id}.{at}.".encode() + body, hashlib.sha256)
+    return {
+        "webhook-id": message_id,
+        "webhook-timestamp": str(at),
+        "webhook-signature": f"v1,{b64encode(signed).decode()}",
+    }

@@ -1,0 +1,278 @@
+"""Groups what `dnslbctl status` shows into incidents, and decides when people are told. Pure.
+
+What begins together is one incident, whatever names and agents it concerns. People are told of it
+once, again only if it gets worse, and when it is over.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Literal, NamedTuple
+
+from dnslb.decide.alerts.root_causes import causes_in
+from dnslb.model.incident import Incident
+from dnslb.model.instant import Now
+from dnslb.model.status import MORE, OUTAGE, SEVERITIES, Attention, Severity, Status, worst
+
+CALM_S = 10.0
+"""After the newest critical problem: what follows sooner belongs to the same incident."""
+BURST_S_MAX = 30.0
+"""After the first critical problem, people are told even if there is no calm."""
+WARNING_S = 60.0
+"""Most warnings, as of a restart, end by themselves within this time."""
+PAUSE_S = 60.0
+"""Between two new incidents of the same severity."""
+GONE_S = 60.0
+"""A problem that returns within this time has not ended."""
+START_S = 120.0
+"""After a start or a change of leader it takes this long until all problems are known again."""
+RESOLVED_TRIES_MAX = 30
+"""Attempts to tell that an incident is over: two hours, since they are five minutes apart."""
+WARNING: Severity = "warning"
+
+Key = tuple[str, str]
+"""Kind and subject of a problem."""
+
+
+def problems_in(status: Status) -> dict[Key, Attention]:
+    """The critical and warning rows. Those of held changes are found by the RRset: their ids change
+    with each address. Who leads next finds the same problems, but may group them otherwise, so each
+    effect of an outage is a problem, told in the words of the row that tells of all."""
+    causes = causes_in(status.attention)
+    rows = [row for row in status.attention if row.severity != "info" and row.kind != OUTAGE]
+    held = {}
+    if any(row.kind.startswith("held-") for row in rows):
+        held = {change.id: str(change.key) for change in status.changes}
+    found: dict[Key, Attention] = {}
+    for row in rows:
+        cause = causes.get(row.part_of or "")
+        told = row if cause is None else cause._replace(severity=row.severity)
+        found.setdefault((row.kind, held.get(row.subject, row.subject)), told)
+    return found
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """``rows``: the problems that last, worst first; none when all are over."""
+
+    incident: Incident
+    state: Literal["firing", "resolved"]
+    rows: tuple[Attention, ...] = ()
+
+    @property
+    def id(self) -> str:
+        """The same when it is sent again, another one when the incident has changed."""
+        text = f"{self.state} {sorted(self.incident.problems)}"
+        return f"{self.incident.id}-{_digest(text)}"
+
+
+class _Seen(NamedTuple):
+    """A problem that people do not know of, on the monotonic clock."""
+
+    first: float
+    last: float
+
+
+class IncidentLog:
+    """``told``: the incidents that people know of. It changes when a message was delivered, and
+    when a problem of an incident ends or is found to belong to one. To be stored after each
+    change."""
+
+    def __init__(self, told: Iterable[Incident], now: Now) -> None:
+        self.told = tuple(told)
+        self._ends_count_from = now.mono + START_S - GONE_S
+        self._rows: Mapping[Key, Attention] = {}
+        self._new: dict[Key, _Seen] = {}
+        self._gone: dict[Key, float] = {}
+        self._undelivered: Incident | None = None
+        self._attempts: dict[str, int] = {}
+        self._begun_at: dict[Severity, float] = {}
+
+    def update(self, rows: Mapping[Key, Attention], now: Now) -> None:
+        """``rows``: all problems that there are now."""
+        self._rows = rows
+        self._add_warnings()
+        known = self._known()
+        if self._undelivered is not None:
+            untold = tuple(p for p in self._undelivered.problems if _find(known, p[:2]) is None)
+            self._undelivered = replace(self._undelivered, problems=untold) if untold else None
+        new = {k: seen for k, seen in self._new.items() if now.mono - seen.last < GONE_S}
+        for key, row in rows.items():
+            severity = _find(known, key)
+            if severity is None or worst((row.severity, severity)) != severity:
+                new[key] = _Seen(new[key].first if key in new else now.mono, now.mono)
+            else:
+                new.pop(key, None)
+        self._new = new
+        gone = [key for key in known if not self._lasts(key)]
+        since = max(now.mono, self._ends_count_from)
+        self._gone = {key: self._gone.get(key, since) for key in gone}
+        ended = {key for key, at in self._gone.items() if now.mono - at >= GONE_S}
+        if ended:
+            self.told = tuple(self._without(ended, incident) for incident in self.told)
+
+    def next_message(self, now: Now) -> Message | None:
+        """What people are to be told now. Call `delivered` or `failed` with it."""
+        if (message := self._next_firing(now)) is not None:
+            return message
+        over = [incident for incident in self.told if not incident.problems]
+        missed = self._undelivered
+        if missed is not None and not any(self._lasts(problem[:2]) for problem in missed.problems):
+            over.append(missed)
+        if not over:
+            return None
+        # One that the receiver refuses does not hold up the others.
+        return Message(min(over, key=lambda one: self._attempts.get(one.id, 0)), "resolved")
+
+    def delivered(self, message: Message, now: Now) -> None:
+        incident = message.incident
+        is_known = self._is_known(incident)
+        self._forget(incident)
+        if message.state == "firing":
+            self.told += (incident,)
+            if not is_known:
+                self._begun_at[incident.severity] = now.mono
+
+    def failed(self, message: Message) -> None:
+        """Problems are told as long as they last, their end only so many times."""
+        incident = message.incident
+        if message.state == "firing":
+            if not self._is_known(incident):
+                self._undelivered = incident
+            return
+        self._attempts[incident.id] = self._attempts.get(incident.id, 0) + 1
+        if self._attempts[incident.id] >= RESOLVED_TRIES_MAX:
+            self._forget(incident)
+
+    def _forget(self, incident: Incident) -> None:
+        self._attempts.pop(incident.id, None)
+        self.told = tuple(one for one in self.told if one.id != incident.id)
+        if self._undelivered is not None and self._undelivered.id == incident.id:
+            self._undelivered = None
+
+    # ------------------------------------------------------------------------------ what is known
+
+    def _known(self) -> dict[Key, Severity]:
+        return {(k, s): severity for one in self.told for k, s, severity in one.problems}
+
+    def _is_known(self, incident: Incident) -> bool:
+        return any(one.id == incident.id for one in self.told)
+
+    def _lasts(self, key: Key) -> bool:
+        return key in self._rows or (key[0], MORE) in self._rows
+
+    def _without(self, ended: Collection[Key], incident: Incident) -> Incident:
+        """If an ended problem returns later, it is news again. Where all problems of a kind are
+        listed again, those that last replace the entry that stood for all of them."""
+        known, lasting = self._known(), []
+        for kind, subject, severity in incident.problems:
+            if (kind, subject) not in ended:
+                lasting.append((kind, subject, severity))
+            elif subject == MORE:
+                listed = (key for key in self._rows if key[0] == kind and key not in known)
+                lasting += [(*key, severity) for key in listed]
+        return replace(incident, problems=tuple(lasting))
+
+    def _add_warnings(self) -> None:
+        """Adds new warnings to an incident that tells that their subject is in a critical state."""
+        known = self._known()
+        news = [
+            key
+            for key, row in self._rows.items()
+            if row.severity == "warning" and _find(known, key) is None
+        ]
+        if not news:
+            return
+        told = []
+        for incident in self.told:
+            critical = {s for _, s, severity in incident.problems if severity == "critical"}
+            related = [key for key in news if key[1] in critical - {MORE}]
+            news = [key for key in news if key not in related]
+            warnings = tuple((*key, WARNING) for key in related)
+            told.append(replace(incident, problems=incident.problems + warnings))
+        self.told = tuple(told)
+
+    # -------------------------------------------------------------------------------- what is new
+
+    def _next_firing(self, now: Now) -> Message | None:
+        """Tells of all that is new, or else of a known incident that got worse."""
+        known = self._known()
+        present = [key for key in self._new if key in self._rows]
+        news = [key for key in present if _find(known, key) is None]
+        if news and self._is_due(news, now) and self._may_begin(self._worst(news), now):
+            return self._firing(self._undelivered, news, now)
+        for incident in self.told:
+            ours = {problem[:2] for problem in incident.problems}
+            worse = [
+                key
+                for key in present
+                if key in ours or (key not in known and (key[0], MORE) in ours)
+            ]
+            if worse and self._is_due(worse, now):
+                return self._firing(incident, worse, now)
+        return None
+
+    def _worst(self, keys: Iterable[Key]) -> Severity:
+        return worst(self._rows[key].severity for key in keys)
+
+    def _may_begin(self, severity: Severity, now: Now) -> bool:
+        begun_at = self._begun_at.get(severity)
+        return begun_at is None or now.mono - begun_at >= PAUSE_S
+
+    def _is_due(self, keys: Sequence[Key], now: Now) -> bool:
+        severity = self._worst(keys)
+        since = [self._new[key].first for key in keys if self._rows[key].severity == severity]
+        if severity == "warning":
+            return now.mono - min(since) >= WARNING_S
+        return now.mono - max(since) >= CALM_S or now.mono - min(since) >= BURST_S_MAX
+
+    def _firing(self, before: Incident | None, keys: Sequence[Key], now: Now) -> Message:
+        """``before``: the incident to which these problems belong, if there is one already."""
+        problems = {problem[:2]: problem[2] for problem in before.problems} if before else {}
+        for key in (*problems, *keys):
+            if key in self._rows:
+                severity = self._rows[key].severity
+                problems[key] = worst((severity, problems.get(key, severity)))
+        lasting = (self._rows[key] for key in problems if key in self._rows)
+        ranked = sorted(lasting, key=lambda row: (SEVERITIES.index(row.severity), row.since_wall))
+        # Effects of one cause are all told in its words.
+        told: dict[Key, Attention] = {}
+        for row in ranked:
+            told.setdefault((row.kind, row.subject), row)
+        rows = tuple(told.values())
+        since_wall = min(row.since_wall for row in rows)
+        others = len(rows) + sum(key not in self._rows for key in problems) - 1
+        more = f"; and {others} more" if others else ""
+        incident = Incident(
+            before.id if before else _new_id(rows[0], now),
+            rows[0].severity,
+            min(since_wall, before.since_wall) if before else since_wall,
+            rows[0].sentence + more,
+            _shortened(problems),
+        )
+        return Message(incident, "firing", rows)
+
+
+def _find(known: Mapping[Key, Severity], key: Key) -> Severity | None:
+    """The severity with which people know of a problem, by its name or as one of many."""
+    return known.get(key, known.get((key[0], MORE)))
+
+
+def _shortened(problems: Mapping[Key, Severity]) -> tuple[tuple[str, str, Severity], ...]:
+    """Where not all problems of a kind are listed, one entry stands for all of them, so that what
+    is stored stays short, however many come and go."""
+    short: dict[Key, Severity] = {}
+    for (kind, subject), severity in problems.items():
+        key = (kind, MORE if (kind, MORE) in problems else subject)
+        short[key] = worst((severity, short.get(key, severity)))
+    return tuple((*key, severity) for key, severity in short.items())
+
+
+def _new_id(row: Attention, now: Now) -> str:
+    return _digest(f"{now.wall} {row.kind} {row.subject}")
+
+
+def _digest(text: str) -> str:
+    return hashlib.blake2b(text.encode(), digest_size=8).hexdigest()

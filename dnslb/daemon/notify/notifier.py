@@ -1,0 +1,205 @@
+"""Tells people what needs them, by what ``[notify]`` names.
+
+The lease holder tells what `dnslbctl status` shows there. What only one instance knows, such as
+that it finds no leader, that instance tells itself. Runs in the background; nothing may wait for
+it.
+"""
+
+from __future__ import annotations
+
+import logging
+import random
+from collections.abc import Awaitable, Callable, Sequence
+from typing import TYPE_CHECKING, Protocol
+
+import trio
+
+from dnslb.config.config import Config
+from dnslb.config.notify import NotifyConfig
+from dnslb.daemon.coordinators.base import Coordinator
+from dnslb.daemon.notify.incidents import IncidentLog, Message, problems_in
+from dnslb.election.interfaces import Note
+from dnslb.errors import StoreError
+from dnslb.model.incident import Incident
+from dnslb.model.status import Status
+from dnslb.model.stored_state import RecordIncidents, StateChange, StoredState
+from dnslb.net.clock import Backoff, Clock
+from dnslb.ports import Alerts, Watched
+
+if TYPE_CHECKING:
+    from dnslb.daemon.notify.delivery import Refused
+
+LOOK_S = 1.0
+DEFECT_S = 60.0
+FAILED = "notify-failed"
+_AGAIN = Backoff(first_s=2.0, max_s=300.0)
+
+log = logging.getLogger("dnslb.daemon.notifier")  # JSON logs show this name
+
+Deliver = Callable[[Message, float], Awaitable["Refused | None"]]
+"""`dnslb.daemon.notify.delivery.Delivery.deliver`."""
+
+
+class Store(Protocol):
+    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState: ...
+
+
+class Notifier:
+    """``known``: the incidents in the stored state, which all instances share. ``leads``: whether
+    this instance holds the lease. ``own_store``: for what each instance tells itself.
+    ``make_delivery``: None for that of `dnslb.daemon.notify.delivery`."""
+
+    def __init__(
+        self,
+        config: Config,
+        clock: Clock,
+        status: Watched[Status],
+        coordinator: Coordinator,
+        *,
+        leads: Callable[[], bool],
+        own_store: Store,
+        alerts: Alerts,
+        note: Note,
+        make_delivery: Callable[[NotifyConfig, str], Awaitable[Deliver]] | None = None,
+    ) -> None:
+        self.known: tuple[Incident, ...] = ()
+        self._config = _telling(config.notify)
+        self._instance_id = config.instance_id
+        self._clock = clock
+        self._status = status
+        self._leads = leads
+        self._shared_store = coordinator.store
+        self._own_store = own_store
+        self._own_alerts = coordinator.own_alerts
+        self._alerts = alerts
+        self._note = note
+        self._make_delivery = make_delivery or _make_delivery
+        self._deliver: Deliver | None = None
+        self._shared: _Book | None = None
+        self._failures = 0
+        self._failed_last: IncidentLog | None = None
+        self._not_before_mono = float("-inf")
+
+    def reconfigure(self, config: NotifyConfig | None) -> None:
+        config = _telling(config)
+        if config != self._config:
+            self._config, self._deliver = config, None
+        self._not_before_mono = float("-inf")
+        if config is None:
+            self._alerts.clear(FAILED)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        own: _Book | None = None
+        while True:
+            await trio.sleep(LOOK_S)
+            try:
+                if own is None:
+                    told = await self._load_own()
+                    own = _Book(IncidentLog(told, self._clock.now()), self._own_store)
+                await self._look(own)
+            except Exception as error:
+                # DNS has to be looked after, whatever is wrong here.
+                log.exception("telling people failed: this is a defect")
+                # Its text could have a secret, which only the log can hide.
+                name = type(error).__name__
+                self._alert(f"this is a defect of dnslb ({name})", "report it, with the log")
+                await trio.sleep(DEFECT_S)
+
+    async def _look(self, own: _Book) -> None:
+        config, now = self._config, self._clock.now()
+        if config is None or not self._leads():
+            self._shared = None
+        elif self._shared is None:
+            self._shared = _Book(IncidentLog(self.known, now), self._shared_store)
+        if config is None:
+            return
+        if self._deliver is None:
+            self._deliver = await self._make_delivery(config, self._instance_id)
+        problems = problems_in(self._status.value)
+        problems.pop((FAILED, FAILED), None)
+        ours = {key: row for key, row in problems.items() if key[0] in self._own_alerts}
+        own.incidents.update(ours, now)
+        books = [own]
+        if self._shared is not None:
+            others = {key: row for key, row in problems.items() if key not in ours}
+            self._shared.incidents.update(others, now)
+            books = [self._shared, own]
+        if now.mono >= self._not_before_mono:
+            await self._tell_next([book.incidents for book in books], self._deliver)
+        for book in books:
+            await book.save()
+        if self._shared is not None:
+            self.known = self._shared.incidents.told
+
+    async def _load_own(self) -> tuple[Incident, ...]:
+        if self._config is None or not self._own_alerts:
+            return ()
+        try:
+            return (await self._own_store.propose(())).incidents
+        except StoreError as error:
+            log.warning("people may be told again what they know: %s", error)
+            return ()
+
+    async def _tell_next(self, logs: Sequence[IncidentLog], deliver: Deliver) -> None:
+        """One message, new problems first. One that the receiver does not take holds up no other
+        for long."""
+        now = self._clock.now()
+        waiting = [(one, message) for one in logs if (message := one.next_message(now))]
+        if not waiting:
+            return
+        incidents, message = min(
+            waiting, key=lambda pair: (pair[1].state != "firing", pair[0] is self._failed_last)
+        )
+        refused = await deliver(message, self._clock.now().wall)
+        if refused is None:
+            self._failures, self._failed_last = 0, None
+            self._alerts.clear(FAILED)
+            incidents.delivered(message, self._clock.now())
+            text = f"people were told: {message.state}: {message.incident.summary}"
+            self._note("notified", text, incident=message.incident.id)
+            return
+        self._failures, self._failed_last = self._failures + 1, incidents
+        incidents.failed(message)
+        delay_s = max(_AGAIN.delay_s(self._failures, random.random()), refused.retry_after_s)
+        self._not_before_mono = self._clock.now().mono + delay_s
+        self._alert(refused.why, "correct [notify], and try it with: dnslb notify test -cfg FILE")
+
+    def _alert(self, error: str, next_step: str) -> None:
+        sentence = f"people cannot be told what needs them: {error}"
+        self._alerts.put("warning", FAILED, FAILED, sentence, next_step)
+
+
+class _Book:
+    """An incident log, and where it is stored."""
+
+    def __init__(self, incidents: IncidentLog, store: Store) -> None:
+        self.incidents = incidents
+        self._store = store
+        self._saved = incidents.told
+
+    async def save(self) -> None:
+        if self.incidents.told == self._saved:
+            return
+        self._saved = self.incidents.told
+        try:
+            await self._store.propose((RecordIncidents(self._saved),))
+        except StoreError as error:
+            # Members of an older release cannot store them.
+            log.info("after a restart people may be told again what they know: %s", error)
+
+
+def _telling(config: NotifyConfig | None) -> NotifyConfig | None:
+    """None if nobody is told of problems."""
+    return config if config is not None and config.tells else None
+
+
+async def _make_delivery(config: NotifyConfig, instance_id: str) -> Deliver:
+    """It loads much, for which the event loop must not stand still."""
+
+    def make() -> Deliver:
+        from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - lazy: most tell nobody
+
+        return Delivery(config, instance_id).deliver
+
+    return await trio.to_thread.run_sync(make)

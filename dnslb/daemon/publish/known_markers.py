@@ -1,0 +1,168 @@
+"""A fence that lets a cluster take a zone only if the marker is known to be its own.
+
+A cluster that was founded by mistake, from the emptied directory of a member, has a newer epoch
+than the real one, and could take every zone from it. So when a marker is seen for the first time,
+it has to be absent, of our own epoch, or of another owner. Else a person has to confirm it
+(`safety.md` 5.3).
+
+A copy of the directory of a cluster of one (a cloned machine, a restored backup) has the same
+epoch, and is a majority by itself. The two would take the zone from each other for ever. So an
+instance that finds a marker of a term in which only itself can have led leaves the zone
+(`safety.md` 5.2).
+
+With `-raft-new-epoch`, if the marker is not older than ours (the clock of its writer was ahead of
+ours when this cluster was founded), the cluster gets an epoch above it first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Protocol
+
+import trio
+
+from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.errors import FenceLost, ProviderError, ProviderRefusal, ProviderTemporary, StoreError
+from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
+from dnslb.ports import Fence, Provider
+
+
+class MarkerMemory(Protocol):
+    """What the cluster remembers of markers."""
+
+    def knows_marker(self, zone: str) -> bool: ...
+
+    async def note_marker(self, zone: str) -> None:
+        """Raises `StoreError`."""
+
+    async def outbid(self, zone: str, epoch: int) -> None:
+        """Remembers the marker of the zone, and raises the epoch of the cluster above this one with
+        the next term, which begins at once. Raises `StoreError`."""
+
+
+class KnownMarkers:
+    """Implements `dnslb.ports.Fence`, in front of the provider's. ``new_epoch``: zones of another
+    epoch may be taken over (-raft-new-epoch), but each only once while this process runs, so that
+    two clusters with that flag do not take a zone from each other for ever. ``alone_since``: the
+    term after which only this process can have led; None if others vote."""
+
+    def __init__(
+        self,
+        fence: Fence,
+        memory: MarkerMemory,
+        *,
+        new_epoch: bool,
+        alone_since: Callable[[], int | None] = lambda: None,
+    ) -> None:
+        self._fence = fence
+        self._memory = memory
+        self._new_epoch = new_epoch
+        self._alone_since = alone_since
+        self._met: set[str] = set()
+
+    async def read(self, zone: str) -> FencingToken | None:
+        return await self._fence.read(zone)
+
+    async def take(
+        self, zone: str, token: FencingToken, how: Takeover = Takeover()
+    ) -> tuple[str, ...]:
+        if self._new_epoch and zone not in self._met:
+            await self._be_newer(zone, await self._fence.read(zone), token)
+        elif not self._memory.knows_marker(zone):
+            self._check(zone, await self._fence.read(zone), token)
+        elif (since := self._alone_since()) is not None:
+            _check_copy(zone, await self._fence.read(zone), token, since)
+        listed = await self._fence.take(zone, token, how)
+        self._met.add(zone)
+        try:
+            await self._memory.note_marker(zone)
+        except StoreError as error:
+            raise ProviderTemporary(
+                f"The marker of {zone} is taken, but the cluster does not remember it yet: {error}"
+            ) from error
+        return listed
+
+    async def _be_newer(self, zone: str, held: FencingToken | None, token: FencingToken) -> None:
+        if held is None or held.owner_id != token.owner_id or held == token:
+            return
+        if (held.epoch, held.term) < (token.epoch, token.term):
+            return
+        why = "as -raft-new-epoch asks for, it is taken under a newer one"
+        try:
+            await self._memory.outbid(zone, held.epoch)
+        except StoreError as error:
+            why = f"-raft-new-epoch cannot raise that yet: {error}"
+        raise ProviderTemporary(
+            f"The marker of {zone} is of epoch {held.epoch}, this cluster's is {token.epoch}: {why}"
+        )
+
+    def _check(self, zone: str, held: FencingToken | None, token: FencingToken) -> None:
+        if held is None or held.owner_id != token.owner_id:
+            return
+        if held.epoch in (token.epoch, NOBODYS_EPOCH):
+            return
+        raise ProviderRefusal(
+            f"The marker of {zone} is of epoch {held.epoch} of {held.owner_id!r}, which this "
+            f"cluster (epoch {token.epoch}) knows nothing of: nothing is written. This looks like "
+            "a lost member: remove_server for it at the others, move its directory away, start it "
+            "without -raft-bootstrap, then add_voter. If this cluster is meant to replace the "
+            f"other one, stop that, then run 'dnslb fence reset {zone} -cfg FILE'."
+        )
+
+    async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
+        await self._fence.reset(zone, only=only)
+
+
+def _check_copy(zone: str, held: FencingToken | None, token: FencingToken, since: int) -> None:
+    if held is None or held[:2] != token[:2] or held.nonce == token.nonce or held.term <= since:
+        return
+    raise FenceLost(
+        f"The marker of {zone} was taken by another process with the identity of this member: a "
+        "copy of its directory is in use elsewhere (a cloned machine, a restored backup). Nothing "
+        "is written here. Stop one of the two; if this one stays: "
+        f"'dnslb fence reset {zone} -cfg FILE'."
+    )
+
+
+SURVEY_S_MAX = 2.0
+"""The instance already holds the Lease meanwhile, and cannot use it before."""
+AT_ONCE_MAX = 8
+
+
+async def newest_epoch(publication: Publication | None, owner_id: str, names: Iterable[str]) -> int:
+    """The newest epoch in the markers of ``owner_id``, in the zones that serve these names; 0
+    without any. Markers that cannot be read in time are left out: the fence refuses their zones
+    later if the new epoch is too old."""
+    if publication is None or publication.fence is None:
+        return 0
+    survey = _Survey(publication.provider, publication.fence, owner_id)
+    waiting = iter(names)
+    with trio.move_on_after(SURVEY_S_MAX):
+        async with trio.open_nursery() as nursery:
+            for _ in range(AT_ONCE_MAX):
+                nursery.start_soon(survey.read, waiting)
+    return survey.newest
+
+
+class _Survey:
+    def __init__(self, provider: Provider, fence: Fence, owner_id: str) -> None:
+        self._provider = provider
+        self._fence = fence
+        self._owner_id = owner_id
+        self._zones: set[str] = set()
+        self.newest = 0
+
+    async def read(self, names: Iterator[str]) -> None:
+        for name in names:
+            await trio.lowlevel.checkpoint()
+            try:
+                zone = await self._provider.find_zone(name)
+                if zone is None or zone in self._zones:
+                    continue
+                self._zones.add(zone)
+                token = await self._fence.read(zone)
+            except ProviderError:
+                # The zone's worker meets it, too, and says so.
+                continue
+            if token is not None and token.owner_id == self._owner_id:
+                self.newest = max(self.newest, token.epoch)

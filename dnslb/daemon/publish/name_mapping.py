@@ -1,0 +1,285 @@
+"""What stands in front of a provider that has a table. Providers know plain names only, so this
+changes the names of requests and answers (`dnslb.model.names`). It also ends all requests before
+the provider is closed, since a reload can remove it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import replace
+
+import trio
+
+from dnslb.daemon.publish.provider_bundle import Publication
+from dnslb.errors import ProviderRefusal, ProviderTemporary
+from dnslb.model.lease import FencingToken, Takeover
+from dnslb.model.names import at_provider, known_as, plain_name, provider_in
+from dnslb.model.records import (
+    Capabilities,
+    Change,
+    Expected,
+    Plan,
+    Receipt,
+    RRset,
+    RRsetKey,
+    Sighting,
+    TakeBack,
+    ZoneReading,
+)
+from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Standing, Verifier
+
+Rename = Callable[[str], str]
+
+
+class _Requests:
+    """Those that one provider is working on."""
+
+    def __init__(self, provider: str) -> None:
+        self._provider = provider
+        self._running = 0
+        self._has_left = False
+        self._ended = trio.Event()
+
+    @contextmanager
+    def one(self, *, is_new: bool = True) -> Iterator[None]:
+        """A new one raises `ProviderTemporary` once the provider has left. Otherwise it goes on
+        with one that has just ended."""
+        if self._has_left and is_new:
+            raise ProviderTemporary(f"provider {self._provider} has left the configuration")
+        self._running += 1
+        try:
+            yield
+        finally:
+            self._running -= 1
+            if not self._running:
+                self._ended.set()
+
+    async def end(self) -> None:
+        self._has_left = True
+        while self._running:
+            self._ended = trio.Event()
+            await self._ended.wait()
+
+
+def with_views(publication: Publication, provider: str) -> Publication:
+    """For the provider with this name."""
+    requests = _Requests(provider)
+    fence, review, rehearse = publication.fence, publication.review, publication.rehearse
+
+    async def review_plan(plan: Plan) -> TakeBack | None:
+        assert review is not None
+        with requests.one(is_new=False):
+            found = await review(_plan(plan, plain_name))
+        return found and replace(found, undo=_plan(found.undo, _back(plan.zone)))
+
+    async def rehearse_plainly(zone: str, names: Collection[str]) -> str:
+        assert rehearse is not None
+        return await rehearse(plain_name(zone), [plain_name(name) for name in names])
+
+    return replace(
+        publication,
+        provider=_Provider(publication.provider, requests),
+        fence=fence and _Fence(fence, requests),
+        review=review and review_plan,
+        rehearse=rehearse and rehearse_plainly,
+        end_requests=requests.end,
+    )
+
+
+def _back(asked: str) -> Rename:
+    """Names in the answer to a question about ``asked`` are of the same provider."""
+    provider = provider_in(asked)
+    return (lambda name: at_provider(name, provider)) if provider else str
+
+
+def _key(key: RRsetKey, rename: Rename) -> RRsetKey:
+    return RRsetKey(rename(key.name), key.rtype)
+
+
+def _rrset(rrset: RRset, rename: Rename) -> RRset:
+    return replace(rrset, key=_key(rrset.key, rename))
+
+
+def _change(change: Change, rename: Rename) -> Change:
+    before, after = (one and _rrset(one, rename) for one in (change.before, change.after))
+    return replace(change, key=_key(change.key, rename), before=before, after=after)
+
+
+def _plan(plan: Plan, rename: Rename) -> Plan:
+    changes = tuple(_change(change, rename) for change in plan.changes)
+    return replace(plan, zone=rename(plan.zone), changes=changes)
+
+
+class _Provider:
+    """Implements `dnslb.ports.Provider`."""
+
+    def __init__(self, provider: Provider, requests: _Requests) -> None:
+        self._provider = provider
+        self._requests = requests
+
+    @property
+    def capabilities(self) -> Capabilities:
+        return self._provider.capabilities
+
+    async def find_zone(self, name: str) -> str | None:
+        with self._requests.one():
+            zone = await self._provider.find_zone(plain_name(name))
+        return zone and _back(name)(zone)
+
+    async def read(self, zone: str, names: frozenset[str], *, scan: bool = False) -> ZoneReading:
+        with self._requests.one():
+            if not provider_in(zone):
+                return await self._provider.read(zone, names, scan=scan)
+            asked, back = frozenset(map(plain_name, names)), _back(zone)
+            found = await self._provider.read(plain_name(zone), asked, scan=scan)
+        return replace(
+            found,
+            zone=zone,
+            names=names,
+            rrsets={_key(key, back): _rrset(one, back) for key, one in found.rrsets.items()},
+            cnames={back(name): target for name, target in found.cnames.items()},
+            hidden=frozenset(map(back, found.hidden)),
+            proxied=frozenset(map(back, found.proxied)),
+            blockers={_key(key, back): one for key, one in found.blockers.items()},
+            wildcards={back(name): one for name, one in found.wildcards.items()},
+        )
+
+    async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
+        plain = _plan(plan, plain_name) if provider_in(plan.zone) else plan
+        with ExitStack() as request:
+            request.enter_context(self._requests.one())
+            write = await self._provider.prepare(plain, token)
+            return _Write(write, _back(plan.zone), request.pop_all())
+
+
+class _Write:
+    """Implements `dnslb.ports.PreparedWrite`."""
+
+    def __init__(self, write: PreparedWrite, back: Rename, request: ExitStack) -> None:
+        self._write = write
+        self._request = request
+        self._back = back
+
+    async def send(self) -> Receipt:
+        receipt = await self._write.send()
+        return replace(receipt, rrsets=tuple(_rrset(one, self._back) for one in receipt.rrsets))
+
+    async def aclose(self) -> None:
+        with self._request:
+            await self._write.aclose()
+
+
+class _Fence:
+    """Implements `dnslb.ports.Fence`."""
+
+    def __init__(self, fence: Fence, requests: _Requests) -> None:
+        self._fence = fence
+        self._requests = requests
+
+    async def read(self, zone: str) -> FencingToken | None:
+        with self._requests.one():
+            return await self._fence.read(plain_name(zone))
+
+    async def take(
+        self, zone: str, token: FencingToken, how: Takeover = Takeover()
+    ) -> tuple[str, ...]:
+        plain = replace(how, names=tuple(map(plain_name, how.names)))
+        with self._requests.one():
+            return tuple(map(_back(zone), await self._fence.take(plain_name(zone), token, plain)))
+
+    async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
+        with self._requests.one():
+            await self._fence.reset(plain_name(zone), only=only)
+
+
+class SeparateZones:
+    """Implements `dnslb.ports.Fence`, for one of several providers. By mistake, two of them may
+    lead to the same zone, such as two addresses of a server whose views depend on the key. They
+    would undo each other's changes for ever. So a provider that meets our own marker in its first
+    look leaves the zone alone. ``looks``: one at a time for each plain name, over all providers.
+    ``is_shared``: whether several of them keep a zone. ``is_separate``: what the first looks at
+    this place found, by plain name; it is kept when a reload removes the provider."""
+
+    def __init__(
+        self,
+        fence: Fence,
+        looks: defaultdict[str, trio.Lock],
+        is_shared: Callable[[str], bool],
+        is_separate: dict[str, bool],
+    ) -> None:
+        self._fence = fence
+        self._looks = looks
+        self._is_shared = is_shared
+        self._is_separate = is_separate
+
+    async def read(self, zone: str) -> FencingToken | None:
+        return await self._fence.read(zone)
+
+    async def take(
+        self, zone: str, token: FencingToken, how: Takeover = Takeover()
+    ) -> tuple[str, ...]:
+        plain = plain_name(zone)
+        if self._is_separate.get(plain) or not self._is_shared(zone):
+            self._is_separate.setdefault(plain, True)
+            return await self._fence.take(zone, token, how)
+        async with self._looks[plain]:
+            if plain not in self._is_separate:
+                self._is_separate[plain] = await self._fence.read(zone) != token
+            if not self._is_separate[plain]:
+                raise ProviderRefusal(
+                    f"The marker of {plain} is already the one of this dnslb, so this "
+                    "seems to be the zone that another provider writes, or a copy of it: nothing "
+                    "is written here. Of two views of one server, give each provider the address "
+                    "or the key that selects its view. Then restart dnslb."
+                )
+            return await self._fence.take(zone, token, how)
+
+    async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
+        await self._fence.reset(zone, only=only)
+
+
+class VerifierOfViews:
+    """Implements `dnslb.ports.Verifier`, for ``provider``."""
+
+    def __init__(self, verifier: Verifier, provider: str) -> None:
+        self._verifier = verifier
+        self._provider = provider
+        self._zones: set[str] = set()
+
+    def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, Expected]) -> None:
+        self._zones.add(zone)
+        plain = {}
+        for key, one in expected.items():
+            rrset = one.rrset and _rrset(one.rrset, plain_name)
+            renamed = _key(key, plain_name)
+            plain[renamed] = one._replace(key=renamed, rrset=rrset)
+        self._verifier.expect_nowait(plain_name(zone), plain)
+
+    async def run(
+        self, tell: Callable[[Sighting], None], standing: Standing, alerts: Alerts
+    ) -> None:
+        def tell_back(sighting: Sighting) -> None:
+            zone = known_as(sighting.zone, self._provider, self._zones)
+            tell(_sighting(sighting, zone) if provider_in(zone) else sighting)
+
+        await self._verifier.run(tell_back, standing, alerts)
+
+
+def _sighting(sighting: Sighting, zone: str) -> Sighting:
+    back = _back(zone)
+
+    def expected(one: Expected) -> Expected:
+        return one._replace(key=_key(one.key, back), rrset=one.rrset and _rrset(one.rrset, back))
+
+    def shown(key: str) -> str:
+        name, _, rtype = key.partition(" ")
+        return f"{back(name)} {rtype}"
+
+    return replace(
+        sighting,
+        zone=zone,
+        seen=tuple(one._replace(expected=expected(one.expected)) for one in sighting.seen),
+        lagging=tuple(replace(lag, names=tuple(map(shown, lag.names))) for lag in sighting.lagging),
+        answered=tuple((_key(key, back), values) for key, values in sighting.answered),
+    )

@@ -1,0 +1,184 @@
+"""The list of what people should know: which rows are in it, and since when each has been true.
+
+Decides nothing. The rows of thousands of names and zones are made anew only when these change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Sequence
+from itertools import chain, islice
+
+from dnslb.decide.alerts import readiness, wording
+from dnslb.decide.alerts.outages import DeathBook
+from dnslb.decide.change_history import ChangeHistory
+from dnslb.decide.zones.failure_backoff import FailureStreak
+from dnslb.decide.zones.schedule import Schedule
+from dnslb.decide.zones.zone import Zone
+from dnslb.model.decision_settings import Settings
+from dnslb.model.instant import Now
+from dnslb.model.status import Attention, LoadBalancerView, urgency
+
+_KIND_MAX = 100
+"""Rows of one kind that are listed by name."""
+
+
+class AttentionList:
+    """``zones_due``: when the trouble of a zone gets more severe."""
+
+    def __init__(self) -> None:
+        self.zones_due = Schedule()
+        self._names = _RowBook()
+        self._visitors = _RowBook()
+        self._zones = _RowBook()
+        self._failing: dict[str, dict[str, FailureStreak]] = {}
+        """Zones by provider, the oldest trouble first."""
+        self._deaths = DeathBook()
+        self._unready = readiness.ReadinessAlerts()
+        self._questions_basis: object = None
+        self._questions: list[Attention] = []
+        self._outages_basis: object = None
+        self._with_outages: list[Attention] = []
+        self._since: dict[tuple[str, str], float] = {}
+        self._undated: list[Attention] = []
+        self._listed: tuple[Attention, ...] = ()
+
+    def put_name(self, name: str, view: LoadBalancerView | None, settings: Settings) -> None:
+        """Replaces what is known of a load balancer; None: it left the configuration."""
+        self._names.put(name, () if view is None else wording.of_loadbalancer(view, settings))
+        self._deaths.put(name, view)
+
+    def put_visitors(self, name: str, note: tuple[str, str] | None) -> None:
+        """``note``: how a name with plain addresses is not as visitors expect it, and what to do
+        about that."""
+        self._visitors.put(name, () if note is None else (wording.of_visitors(name, *note),))
+
+    def put_zone(
+        self,
+        name: str,
+        zone: Zone | None,
+        planned: Sequence[Attention],
+        settings: Settings,
+        now: Now,
+    ) -> None:
+        """``planned``: why its plan leaves names alone."""
+        provider = settings.provider_of(name)
+        trouble = None if zone is None else zone.trouble
+        for known, failing in self._failing.items():
+            if trouble is None or known != provider.name:
+                failing.pop(name, None)
+        if trouble is not None:
+            self._failing.setdefault(provider.name, {})[name] = trouble
+        rows: list[Attention] = []
+        if zone is not None:
+            rows += wording.of_zone(zone, provider.name, now)
+            if rows and (left_s := wording.escalates_in_s(zone, now)) > 0:
+                self.zones_due.put(name, now.mono + left_s)
+            if provider.unverified is None:
+                rows += wording.of_publication(zone, provider.kind)
+            rows += planned
+        rows += self._unready.alerts(name, zone, settings)
+        self._zones.put(name, rows)
+
+    def update(
+        self,
+        others: Iterable[Attention],
+        history: ChangeHistory,
+        settings: Settings,
+        now: Now,
+        *,
+        waits_for_agents: bool,
+    ) -> tuple[Attention, ...]:
+        """All rows, worst first, then oldest first. ``others``: what is true now beside names,
+        zones and held changes. ``waits_for_agents``: verdicts may be missing only for a moment."""
+        visitors = self._visitors.listed()
+        noted = {row.subject for row in visitors}
+        names = [r for r in self._names.listed() if r.kind != "unknown" or r.subject not in noted]
+        if waits_for_agents:
+            names = [r._replace(severity="info") if r.kind == "unknown" else r for r in names]
+        others = [*others, *wording.of_failing(self._failing, now)]
+        if (disputed := self._names.count("disagreement")) > 1:
+            others.append(wording.of_disputes(disputed))
+        if settings.providers:
+            others += self._of_questions(history, settings)
+        rows = [*names, *visitors, *self._zones.listed(), *_capped(others, self._since)]
+        # Made anew only when something changed: thousands of changes may be held for hours.
+        basis = (self._deaths.revision, history.revision, settings.guard, rows)
+        if basis != self._outages_basis:
+            self._outages_basis = basis
+            self._with_outages = self._deaths.with_outages(rows, history.held, settings)
+        return self._dated(self._with_outages, now)
+
+    def _of_questions(self, history: ChangeHistory, settings: Settings) -> list[Attention]:
+        basis = (history.revision, settings)
+        if basis != self._questions_basis:
+            self._questions_basis = basis
+            self._questions = wording.of_questions(history.held.values(), settings)
+        return self._questions
+
+    def _dated(self, rows: list[Attention], now: Now) -> tuple[Attention, ...]:
+        """With since when each has been true, found by its kind and subject."""
+        if rows == self._undated:
+            return self._listed
+        self._undated = rows
+        before, self._since = self._since, {}
+        listed = []
+        for row in rows:
+            key = (row.kind, row.subject)
+            since_wall = self._since.setdefault(key, before.get(key, now.wall))
+            listed.append(row._replace(since_wall=since_wall))
+        self._listed = tuple(sorted(listed, key=urgency))
+        return self._listed
+
+
+class _RowBook:
+    """The rows of thousands of load balancers or zones, from which those to be shown are found
+    without looking at all."""
+
+    def __init__(self) -> None:
+        self._kinds: dict[str, tuple[str, ...]] = {}
+        self._rows: dict[str, dict[str, list[Attention]]] = {}
+
+    def put(self, owner: str, rows: Iterable[Attention]) -> None:
+        """Replaces all rows of ``owner``."""
+        found: dict[str, list[Attention]] = {}
+        for row in rows:
+            found.setdefault(row.kind, []).append(row)
+        for kind in self._kinds.pop(owner, ()):
+            if kind not in found:
+                del self._rows[kind][owner]
+        if found:
+            self._kinds[owner] = tuple(found)
+        for kind, alike in found.items():
+            self._rows.setdefault(kind, {})[owner] = alike
+
+    def count(self, kind: str) -> int:
+        """How many load balancers or zones have rows of this kind."""
+        return len(self._rows.get(kind, ()))
+
+    def listed(self) -> list[Attention]:
+        """Of each kind at most some `_KIND_MAX` by name, the rest as a number."""
+        listed: list[Attention] = []
+        for rows in self._rows.values():
+            listed += chain.from_iterable(islice(rows.values(), _KIND_MAX))
+            if len(rows) > _KIND_MAX:
+                last = next(reversed(rows.values()))[-1]
+                listed.append(wording.of_more(last, len(rows) - _KIND_MAX))
+        return listed
+
+
+def _capped(rows: Iterable[Attention], shown: Container[tuple[str, str]]) -> list[Attention]:
+    """Return at most `_KIND_MAX` rows of each kind, and one that counts the rest.
+
+    ``shown``: kind and subject of the rows listed last time. They keep their places, because an
+    alert that leaves the list is logged as resolved."""
+    kinds: dict[str, list[Attention]] = {}
+    for row in rows:
+        kinds.setdefault(row.kind, []).append(row)
+    listed: list[Attention] = []
+    for alike in kinds.values():
+        if len(alike) > _KIND_MAX:
+            alike.sort(key=lambda row: (row.kind, row.subject) not in shown)
+        listed += alike[:_KIND_MAX]
+        if len(alike) > _KIND_MAX:
+            listed.append(wording.of_more(alike[-1], len(alike) - _KIND_MAX))
+    return listed

@@ -1,0 +1,71 @@
+"""The alerts of the readiness check: names that could not fail over, with the cause and the fix."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping
+
+from dnslb.decide.phrases import listed
+from dnslb.decide.zones.zone import Zone
+from dnslb.model.decision_settings import Settings
+from dnslb.model.proxying import proxy_blockers
+from dnslb.model.readiness import Blocker
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import NOT_READY, Attention
+
+CAUSES_MAX = 10
+"""Causes that are listed for one zone; each of thousands of names may have its own."""
+_RECHECK = "run dnslbctl sync to check again"
+
+
+class ReadinessAlerts:
+    """The alerts of each zone, rebuilt only when its blockers or the configuration change."""
+
+    def __init__(self) -> None:
+        self._built: dict[str, tuple[object, Settings, list[Attention], frozenset[str]]] = {}
+
+    def alerts(self, name: str, zone: Zone | None, settings: Settings) -> list[Attention]:
+        """Return the alerts of the zone ``name``; ``zone`` is None if it is no longer managed."""
+        if zone is None or not (zone.blockers or zone.proxied):
+            self._built.pop(name, None)
+            return []
+        built = self._built.get(name)
+        if (
+            built is None
+            or built[0] is not zone.blockers
+            or built[1] is not settings
+            or built[3] is not zone.proxied
+        ):
+            lbs = (settings.by_name[one] for one in zone.proxied if one in settings.by_name)
+            rows = _alerts(name, {**proxy_blockers(lbs), **zone.blockers}, settings.by_name)
+            built = self._built[name] = zone.blockers, settings, rows, zone.proxied
+        return built[2]
+
+
+def names_by_blocker(
+    blockers: Mapping[RRsetKey, Blocker], names: Container[str]
+) -> dict[Blocker, list[str]]:
+    """Group the blocked ones among ``names`` by their blocker, in alphabetical order."""
+    groups: dict[Blocker, dict[str, None]] = {}
+    for key in sorted(blockers):
+        if key.name in names:
+            groups.setdefault(blockers[key], {})[key.name] = None
+    return {blocker: list(blocked) for blocker, blocked in groups.items()}
+
+
+def _alerts(
+    zone: str, blockers: Mapping[RRsetKey, Blocker], configured: Container[str]
+) -> list[Attention]:
+    """Return one critical alert for each cause. Its subject is the first name with that cause."""
+    groups = list(names_by_blocker(blockers, configured).items())
+    rows: dict[str, Attention] = {}
+    for blocker, names in groups[:CAUSES_MAX]:
+        text = f"{listed(names, 3)} cannot fail over: {blocker.cause}"
+        # Subjects identify alerts, and the A and AAAA records of a name can have different causes.
+        subject = f"{names[0]} AAAA" if names[0] in rows else names[0]
+        rows[subject] = Attention.new("critical", NOT_READY, subject, text, blocker.fix or _RECHECK)
+    if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
+        text = f"{listed(rest, 3)} in zone {zone} cannot fail over either"
+        step = "run 'dnslb check provider -cfg FILE' to list every cause"
+        subject = f"{zone} (more)"
+        rows[subject] = Attention.new("critical", NOT_READY, subject, text, step)
+    return list(rows.values())

@@ -1,0 +1,564 @@
+"""The words of each row of the attention list: what people should know, and the next step.
+
+Decides nothing.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+
+from dnslb.decide import phrases
+from dnslb.decide.alerts.root_causes import DISAGREEMENTS, ZONE_ERRORS, called
+from dnslb.decide.approvals import Question
+from dnslb.decide.votes import SKEW_S_MAX
+from dnslb.decide.zones.failure_backoff import FailureStreak
+from dnslb.decide.zones.registry import Zones
+from dnslb.decide.zones.zone import Zone
+from dnslb.errors import PlanRefused
+from dnslb.model.config_warnings import pitfalls
+from dnslb.model.decision_settings import ProviderSettings, Settings
+from dnslb.model.health import UNKNOWN, UP
+from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import share_of
+from dnslb.model.long_ttl import long_ttl
+from dnslb.model.operator_commands import OperatorState, Override, Pause
+from dnslb.model.records import RRset, RRsetKey
+from dnslb.model.sites import to_subject
+from dnslb.model.status import (
+    DRIFT_RESTORED,
+    MORE,
+    NO_PROVIDER,
+    AgentView,
+    Attention,
+    ChangeView,
+    LoadBalancerView,
+    Severity,
+    SiteView,
+)
+
+OF_ONE_NAME = frozenset({"cname", "drift", "rival-writer", "would-empty"})
+"""Kinds of rows that say why one name is left alone."""
+_OF_STATES = ("all-down", "degraded", "disagreement", "family-down", "unknown")
+"""Kinds about names whose endpoints are dead or unknown."""
+_ENDLESS_S = 3600.0
+"""An order without an end becomes a warning after this time."""
+_ENDLESS_DRAIN_S = 7 * 86400.0
+"""The same for drains, which may well last."""
+_ENDS_SOON_SHARE = 0.1
+_ENDS_SOON_S_MIN, _ENDS_SOON_S_MAX = 45.0, 3600.0
+"""An override is told of before it ends: in its last tenth, and not earlier than the second of
+these. Where that is less than the first, nobody could act on it, and who ordered it still knows."""
+_ZONE_CRITICAL_AFTER_S = 300.0
+_RESTORED_S = 3600.0
+"""So long people are told that dnslb put right what somebody else had changed."""
+_SYNC = "put that right; dnslb tries again by itself, and at once after dnslbctl sync"
+
+
+def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attention]:
+    next_step = f"dnslbctl why {view.name}"
+    lb = settings.by_name.get(view.name)
+    if view.frozen is not None:
+        step = "report this as a defect; a reload (SIGHUP) tries again"
+        if lb is not None and lb.fault:
+            step = "correct the configuration, then dnslbctl reload"
+        text = f"{view.name} is frozen, since {view.frozen}"
+        return [Attention.new("critical", "frozen", view.name, text, step)]
+    rows = []
+    if lb is not None and settings.providers:
+        found = pitfalls(lb, view.desired, settings.by_name)
+        rows += [
+            Attention.new("warning", one.kind, view.name, one.sentence, one.mend) for one in found
+        ]
+        ttl_min = settings.provider_of(view.name).capabilities.ttl_min
+        ttl_min = view.ttl if view.ttl_is_minimum else ttl_min
+        if view.published and (slow := long_ttl(view.name, lb.policy, view.ttl, ttl_min)):
+            rows.append(Attention.new("info", slow.kind, view.name, slow.sentence, slow.mend))
+    if view.state == "down":
+        shown = phrases.published(view.published)
+        text = f"{view.name} is down: {view.sentence}; in DNS now: {shown}"
+        rows.append(Attention.new("critical", "all-down", view.name, text, next_step))
+    elif view.unserved:
+        pass  # The row of the zone says why.
+    elif view.state == "unknown":
+        text = f"{view.name}: {view.sentence}"
+        rows.append(Attention.new("warning", "unknown", view.name, text, next_step))
+    elif view.state == "degraded":
+        text = f"{view.name}: {view.living} of {view.total} endpoints live"
+        if isinstance(least := settings.warn_below, float):
+            least = share_of(least, view.total)
+        severity: Severity = "warning" if 0 < view.dead > view.total - least else "info"
+        rows.append(Attention.new(severity, "degraded", view.name, text, next_step))
+    if view.families_lost:
+        family = " and ".join(view.families_lost)
+        text = f"{view.name}: no {family} address lives, so none is in DNS; the others are"
+        rows.append(Attention.new("warning", "family-down", view.name, text, next_step))
+    if view.awaited:
+        shown = phrases.listed(view.awaited, 3)
+        text = (
+            f"{view.name}: there is no verdict on {shown} yet, so the addresses that left the "
+            "configuration stay in DNS"
+        )
+        step = "see whether the agents have the same configuration and can reach the new address"
+        rows.append(Attention.new("warning", "awaited", view.name, text, step))
+    if view.disputed and view.state != "unknown":
+        names = phrases.listed(view.disputed, 3)
+        text = f"{view.name}: the agents disagree on {names}, so nothing changes there"
+        rows.append(Attention.new("info", "disagreement", view.name, text, next_step))
+    return rows
+
+
+def of_visitors(name: str, sentence: str, next_step: str) -> Attention:
+    """A name with plain addresses is not as visitors expect it."""
+    return Attention.new("warning", "visitors", name, sentence, next_step)
+
+
+def of_agents(
+    agents: tuple[AgentView, ...], settings: Settings, started: bool, restarting: Collection[str]
+) -> list[Attention]:
+    """``started``: agents have had the time to report once. ``restarting``: those that may be
+    back in a moment."""
+    rows, quorum = [], settings.quorum
+    fresh = sum(agent.fresh for agent in agents)
+    blind = sum(agent.is_disregarded and not _is_skewed(agent) for agent in agents)
+    if started and agents and fresh < quorum:
+        severity: Severity = "critical" if fresh + len(restarting) < quorum else "info"
+        is_anchor_missing = not settings.unlisted and fresh + blind >= quorum
+        text = (
+            f"{fresh} of {len(agents)} agents {'see an anchor' if is_anchor_missing else 'report'} "
+            f"and {quorum} must, so no verdict is possible and DNS stays as it is"
+        )
+        step = (
+            "start the silent agents, or correct their names in `agents`, their networks or "
+            "certificates"
+        )
+        if name := settings.unlisted:
+            text += f": `agents` does not name this instance, {name}, and no other can report"
+            step = (
+                "take `agents` out of the configuration, so that this instance votes alone; or let "
+                "others report by healthd-listen"
+            )
+        elif is_anchor_missing:
+            step = "look whether the anchors live, or at the networks of these agents"
+        rows.append(Attention.new(severity, "no-quorum-of-agents", "agents", text, step))
+    for agent in agents:
+        next_step = _way_to(agent, is_anchor_seen=fresh > 0)
+        if not agent.fresh and started:
+            severity = "info" if agent.name in restarting else "warning"
+            rows.append(
+                Attention.new(severity, "agent-silent", agent.name, agent.sentence, next_step)
+            )
+        elif agent.suspect:
+            rows.append(
+                Attention.new("warning", "agent-suspect", agent.name, agent.sentence, next_step)
+            )
+        elif started and _has_no_vote(agent, settings):
+            text = f"{agent.name} reports, but has no vote on any endpoint"
+            next_step = f"look at the network of the machine of {agent.name}"
+            if reason := _reason_of(agent):
+                text += f"; it says: {reason}"
+                next_step = f"put that right on the machine of {agent.name}"
+            rows.append(Attention.new("warning", "agent-suspect", agent.name, text, next_step))
+    return rows
+
+
+def of_closed_gate(why: str, agents: Sequence[AgentView], settings: Settings) -> list[Attention]:
+    """Return the alert for a gate that stays closed although a quorum of agents reports."""
+    fresh = [agent for agent in agents if agent.fresh]
+    if len(fresh) < settings.quorum:
+        return []  # `of_agents` reports this.
+    late = [agent.name for agent in fresh if agent.report and not agent.report.complete]
+    step = (
+        f"check the log and the load of {phrases.listed(late, 3) if late else 'the agents'}: a "
+        "round is complete when every endpoint has been checked once"
+    )
+    return [Attention.new("critical", "gate-closed", "agents", f"failover is blocked: {why}", step)]
+
+
+def _is_skewed(agent: AgentView) -> bool:
+    return abs(agent.skew_s or 0.0) > SKEW_S_MAX
+
+
+def _way_to(agent: AgentView, *, is_anchor_seen: bool) -> str:
+    """What to do about an agent that does not count, or is suspect."""
+    # The Go program's healthd dates the reports that it writes to etcd.
+    is_dated = agent.report is not None and agent.report.via == "etcd"
+    if _is_skewed(agent):
+        clocks = f"the clock of the machine of {agent.name}{' and of its healthd' * is_dated}"
+        return f"compare {clocks} with ours, and set them by NTP"
+    if agent.suspect:
+        return f"from the machine of {agent.name}, ask an endpoint that others see up"
+    if agent.is_disregarded:
+        step = f"look at the network of the machine of {agent.name}"
+        return step if is_anchor_seen else f"look whether the anchors live; else {step}"
+    step = f"look at the agent {agent.name}: its log, process, network, certificate and clock"
+    return f"{step}, and at its healthd's clock" if is_dated else step
+
+
+def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
+    """Whether it has checked all endpoints, and none of these checks proves anything. Anchors do
+    not count: its way to them may be another one."""
+    if agent.report is None or not agent.report.complete or UNKNOWN not in agent.votes:
+        return False
+    monitors, anchors = settings.monitors.monitors, settings.anchors
+    votes = (
+        vote
+        for vote, monitor in zip(agent.votes, monitors, strict=False)
+        if monitor.protocol != "none" and monitor not in anchors
+    )
+    return next(votes, UP) == UNKNOWN and not any(votes)
+
+
+def _reason_of(agent: AgentView) -> str:
+    """What most of its unknown votes are due to, if it says so."""
+    report = agent.report
+    said = report.messages.items() if report is not None else ()
+    reasons = Counter(text for i, text in said if report and report.votes[i] == UNKNOWN)
+    return "".join(text.removeprefix("not checked: ") for text, _ in reasons.most_common(1))
+
+
+def of_more(last: Attention, more: int) -> Attention:
+    """Stands for rows of one kind that are not listed."""
+    text = f"{more} more of this kind ({last.kind}), {last.subject} among them"
+    step = "begin with those that are listed; then these follow"
+    if last.kind.startswith("held-") or last.kind == "dropped":
+        step = "dnslbctl changes lists all"
+    elif last.kind in _OF_STATES:
+        step = "dnslbctl endpoints --sort state lists all"
+    return Attention.new(last.severity, last.kind, MORE, text, step)
+
+
+def of_disputes(names: int) -> Attention:
+    text = f"the agents disagree on endpoints of {names} names, so nothing changes there"
+    return Attention.new("info", DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
+
+
+def of_questions(questions: Iterable[Question], settings: Settings) -> list[Attention]:
+    """One row for each; but one for all that waits to return at a site, or else to a name."""
+    rows = []
+    returning: dict[str, set[str]] = {}
+    for question in questions:
+        id_, change = question.id, question.change
+        if question.dropped_by is not None:
+            text = f"{question.dropped_by} decided to leave {change.key} as it is: {change.reason}"
+            rows.append(Attention.new("info", "dropped", id_, text, f"dnslbctl approve {id_}"))
+            continue
+        if question.kind == "return":
+            for address in question.addresses:
+                site = settings.site_of((question.lb, address))
+                subject = to_subject(site) if site else question.lb
+                returning.setdefault(subject, set()).add(address)
+            continue
+        severity: Severity = "critical" if question.kind == "withdrawal" else "warning"
+        step = f"dnslbctl approve {id_}, or dnslbctl drop {id_} to leave it"
+        if question.kind == "configuration":
+            step = f"give all voters the same configuration and reload them; or {step}"
+        elif question.kind == "wildcard":
+            step = f"add the records that must stay to the zone first; or {step}"
+        rows.append(Attention.new(severity, f"held-{question.kind}", id_, change.reason, step))
+    for subject, addresses in returning.items():
+        text = f"{subject}: {phrases.awaiting_approval(sorted(addresses))}"
+        step = f"dnslbctl approve {subject}, or dnslbctl drop {subject} to leave it so"
+        rows.append(Attention.new("warning", "held-return", subject, text, step))
+    return rows
+
+
+def of_sites(sites: Iterable[SiteView]) -> list[Attention]:
+    """One row for each site that is not as it should be."""
+    rows = []
+    for name, names, counts, override in sites:
+        where = phrases.plural(names, "name")
+        if counts.dead == counts.total:
+            text = f"site {name} is down: no address there lives; it has {counts.total} in {where}"
+            step = "look at the site, its network and the way from the agents to it"
+            rows.append(Attention.new("warning", "site-down", name, text, step))
+        elif override is not None:
+            text = f"site {name} is {phrases.spoken(override)}"
+            step = f"dnslbctl clear {override.subject}"
+            rows.append(Attention.new("info", "site-overridden", name, text, step))
+        elif counts.dead:
+            text = f"site {name}: {counts.dead} of {counts.total} addresses in {where} are dead"
+            step = f"dnslbctl endpoints --site {name} --state down"
+            rows.append(Attention.new("info", "site-degraded", name, text, step))
+    return rows
+
+
+def of_zone(zone: Zone, provider: str, now: Now) -> list[Attention]:
+    trouble = zone.trouble
+    if trouble is None:
+        return []
+    where = f" at {provider}" if provider else ""
+    text = f"zone {zone.name}{where}: {trouble.error}"
+    if zone.came_from:
+        name, before = min(zone.came_from.items())
+        text = (
+            f"{name} is in the zone {zone.name} now, so what stands for it in {before} is not "
+            f"answered any more. {trouble.error}"
+        )
+    if trouble.failures > 1:
+        text += f" (failed {trouble.failures} times)"
+    return [Attention.new(_severity([trouble], now), "zone-error", zone.name, text, _SYNC)]
+
+
+def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> list[Attention]:
+    """One row for each provider of which several zones fail."""
+    rows = []
+    for provider, zones in failing.items():
+        if len(zones) > 1:
+            oldest = next(iter(zones.values()))
+            where = f" at {provider}" if provider else ""
+            text = f"{len(zones)} zones{where} cannot be read or written: {oldest.error}"
+            severity = _severity([oldest], now)
+            rows.append(Attention.new(severity, ZONE_ERRORS, called(provider), text, _SYNC))
+    return rows
+
+
+def escalates_in_s(zone: Zone, now: Now) -> float:
+    """Seconds until a trouble of this zone gets another severity; not above 0 when it has."""
+    trouble = zone.trouble
+    return 0.0 if trouble is None else trouble.since_wall + _ZONE_CRITICAL_AFTER_S - now.wall
+
+
+def of_publication(zone: Zone, provider: str) -> list[Attention]:
+    """Name servers that are overdue, and zones without a server that can be asked."""
+    rows = [
+        Attention.new(
+            "warning" if lag.is_fault else "info",
+            "not-published",
+            f"{zone.name} at {lag.server}",
+            f"zone {zone.name}: {phrases.of_lag(lag)}",
+            phrases.way_to_the_newest(lag, provider),
+        )
+        for lag in zone.lagging
+        if lag.overdue
+    ]
+    if zone.unverified is not None:
+        text = f"zone {zone.name}: what was applied cannot be verified: {zone.unverified}"
+        step = "name the servers to ask with -verify-servers, or set it to off"
+        rows.append(Attention.new("info", "not-verified", zone.name, text, step))
+    return rows
+
+
+def of_unserved(name: str, provider: ProviderSettings) -> Attention:
+    asked = f"provider {provider.name}" if provider.name else "the provider"
+    return Attention.new(
+        "critical",
+        "no-zone",
+        name,
+        f"{name} is not published: {asked} has no zone for it",
+        phrases.way_to_a_zone(name, provider.kind),
+    )
+
+
+def of_unasked(
+    troubles: Mapping[str, FailureStreak], settings: Settings, now: Now
+) -> list[Attention]:
+    """Names whose zone could not be searched: one row for each reason and provider."""
+    alike: dict[tuple[str, str], list[str]] = {}
+    for name, trouble in troubles.items():
+        alike.setdefault((trouble.error, settings.provider_of(name).name), []).append(name)
+    rows = []
+    for (error, provider), names in alike.items():
+        severity = _severity((troubles[name] for name in names), now)
+        where = f"at {provider}" if provider else "there"
+        text = f"{phrases.listed(names, 3)}: nothing is read or written {where}: {error}"
+        rows.append(Attention.new(severity, "zone-unknown", names[0], text, _SYNC))
+    return rows
+
+
+def _severity(troubles: Iterable[FailureStreak], now: Now) -> Severity:
+    """Return the severity of provider failures: critical if they last, or if one is a refusal."""
+    is_critical = any(
+        one.is_refusal or now.wall - one.since_wall >= _ZONE_CRITICAL_AFTER_S for one in troubles
+    )
+    return "critical" if is_critical else "warning"
+
+
+def of_released(names: Iterable[str], operator: OperatorState, zones: Zones) -> list[Attention]:
+    rows = []
+    for name in names:
+        # It may never have been there: the marker also lists names of others with our owner id.
+        text = f"{name} is not in the configuration; its records stay in DNS as they are"
+        step = (
+            f"dnslbctl release {name} to forget it; if no other dnslb keeps it, with --delete to "
+            "remove its records"
+        )
+        if zones.published(name) == ():
+            text = f"{name} is not in the configuration, and has no addresses in DNS"
+            step = f"dnslbctl release {name} to forget it"
+        if (order := operator.deletions.get(name)) is not None:
+            text = f"{order.by} ordered the records of {name} to be deleted; this is not done yet"
+            step = f"to leave them, such as when the zone is gone for good: dnslbctl release {name}"
+        rows.append(Attention.new("warning", "released", name, text, step))
+    return rows
+
+
+def of_restored(restored: Iterable[ChangeView], now: Now) -> list[Attention]:
+    """For some time, so that those who were not there learn of it."""
+    rows: dict[str, Attention] = {}
+    for change in restored:
+        assert change.applied_wall is not None
+        if now.wall - change.applied_wall < _RESTORED_S and (key := str(change.key)) not in rows:
+            text = (
+                f"{key} was changed by somebody else"
+                f"{phrases.edited(change.before, change.after, is_past=True)}; dnslb put it right "
+                f"at {phrases.instant(change.applied_wall)}"
+            )
+            step = "find who edits it; to change it for good, change the configuration of dnslb"
+            rows[key] = Attention.new("info", DRIFT_RESTORED, key, text, step)
+    return list(rows.values())
+
+
+def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[Attention]:
+    """Pauses at once; overrides when `_told_wall` says so."""
+    rows = []
+    for pause in operator.pauses.values():
+        where = pause.scope or "everything"
+        text = f"changes of {where} are paused by {pause.by}: {pause.reason}"
+        endless = pause.expires_wall is None and now.wall >= _told_wall(pause)
+        severity: Severity = "warning" if endless else "info"
+        step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
+        rows.append(Attention.new(severity, "paused", where, text, step))
+    for override in operator.overrides.values():
+        if now.wall < _told_wall(override):
+            continue
+        where = f" in {override.lb}" if override.lb else ""
+        text = f"{override.subject}{where} is {phrases.spoken(override)}"
+        only = f" --lb {settings.alone(override.lb)}" if override.lb else ""
+        subject = shlex.quote(override.subject)
+        if override.expires_wall is None:
+            kind, text = f"endless-{override.kind}", f"{text}, without an end"
+            step = f"dnslbctl{only} clear {subject}"
+        else:
+            kind, text = f"ending-{override.kind}", f"{text}: then its checks decide again"
+            step = f"dnslbctl{only} {override.kind} {subject} --reason ... --for ... prolongs it"
+        rows.append(Attention.new("warning", kind, override.subject, text, step))
+    return rows
+
+
+def _told_wall(order: Override | Pause) -> float:
+    """When it needs a warning: some time before it ends, or because it does not end."""
+    if order.expires_wall is not None:
+        length_s = order.expires_wall - order.created_wall
+        notice_s = min(_ENDS_SOON_S_MAX, _ENDS_SOON_SHARE * length_s)
+        return order.expires_wall - (notice_s if notice_s >= _ENDS_SOON_S_MIN else 0.0)
+    is_drain = isinstance(order, Override) and order.kind == "drain"
+    return order.created_wall + (_ENDLESS_DRAIN_S if is_drain else _ENDLESS_S)
+
+
+def orders_due(operator: OperatorState, now: Now) -> float | None:
+    """Seconds until the next override or pause becomes a warning."""
+    orders: list[Override | Pause] = [*operator.overrides.values(), *operator.pauses.values()]
+    waits = [_told_wall(order) - now.wall for order in orders]
+    return min((wait for wait in waits if wait > 0), default=None)
+
+
+def of_settings(settings: Settings) -> list[Attention]:
+    """Why this instance writes nothing."""
+    if not settings.providers and settings.loadbalancers:
+        text = "no provider is configured, so verdicts are shown and nothing is published"
+        return [Attention.new("info", NO_PROVIDER, "dnslb", text, "configure a provider")]
+    if settings.providers and settings.dry_run:
+        text = "this is a dry run: nothing is written, changes are only shown"
+        step = "start without -dry-run to write"
+        return [Attention.new("info", "dry-run", "dnslb", text, step)]
+    return []
+
+
+def of_resigned(why: str) -> Attention:
+    return Attention.new(
+        "critical",
+        "resigned",
+        "dnslb",
+        f"this instance gave up the right to write, so it writes nothing: {why}",
+        "stop the other writer, or this one; if both are needed, for different names: give each a "
+        "zone of its own, or set bind-ownership (octoDNS: dnslb-ownership) to off in both; if the "
+        "other is gone for good: dnslb fence reset ZONE -cfg FILE, then restart this instance",
+    )
+
+
+def of_store(sentence: str) -> Attention:
+    return Attention.new(
+        "critical",
+        "state-store",
+        "state",
+        f"decisions cannot be made durable, so nothing is written to DNS: {sentence}",
+        phrases.WAY_TO_THE_STORE,
+    )
+
+
+# ------------------------------------------------------ why a plan leaves a name or a zone alone
+
+
+def cname(name: str, target: str) -> Attention:
+    """No address may stand beside a CNAME (RFC 1034 3.6.2), and replacing a foreign one is
+    refused."""
+    return Attention.new(
+        "critical",
+        "cname",
+        name,
+        f"{name} is a CNAME to {target}; no address may stand beside it, so it is left alone",
+        "remove the CNAME by hand, or take the name out of the configuration",
+    )
+
+
+def drift(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> Attention:
+    return Attention.new(
+        "warning",
+        "drift",
+        str(key),
+        f"{key} was changed by somebody else{phrases.edited(there, wanted)}; dnslb would "
+        f"publish {phrases.listed(wanted)} and leaves it (drift report)",
+        "put it right by hand, or set drift to restore",
+    )
+
+
+def rival(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> Attention:
+    how, then = "restores it, but waits up to 5 minutes each time", "dnslbctl sync"
+    if dry_run:
+        how, then = "does not restore it in a dry run", "start without -dry-run"
+    elif pause is not None:
+        how, then = (
+            f"does not restore it: {phrases.paused(pause)}",
+            f"dnslbctl resume {pause.scope}".strip(),
+        )
+    return Attention.new(
+        "warning",
+        "rival-writer",
+        str(key),
+        f"somebody else keeps changing {key}; dnslb {how}",
+        f"find the other writer and stop it, then {then}; or take the name out of one "
+        "configuration",
+    )
+
+
+def would_empty(key: RRsetKey) -> Attention:
+    return Attention.new(
+        "warning",
+        "would-empty",
+        str(key),
+        f"{key} would be left without any address, which no policy asked for, so it stays",
+        f"dnslbctl why {key.name}",
+    )
+
+
+def refused(zone: str, why: PlanRefused) -> Attention:
+    return Attention.new(
+        "warning",
+        "plan-refused",
+        zone,
+        f"{why}, so dnslb does not send it",
+        "report this as a defect; a reload (SIGHUP) plans anew",
+    )
+
+
+def not_deleted(key: RRsetKey, existing: RRset) -> Attention:
+    return Attention.new(
+        "warning",
+        "drift",
+        str(key),
+        f"{key} is now {phrases.listed(existing.values)}, which dnslb did not write, so it is not "
+        "deleted",
+        f"delete it by hand, or dnslbctl release {key.name} to leave it",
+    )

@@ -1,0 +1,183 @@
+"""Changes of DNS that wait for a person: what is asked, and why."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Literal, NamedTuple
+
+from dnslb.decide import phrases
+from dnslb.decide.record_diff import Difference, why
+from dnslb.decide.withdrawal_guard import Episode, held_id, return_id
+from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import LoadBalancer, rtype_of
+from dnslb.model.names import plain_name
+from dnslb.model.operator_commands import OperatorState
+from dnslb.model.records import Cause, RRset, RRsetKey
+from dnslb.model.status import ChangeView
+from dnslb.model.wildcards import Wildcard
+
+QuestionKind = Literal[
+    "withdrawal", "first-contact", "wildcard", "drift", "configuration", "return"
+]
+_CAUSES: Mapping[QuestionKind, Cause] = {"drift": "drift", "configuration": "configuration"}
+
+
+class Question(NamedTuple):
+    """``change``: what approving it alone would change, and why it waits; `approve` and `drop` take
+    its id. ``addresses``: those that it is about. ``dropped_by``: who decided to leave DNS as it
+    is."""
+
+    kind: QuestionKind
+    change: ChangeView
+    addresses: frozenset[str]
+    dropped_by: str | None = None
+
+    @property
+    def id(self) -> str:
+        return self.change.id
+
+    @property
+    def lb(self) -> str:
+        return self.change.key.name
+
+    def to_view(self, created_wall: float) -> ChangeView:
+        """The change as people see it in the list of all changes."""
+        if self.dropped_by is None:
+            # After a mass failure there are thousands, and nearly all of them are right already.
+            is_dated = self.change.created_wall == created_wall
+            return self.change if is_dated else replace(self.change, created_wall=created_wall)
+        reason = f"{self.change.reason}; {self.dropped_by} decided to leave it"
+        return replace(self.change, created_wall=created_wall, reason=reason, dropped=True)
+
+
+def _question(
+    kind: QuestionKind,
+    id_: str,
+    zone: str,
+    key: RRsetKey,
+    before: Iterable[str],
+    after: Iterable[str],
+    ttl: int,
+    addresses: Iterable[str],
+    sentence: str,
+    since_wall: float = 0.0,
+) -> Question:
+    """``since_wall``: 0 if it is asked since it is listed."""
+    change = ChangeView(
+        id=id_,
+        zone=zone,
+        key=key,
+        before=tuple(sorted(before)),
+        after=tuple(sorted(after)),
+        ttl=ttl,
+        reason=sentence,
+        cause=_CAUSES.get(kind, "health"),
+        state="held",
+        created_wall=since_wall,
+    )
+    return Question(kind, change, frozenset(addresses))
+
+
+def needs_approval(zone: str, d: Difference, kind: QuestionKind) -> Question:
+    """An RRset that is not changed before a person approves it."""
+    shown = [*(f"- {v}" for v in d.before), *(f"+ {v}" for v in d.wanted), f"ttl {d.ttl}"]
+    before, wanted = phrases.listed(d.before), phrases.listed(d.wanted)
+    if d.existing is not None and d.before == d.wanted:
+        # Only the TTL differs.
+        before, wanted = f"ttl {d.existing.ttl}", f"ttl {d.ttl}"
+    would = f"dnslb would publish {wanted}"
+    if not d.wanted:
+        family = "IPv6" if d.key.rtype == "AAAA" else "IPv4"
+        would = f"dnslb would publish no {family} address there, so approving deletes the record"
+    if kind == "first-contact" and not d.wanted:
+        sentence = f"{d.key} exists ({before}); {would}; dnslb does not remember writing it"
+    elif kind == "first-contact":
+        sentence = (
+            f"{d.key} exists ({before}) and differs from what dnslb would publish "
+            f"({wanted}); dnslb does not remember writing it"
+        )
+    else:
+        edited = phrases.edited(d.before, d.wanted)
+        sentence = f"{d.key} was changed by somebody else{edited}; {would}"
+    id_ = held_id(kind, zone, d.key, shown, 0)
+    return _question(kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.withdrawn, sentence)
+
+
+def shadows_wildcard(zone: str, different: Sequence[Difference], wildcard: Wildcard) -> Question:
+    """Ask about the first records at a name that ``wildcard`` answers for, in both families."""
+    key, ttl = different[0].key, different[0].ttl
+    name, wanted = plain_name(key.name), [value for d in different for value in d.wanted]
+    branch = wildcard.branch(name)
+    others = f"all names below {name}"
+    if branch != name:
+        others = f"{branch} and all other names below it"
+    effect = f"ends the wildcard's answers for {others}"
+    if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
+        effect = f"ends its {', '.join(lost)} answers, and the wildcard's answers for {others}"
+    sentence = (
+        f"{key.name} is answered by the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}); "
+        f"publishing {phrases.listed(wanted)} there {effect}"
+    )
+    shown = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in wanted)]
+    id_ = held_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)
+    return _question("wildcard", id_, zone, key, (), wanted, ttl, (), sentence)
+
+
+def beyond_budget(
+    zone: str, d: Difference, kept: frozenset[str], episode: Episode, now: Now
+) -> Question:
+    """Withdrawals that the guard holds."""
+    id_ = held_id("withdrawal", zone, d.key, kept, episode.number)
+    sentence = (
+        f"withdrawing {phrases.listed(sorted(kept))} from {d.key} would go beyond what may "
+        f"leave DNS within one window; {why(d)}"
+    )
+    before, after = kept.union(d.wanted), set(d.wanted) - kept
+    since_wall = now.wall - (now.mono - episode.since_mono)
+    return _question(
+        "withdrawal", id_, zone, d.key, before, after, d.ttl, kept, sentence, since_wall
+    )
+
+
+def returned(zone: str, lb: LoadBalancer, address: str, existing: RRset | None) -> Question:
+    """An address that lives again, and returns only when a person approves it."""
+    id_, key = return_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
+    before = existing.values if existing else ()
+    sentence = f"{lb.name}: {phrases.awaiting_approval([address])}"
+    return _question(
+        "return", id_, zone, key, before, {*before, address}, lb.policy.ttl, (address,), sentence
+    )
+
+
+def by_configuration(zone: str, parts: Sequence[tuple[Difference, Difference]]) -> Question:
+    """What only our configuration would change at one name, both address families together.
+    ``parts``: of each RRset the part that needs no approval, and the whole difference."""
+    flowing = {value for part, _ in parts for value in part.wanted}
+    wanted = {value for _, whole in parts for value in whole.wanted}
+    key, ttl = parts[0][1].key, parts[0][1].ttl
+    gone, new = sorted(flowing - wanted), sorted(wanted - flowing)
+    shown = [*(f"- {value}" for value in gone), *(f"+ {value}" for value in new)]
+    would = [f"withdraw {phrases.listed(gone)}"] * bool(gone) + [
+        f"add {phrases.listed(new)}"
+    ] * bool(new)
+    if any(part.ttl != whole.ttl for part, whole in parts):
+        shown.append(f"ttl {ttl}")
+        would.append(f"set the TTL to {ttl}")
+    sentence = (
+        f"the configuration of this leader would {', '.join(would)} at {key.name}; the one "
+        "that is in force differs, and not all voters have the leader's"
+    )
+    id_ = held_id("configuration", zone, RRsetKey(key.name, ""), shown, 0)
+    return _question("configuration", id_, zone, key, flowing, wanted, ttl, (*gone, *new), sentence)
+
+
+def with_drops(questions: Iterable[Question], operator: OperatorState) -> list[Question]:
+    """The same, with who decided to leave DNS as it is."""
+    dropped = operator.dropped
+    return [
+        question._replace(dropped_by=dropped[question.id].by)
+        if question.id in dropped
+        else question
+        for question in questions
+    ]

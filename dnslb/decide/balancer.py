@@ -1,0 +1,735 @@
+"""Evaluates one load balancer: verdicts, flap damping and overrides, then the wanted addresses.
+
+Every member does this, not only the leader. If it raises, the controller freezes this load balancer
+and continues with the others (`safety.md` 4.8).
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
+from functools import lru_cache
+from typing import Literal, NamedTuple
+
+from dnslb.decide import phrases
+from dnslb.decide.damping import FlapDamper
+from dnslb.decide.desired import Candidate, Desired, Past, decide, families_lost, with_spares
+from dnslb.decide.sites import counts_of
+from dnslb.decide.votes import VoteCount
+from dnslb.decide.withdrawal_guard import RETURN_S, Outages, is_approved, return_id
+from dnslb.model.auto_checks import asked_page
+from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, VerdictState
+from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import (
+    ADDRESSES_MAX,
+    Endpoint,
+    LoadBalancer,
+    rtype_of,
+)
+from dnslb.model.operator_commands import (
+    ANY_SCOPE,
+    OperatorState,
+    Override,
+    Pause,
+    plain_id,
+    scopes_over,
+)
+from dnslb.model.sites import to_subject
+from dnslb.model.status import (
+    Death,
+    Decision,
+    EndpointView,
+    LoadBalancerState,
+    LoadBalancerView,
+)
+
+
+def _combined(states: Sequence[VerdictState]) -> VerdictState:
+    """The verdict on an address that several endpoints of one priority publish: the worst known
+    one."""
+    if "down" in states:
+        return "down"
+    return "unknown" if "unknown" in states or not states else "up"
+
+
+Word = Literal["force-up", "force-down", "drain"]
+"""An operator's order on an address. A pause comes first (nothing is written), then force, then
+drain, then the agents' verdict (`safety.md` 4.3)."""
+
+
+def override_of(operator: OperatorState, lb: str, endpoint: Endpoint) -> Override | None:
+    """An order on the endpoint itself comes before one on its site. Those on plain addresses are
+    stored by the address."""
+    overrides = operator.overrides
+    own = overrides.get((lb, endpoint.id)) or overrides.get((lb, plain_id(endpoint.address)))
+    if own is not None or not endpoint.site:
+        return own
+    site = to_subject(endpoint.site)
+    return overrides.get((lb, site)) or overrides.get((ANY_SCOPE, site))
+
+
+def _word_on(overrides: Sequence[Override | None]) -> Word | None:
+    """The operator's order on an address, from the overrides (or None) of all its endpoints.
+
+    One endpoint that is forced down takes the whole address down. An address is forced up only
+    when all of its endpoints are.
+    """
+    kinds = [override.kind if override else None for override in overrides]
+    if "force-down" in kinds:
+        return "force-down"
+    if kinds and all(kind == "force-up" for kind in kinds):
+        return "force-up"
+    return "drain" if "drain" in kinds else None
+
+
+def pause_on(
+    pauses: Mapping[str, Pause], zone: str | None, lb: str | None, provider: str
+) -> Pause | None:
+    """The widest pause that covers this zone and load balancer."""
+    if pauses:
+        for scope in scopes_over(provider, zone, lb):
+            if scope in pauses:
+                return pauses[scope]
+    return None
+
+
+_HISTORY = 20
+_NEW_S_MAX = 600.0
+"""An address that leaves the configuration within this time counts as replaced by the new one."""
+_AWAITED_S_MAX = 60.0
+"""A new address that has no verdict for longer needs a person."""
+_URGENT = (DOWN, UNKNOWN, UP)
+_NONE: frozenset[str] = frozenset()
+"""Shared, since each empty set takes 216 bytes."""
+_NO_ROLES: Mapping[int, tuple[int, ...]] = {}
+
+CountsAs = Literal["living", "dead", "unknown", "drained"]
+
+
+class _Address(NamedTuple):
+    """One address: the positions of its endpoints in the load balancer, and the indexes of their
+    monitors in the monitor list. ``endpoints``: how many people see there."""
+
+    address: str
+    positions: tuple[int, ...]
+    indexes: tuple[int, ...]
+    endpoints: int
+    priority: int
+    damper: FlapDamper
+    roles: Mapping[int, tuple[int, ...]]
+    """If the address has several priorities: the places of each one's endpoints in ``positions``,
+    the best priority first. So a database can be the reserve of its replicas."""
+
+    def place(self, states: Sequence[VerdictState]) -> tuple[int, VerdictState]:
+        """The best priority in which the address is not down, and how it is there. ``states``: of
+        its endpoints. An unknown one is kept: unknown is not down."""
+        if not self.roles:
+            return self.priority, _combined(states)
+        for priority, places in self.roles.items():
+            if (state := _combined([states[i] for i in places])) != "down":
+                return priority, state
+        return self.priority, "down"
+
+
+def _roles(priorities: Sequence[int]) -> Mapping[int, tuple[int, ...]]:
+    """See `_Address.roles`."""
+    different = sorted(set(priorities))
+    if len(different) == 1:
+        return _NO_ROLES
+    return {
+        one: tuple(i for i, priority in enumerate(priorities) if priority == one)
+        for one in different
+    }
+
+
+def _rows(lb: LoadBalancer) -> Sequence[tuple[int, ...]]:
+    """The positions of each endpoint that people see: a plain address is one, whatever its checks
+    are."""
+    if not lb.visits.checks:
+        return [(position,) for position in range(len(lb.endpoints))]
+    plain = frozenset(lb.visits.checks)
+    rows: dict[int | str, list[int]] = {}
+    for position, endpoint in enumerate(lb.endpoints):
+        key = endpoint.address if endpoint in plain else position
+        rows.setdefault(key, []).append(position)
+    return [tuple(positions) for positions in rows.values()]
+
+
+class _Shown(NamedTuple):
+    """What the views of an address's endpoints have in common. ``lives_otherwise``: one that is
+    down changes nothing, since those of another priority are up."""
+
+    counts_as: CountsAs
+    published: bool
+    flaps: int
+    waiting_s: float | None
+    settles_wall: float | None
+    awaits_approval: bool
+    lives_otherwise: bool
+
+
+_to_shown = lru_cache(maxsize=64)(_Shown)
+
+
+class Balancer:
+    """State of one load balancer between steps. ``flaps``: whether an address may have returns or
+    flaps that are worth storing. ``indexes``: of its endpoints' monitors in the monitor list."""
+
+    # With so many attributes, a dictionary for them takes 1.6 kB.
+    __slots__ = (
+        "_addresses", "_awaited_mono", "_ended", "_evaluated_mono", "_history", "_is_mixed",
+        "_known_since", "_left_dead", "_new", "_new_until_mono", "_orders", "_returning",
+        "_returning_until_mono", "_rows", "_since_wall", "_states", "awaiting", "dampers",
+        "decided", "desired", "due_mono", "flaps", "frozen", "indexes", "is_dying", "lb", "living",
+        "operator_out", "ttl", "ttl_is_minimum", "turned", "unserved", "unsure", "view", "zone",
+    )  # fmt: skip
+
+    def __init__(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> None:
+        self.lb = lb
+        self.zone: str | None = None
+        self.unserved = ""
+        """Why nobody finds what is published here; "" if nothing is known to stand in the way."""
+        self.ttl: int | None = None
+        """Of its records in DNS; None where there are none."""
+        self.ttl_is_minimum = False
+        self.dampers: dict[str, FlapDamper] = {a: FlapDamper() for a in lb.addresses}
+        self.desired = Desired((), "unknown", "nothing has been decided yet")
+        self.decided = False
+        self.due_mono: float | None = None
+        self.is_dying = False
+        """Whether an address is down that does not count as dead yet."""
+        self.frozen: str | None = lb.fault or None
+        self.view: LoadBalancerView | None = None
+        self.flaps = False
+        self.operator_out: frozenset[str] = _NONE
+        self.living: frozenset[str] = _NONE
+        self.unsure: frozenset[str] = _NONE
+        self.awaiting: frozenset[str] = _NONE
+        """Addresses that live again, and return only when a person approves it."""
+        self._new = frozenset(lb.addresses)
+        self._new_until_mono: float | None = None
+        self._evaluated_mono = -math.inf
+        self._awaited_mono: float | None = None
+        self._left_dead: frozenset[str] = _NONE
+        self._returning: frozenset[str] = _NONE
+        self._returning_until_mono: float | None = None
+        self._orders: dict[str, Override] = {}
+        self._ended: dict[str, Override] = {}
+        self.turned: list[tuple[Endpoint, str]] = []
+        self._history: tuple[Decision, ...] = ()
+        self._since_wall: list[float] = []
+        self._known_since: dict[Endpoint, float] = {}
+        self._states = bytes(len(lb.endpoints))
+        self._place(indexes)
+
+    def _place(self, indexes: tuple[int, ...]) -> None:
+        endpoints = self.lb.endpoints
+        self.indexes = indexes
+        speakers: dict[str, list[int]] = {}
+        for position, endpoint in enumerate(endpoints):
+            speakers.setdefault(endpoint.address, []).append(position)
+        self._rows = _rows(self.lb)
+        counts = Counter([endpoints[row[0]].address for row in self._rows])
+        self._addresses = [
+            _Address(
+                address,
+                tuple(positions),
+                tuple(self.indexes[p] for p in positions),
+                counts[address],
+                min([endpoints[p].priority for p in positions]),
+                self.dampers[address],
+                _roles([endpoints[p].priority for p in positions]),
+            )
+            for address, positions in speakers.items()
+        ]
+        self._is_mixed = len({rtype_of(address) for address in self.lb.addresses}) > 1
+
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether all is well here, and time alone changes nothing."""
+        is_healthy = self.view is not None and self.view.state == "healthy"
+        return is_healthy and self.due_mono is None and not self.flaps
+
+    def reconfigure(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> bool:
+        """A reload: addresses that stay keep their dampers, and endpoints their verdicts. Returns
+        whether anything has changed."""
+        if self.frozen is None and (lb is self.lb or lb == self.lb):
+            if has_moved := indexes != self.indexes:
+                self._place(indexes)
+            return has_moved
+        if self._since_wall:
+            self._known_since = dict(zip(self.lb.endpoints, self._since_wall, strict=True))
+        states = dict(zip(self.lb.endpoints, self._states, strict=True))
+        self._note_replaced(frozenset(lb.addresses))
+        self.lb = lb
+        self.dampers = {a: self.dampers.get(a, FlapDamper()) for a in lb.addresses}
+        self.frozen = lb.fault or None
+        self._place(indexes)
+        self._states = bytes([states.get(endpoint, UNKNOWN) for endpoint in lb.endpoints])
+        self._since_wall = []
+        return True
+
+    def stand_still(self, seconds: float, now: Now) -> None:
+        """Our event loop stood still, which is no time for which a verdict stood."""
+        for damper in self.dampers.values():
+            damper.stand_still(seconds, now)
+
+    @property
+    def dead(self) -> frozenset[str]:
+        """Addresses that the agents alone call dead."""
+        return frozenset(self.dampers) - self.living - self.unsure - self.operator_out
+
+    def _note_replaced(self, addresses: frozenset[str]) -> None:
+        """``addresses`` are about to replace the configured ones. Notes which of them are new, and
+        which old ones were dead, so that they need not stay until the new ones live."""
+        gone = self.dampers.keys() - addresses
+        self._left_dead = (self._left_dead | (gone & (self.dead | self.operator_out))) - addresses
+        until_mono = math.inf if self._new_until_mono is None else self._new_until_mono
+        still = self._new if self._evaluated_mono < until_mono else frozenset(self.desired.awaited)
+        if added := addresses - self.dampers.keys():
+            self._new_until_mono = None
+        self._new = (still & addresses) | added
+
+    def evaluate(
+        self,
+        votes: VoteCount,
+        operator: OperatorState,
+        published: tuple[str, ...] | None,
+        ours: Collection[str],
+        outages: Outages,
+        now: Now,
+    ) -> None:
+        """Decides anew which addresses should be in DNS, and makes the view.
+
+        ``published``: those in DNS now; None when that was never read. ``ours``: those that we last
+        left there.
+        """
+        self._note_turns(votes, now)
+        overrides: Sequence[Override | None] = ()
+        if operator.overrides:
+            overrides = [override_of(operator, self.lb.name, e) for e in self.lb.endpoints]
+        standing = frozenset(published or ())
+        self.due_mono, self.is_dying = None, False
+        out = frozenset(self._kept_out(operator, outages, now)) - standing
+        candidates = [
+            self._candidate(a, votes, overrides, standing, out, now) for a in self._addresses
+        ]
+        if out:
+            candidates = self._with_standby(candidates, outages)
+        candidates = with_spares(candidates)
+        if out or self.awaiting:
+            waiting = [c.address for c in candidates if c.drained and c.spare == "return"]
+            self.awaiting = frozenset(waiting)
+        self.flaps = any(damper.has_history for damper in self.dampers.values())
+        self.living = frozenset([c.address for c in candidates if c.lives]) or _NONE
+        self.unsure = frozenset([c.address for c in candidates if c.unsure]) or _NONE
+        self.operator_out = frozenset([c.address for c in candidates if c.is_taken_out]) or _NONE
+        if self._orders or self._ended or any(overrides):
+            self._note_orders(overrides, standing)
+        past = self._past(candidates, published, ours, outages, now)
+        desired = decide(self.lb.policy, candidates, published, past)
+        if self.awaiting:
+            text = phrases.awaiting_approval(sorted(self.awaiting))
+            desired = desired._replace(sentence=f"{desired.sentence}; {text}")
+        self._remember(desired, now)
+        self._note_awaited(now)
+        self.view = self._to_view(candidates, votes, overrides, published, now)
+
+    def _candidate(
+        self,
+        one: _Address,
+        votes: VoteCount,
+        overrides: Sequence[Override | None],
+        standing: frozenset[str],
+        out: frozenset[str],
+        now: Now,
+    ) -> Candidate:
+        """``standing``: addresses in DNS. ``out``: those that may not return by themselves."""
+        damper = one.damper
+        word: Word | None = None
+        spare: Literal["", "site", "return"] = ""
+        if overrides:
+            said = [overrides[p] for p in one.positions]
+            word = _word_on(said)
+            if word == "drain" and all(o is None or o.site is not None for o in said):
+                spare = "site"
+            pairs = zip(said, one.indexes, strict=True)
+            priority, state = one.place([_vouched(o, votes.states[i]) for o, i in pairs])
+        elif len(one.indexes) == 1:
+            priority, state = one.priority, VOTE_WORDS[votes.states[one.indexes[0]]]
+        else:
+            priority, state = one.place([VOTE_WORDS[votes.states[i]] for i in one.indexes])
+        if state == "down" and one.address in self.lb.visits.unseen:
+            state = "unknown"
+        if state != damper.state:
+            damper.turn(state, now, is_ordered=word is not None)
+        damper.is_ordered = word is not None
+        published = one.address in standing
+        due = damper.settle(self.lb.policy, published, now)
+        self.is_dying |= due is not None and state == "down"
+        if due is not None and (self.due_mono is None or due < self.due_mono):
+            self.due_mono = due
+        settled = damper.standing
+        if word is None and settled == "living" and one.address in out:
+            word, spare = "drain", "return"
+        return Candidate(
+            one.address,
+            priority,
+            settled == "living" if word is None else word == "force-up",
+            word is None and settled == "unknown",
+            word == "drain",
+            word == "force-down",
+            published,
+            damper.lived_mono,
+            spare if settled == "living" else "",
+        )
+
+    def _kept_out(self, operator: OperatorState, outages: Outages, now: Now) -> Collection[str]:
+        """With `failback = "manual"`, what verdicts withdrew stays out until a person approves its
+        return (`safety.md` 4.12)."""
+        name = self.lb.name
+        if not (kept_out := outages.kept_out_of(name)):
+            return ()
+        if self.lb.policy.failback != "manual":
+            outages.let_in(name, tuple(kept_out))
+        elif not self.lb.sources or len(kept_out) > ADDRESSES_MAX:
+            # A source, such as Consul, may leave an address out while it is dead.
+            outages.let_in(name, [address for address in kept_out if address not in self.dampers])
+        return [
+            address
+            for address in outages.kept_out_of(name)
+            if not is_approved(operator, return_id(name, address), now)
+        ]
+
+    def _with_standby(self, candidates: list[Candidate], outages: Outages) -> list[Candidate]:
+        """While a better priority serves, the return of an address changes nothing in DNS, so
+        nobody has to approve it."""
+        active = min((c.priority for c in candidates if c.lives), default=math.inf)
+        standby = {c.address for c in candidates if c.spare == "return" and c.priority > active}
+        outages.let_in(self.lb.name, standby)
+        return [
+            c._replace(lives=True, drained=False, spare="") if c.address in standby else c
+            for c in candidates
+        ]
+
+    def _past(
+        self,
+        candidates: Sequence[Candidate],
+        published: tuple[str, ...] | None,
+        ours: Collection[str],
+        outages: Outages,
+        now: Now,
+    ) -> Past:
+        """What an outage took, what may still return from it, and what left the configuration."""
+        self._evaluated_mono = now.mono
+        if self._new_until_mono is None:
+            self._new_until_mono = now.mono + _NEW_S_MAX
+        name = self.lb.name
+        outages.note_living(name, self.living)
+        lost: dict[str, float] = {}
+        if self.living:
+            self._follow_return(published, outages, now)
+        elif candidates and all(c.drained or not c.unsure for c in candidates):
+            self._returning_until_mono = None
+            down_since = outages.begin(name, now.mono)
+            if (losses := outages.of(name)) is not None:
+                lost = {a: max(0.0, down_since - at) for a, at in losses.addresses.items()}
+        standing = published or ()
+        missing = {s.place: min(one.priority for one in s.patterns) for s in self.lb.missing}
+        removed = [a for a in standing if a not in self.dampers and a not in self._left_dead]
+        if not removed:
+            return Past(lost, self._returning, missing=missing)
+        removed = [a for a in removed if a in ours and a not in self.lb.policy.fallback]
+        new = [a for a in self._new if self.dampers[a].settled is None]
+        return Past(lost, self._returning, tuple(removed), new, missing)
+
+    def _follow_return(self, published: tuple[str, ...] | None, outages: Outages, now: Now) -> None:
+        """From the first address that lives again until the others have had the same time."""
+        losses = outages.of(self.lb.name)
+        if losses is None or losses.down_since is None:
+            self._returning, self._returning_until_mono = _NONE, None
+            return
+        if self._returning_until_mono is None:
+            self._returning = frozenset((*(published or ()), *self.desired.addresses))
+            self._returning_until_mono = now.mono + self.lb.policy.up_after_s + RETURN_S
+        is_over = 0 < self.lb.policy.enough <= len(self.living)
+        if is_over or now.mono >= self._returning_until_mono:
+            outages.end(self.lb.name)
+            self._returning, self._returning_until_mono = _NONE, None
+        elif self.due_mono is None or self._returning_until_mono < self.due_mono:
+            self.due_mono = self._returning_until_mono
+
+    def _note_orders(self, overrides: Sequence[Override | None], standing: frozenset[str]) -> None:
+        """Remembers whose order is on which address, for sentences only. An order that has ended is
+        kept until its effect is undone, or until the agents agree with it."""
+        before, self._orders = self._orders, {}
+        ended = self._ended | before
+        self._ended = {}
+        for one in self._addresses:
+            said = [overrides[p] for p in one.positions] if overrides else []
+            word = _word_on(said)
+            if word is not None:
+                self._orders[one.address] = next(o for o in said if o and o.kind == word)
+            elif order := ended.get(one.address):
+                forced_up, published = order.kind == "force-up", one.address in standing
+                if forced_up == published and (one.damper.state == "up") != forced_up:
+                    self._ended[one.address] = order
+
+    def order_on(self, address: str, *, adds: bool) -> str | None:
+        """Who brought this address in (``adds``) or took it out, and why, if a person did."""
+        if order := self._orders.get(address):
+            redundant = adds and self.dampers[address].standing == "living"
+            told = (order.kind == "force-up") == adds and not redundant
+            return phrases.ordered(order) if told else None
+        order = self._ended.get(address)
+        told = order is not None and (order.kind == "force-up") != adds
+        return phrases.ordered(order, ended=True) if order is not None and told else None
+
+    def _note_turns(self, votes: VoteCount, now: Now) -> None:
+        """Which endpoints' verdicts turned, for the event log."""
+        self.turned = []
+        if not self._since_wall:
+            known, self._known_since = self._known_since, {}
+            self._since_wall = [known.get(e, now.wall) for e in self.lb.endpoints]
+        all_states = votes.states
+        states = bytes([all_states[i] for i in self.indexes])
+        if states == self._states:
+            return
+        since = self._since_wall.copy()
+        for position, (state, before) in enumerate(zip(states, self._states, strict=True)):
+            if state != before:
+                since[position] = now.wall
+                index = self.indexes[position]
+                if state == DOWN and self.lb.endpoints[position].address in self.lb.visits.unseen:
+                    continue
+                sentence = phrases.verdict(votes.verdict(index), index, votes.details)
+                self.turned.append((self.lb.endpoints[position], sentence))
+        self._states, self._since_wall = states, since
+
+    def _note_awaited(self, now: Now) -> None:
+        """How long a new address has had no verdict, while others stay for it."""
+        if not self.desired.awaited:
+            self._awaited_mono = None
+            return
+        if self._awaited_mono is None:
+            self._awaited_mono = now.mono
+        due_mono = self._awaited_mono + _AWAITED_S_MAX
+        if now.mono < due_mono and (self.due_mono is None or due_mono < self.due_mono):
+            self.due_mono = due_mono
+
+    def _remember(self, desired: Desired, now: Now) -> None:
+        same = desired.addresses == self.desired.addresses and desired.rule == self.desired.rule
+        if not (self.decided and same):
+            decision = Decision(now.wall, desired.addresses, desired.rule, desired.sentence)
+            self._history = (*self._history, decision)[-_HISTORY:]
+        self.desired, self.decided = desired, True
+
+    def freeze(self, sentence: str, published: tuple[str, ...] | None) -> None:
+        """The evaluation raised: what is published stays until a reload."""
+        self.frozen = sentence
+        self.due_mono, self.is_dying = None, False
+        self.desired = Desired(published or (), "frozen", sentence)
+        self.view = LoadBalancerView(
+            name=self.lb.name,
+            zone=self.zone,
+            state="unknown",
+            living=0,
+            total=len(self._rows),
+            disputed=(),
+            desired=self.desired.addresses,
+            published=published,
+            rule="frozen",
+            sentence=sentence,
+            frozen=sentence,
+            history=self._history,
+            ttl=self.ttl or self.lb.policy.ttl,
+            min_published=self.lb.least,
+            draw=tuple,
+        )
+
+    def _to_view(
+        self,
+        candidates: list[Candidate],
+        votes: VoteCount,
+        overrides: Sequence[Override | None],
+        published: tuple[str, ...] | None,
+        now: Now,
+    ) -> LoadBalancerView:
+        expected = candidates
+        if 0 < self.lb.policy.enough <= sum([c.lives for c in candidates]):
+            # Nobody misses the others, as if a person had taken them out.
+            expected = [c if c.lives else c._replace(drained=True) for c in candidates]
+        living, deaths = 0, []
+        for address, candidate in zip(self._addresses, expected, strict=True):
+            if candidate.lives:
+                living += address.endpoints
+            elif not (candidate.unsure or candidate.is_taken_out):
+                deaths.append(
+                    Death(
+                        address.address,
+                        self.lb.sites.get(address.address, ""),
+                        address.endpoints,
+                        candidate.lived_mono,
+                        candidate.published,
+                    )
+                )
+        state, sentence = _overall(expected), self.desired.sentence
+        if self.unserved:
+            state = "down" if state == "down" else "unknown"
+            sentence = f"{self.unserved}; {sentence}"
+        return LoadBalancerView(
+            name=self.lb.name,
+            zone=self.zone,
+            state=state,
+            living=living,
+            total=len(self._rows),
+            disputed=self._disputed(votes),
+            desired=self.desired.addresses,
+            published=published,
+            rule=self.desired.rule,
+            sentence=sentence,
+            frozen=None,
+            history=self._history,
+            ttl=self.ttl or self.lb.policy.ttl,
+            min_published=self.lb.least,
+            draw=self._endpoint_views(candidates, votes, overrides, now),
+            families_lost=families_lost(expected, self.desired.addresses, published)
+            if self._is_mixed
+            else (),
+            awaited=self.desired.awaited if self._is_overdue(now) else (),
+            unserved=bool(self.unserved),
+            ttl_is_minimum=self.ttl_is_minimum,
+            sources=tuple(source.place for source in self.lb.sources),
+            dead=sum([death.endpoints for death in deaths]),
+            sites=counts_of(self.lb.sites, expected),
+            deaths=tuple(deaths),
+            down_since=self._down_since() if DOWN in self._states else {},
+        )
+
+    def _down_since(self) -> dict[str, float]:
+        """Of addresses with the verdict "down"; of several endpoints that of the first one."""
+        found: dict[str, float] = {}
+        serving = {
+            one.address
+            for one in self._addresses
+            if one.roles
+            and one.place([VOTE_WORDS[self._states[p]] for p in one.positions])[1] != "down"
+        }
+        serving |= self.lb.visits.unseen
+        for endpoint, state, since in zip(
+            self.lb.endpoints, self._states, self._since_wall, strict=True
+        ):
+            if state == DOWN and endpoint.address not in serving:
+                found[endpoint.address] = min(since, found.get(endpoint.address, since))
+        return found
+
+    def _is_overdue(self, now: Now) -> bool:
+        since_mono = self._awaited_mono
+        return since_mono is not None and now.mono >= since_mono + _AWAITED_S_MAX
+
+    def _disputed(self, votes: VoteCount) -> tuple[str, ...]:
+        if UNKNOWN not in self._states:
+            return ()
+        return tuple(
+            self.lb.endpoints[position].label
+            for position, index in enumerate(self.indexes)
+            if votes.states[index] == UNKNOWN and votes.ups[index] and votes.downs[index]
+        )
+
+    def _endpoint_views(
+        self,
+        candidates: list[Candidate],
+        votes: VoteCount,
+        overrides: Sequence[Override | None],
+        now: Now,
+    ) -> Callable[[], tuple[EndpointView, ...]]:
+        """Returns a function that makes the views of this moment, whenever somebody looks."""
+        endpoints, indexes, since = self.lb.endpoints, self.indexes, self._since_wall
+        plain, unseen = frozenset(self.lb.visits.checks), self.lb.visits.unseen
+        rows = self._rows
+        shown = {
+            c.address: self._shown(a, c, now)
+            for a, c in zip(self._addresses, candidates, strict=True)
+        }
+
+        def draw() -> tuple[EndpointView, ...]:
+            views = []
+            for row in rows:
+                # Of several checks, the first one that is most urgent speaks for all.
+                position = row[0]
+                if len(row) > 1:
+                    position = min(row, key=lambda p: _URGENT.index(votes.states[indexes[p]]))
+                endpoint = endpoints[row[0]]
+                index, one = indexes[position], shown[endpoint.address]
+                override = overrides[position] if overrides else None
+                verdict = votes.verdict(index)
+                text = phrases.endpoint(
+                    verdict, index, votes.details, override, one.waiting_s, one.flaps
+                )
+                if verdict.state == "down" and endpoint.address in unseen:
+                    verdict = verdict._replace(state="unknown")
+                    text = f"{text}; it never was healthy, so it counts as unknown"
+                if one.awaits_approval:
+                    text = f"{phrases.AWAITS_APPROVAL}; {text}"
+                elif verdict.state == "down" and one.lives_otherwise and not override:
+                    text = f"the address lives by its other checks; {text}"
+                views.append(
+                    EndpointView(
+                        endpoint,
+                        verdict,
+                        one.counts_as,
+                        since[position],
+                        override,
+                        one.published,
+                        one.flaps,
+                        text,
+                        index,
+                        one.settles_wall,
+                        asked_page(endpoint.monitor) if plain and endpoint in plain else "",
+                        tuple([indexes[p] for p in row if p != position]) if len(row) > 1 else (),
+                    )
+                )
+            return tuple(views)
+
+        return draw
+
+    def _shown(self, one: _Address, candidate: Candidate, now: Now) -> _Shown:
+        damper = one.damper
+        waiting_s = damper.waiting_s(self.lb.policy, now.mono)
+        return _to_shown(
+            _counts_as(candidate),
+            candidate.published,
+            damper.flap_count(now.mono) if damper.flaps else 0,
+            waiting_s,
+            None if waiting_s is None else damper.since_wall + waiting_s,
+            one.address in self.awaiting,
+            bool(one.roles) and candidate.lives and damper.state == "up",
+        )
+
+
+def _vouched(override: Override | None, state: int) -> VerdictState:
+    """The endpoint's verdict, or what an operator vouched for."""
+    if override is not None and override.kind == "force-up":
+        return "up"
+    return VOTE_WORDS[state]
+
+
+def _counts_as(candidate: Candidate) -> CountsAs:
+    if candidate.spare == "return":
+        return "living"
+    if candidate.drained:
+        return "drained"
+    if candidate.lives:
+        return "living"
+    return "unknown" if candidate.unsure else "dead"
+
+
+def _overall(candidates: list[Candidate]) -> LoadBalancerState:
+    wanted = [c for c in candidates if not c.drained]
+    living = sum([c.lives for c in candidates])
+    if living and living == len(wanted):
+        return "healthy"
+    if living:
+        return "degraded"
+    return "unknown" if any(c.unsure for c in wanted) or not candidates else "down"

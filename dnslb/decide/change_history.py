@@ -1,0 +1,267 @@
+"""The changes that operators see: pending, held, applying, applied, published or failed.
+
+Open changes are listed anew in each round, and keep their id and age while they stay the same.
+Finished ones are kept in a bounded list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from dataclasses import replace
+
+from dnslb.decide.approvals import Question
+from dnslb.decide.plan import ZonePlan
+from dnslb.decide.zones.zone import Unanswered
+from dnslb.model.fingerprint import digest_of
+from dnslb.model.instant import Now
+from dnslb.model.records import Change, Expected, Failure, Plan
+from dnslb.model.status import ChangeState, ChangeView
+
+FailingFor = Callable[[ChangeView, Now], float | None]
+"""Returns for how many seconds the addresses that a change withdraws have failed, if they have."""
+DONE_MAX = 200
+"""Finished changes that are kept. Each one is listed at least once, for the journal."""
+
+
+def change_id(zone: str, change: Change) -> str:
+    """Eight hexadecimal digits over zone, RRset, before and after."""
+    before = change.before.values if change.before else ()
+    after = change.after.values if change.after else ()
+    ttl = change.after.ttl if change.after else 0
+    return digest_of((zone, change.key, before, after, ttl), 4).hex()
+
+
+def to_view(
+    id_: str,
+    zone: str,
+    change: Change,
+    state: ChangeState,
+    created_wall: float,
+    *,
+    why_not_now: str | None = None,
+    plan_id: str | None = None,
+    attempts: int = 0,
+    error: str | None = None,
+    applied_wall: float | None = None,
+) -> ChangeView:
+    """A change that needs no person, as people see it. ``id_``: its `change_id`."""
+    before, after = change.before, change.after
+    return ChangeView(
+        id=id_,
+        zone=zone,
+        key=change.key,
+        before=before.values if before else (),
+        after=after.values if after else (),
+        ttl=after.ttl if after else 0,
+        ttl_before=before.ttl if before else 0,
+        reason=change.reason if why_not_now is None else f"{change.reason} ({why_not_now})",
+        cause=change.cause,
+        state=state,
+        created_wall=created_wall,
+        attempts=attempts,
+        error=error,
+        plan_id=plan_id,
+        applied_wall=applied_wall,
+    )
+
+
+class _Zone:
+    """Open changes of one zone. ``remembered``: ids whose age or failures are known.
+    ``is_planned``: it is ours to write."""
+
+    def __init__(self) -> None:
+        self.is_planned = False
+        self.open: list[ChangeView] = []
+        self.applying: dict[str, list[ChangeView]] = {}
+        self.remembered: set[str] = set()
+
+    @property
+    def sent(self) -> set[str]:
+        return {view.id for views in self.applying.values() for view in views}
+
+
+class ChangeHistory:
+    """Open and finished changes."""
+
+    def __init__(self, failing_for_s: FailingFor) -> None:
+        self._failing_for_s = failing_for_s
+        self._done: list[ChangeView] = []
+        self._unlisted = 0
+        """How many of them `views` has not returned yet."""
+        self._zones: dict[str, _Zone] = {}
+        self._born: dict[str, float] = {}
+        self._decided: dict[str, float] = {}
+        self.held: dict[str, Question] = {}
+        self.failures: dict[str, tuple[int, str]] = {}
+        self.revision = 0
+
+    def record_plan(self, zone: str, plan: ZonePlan, blocked: str | None, now: Now) -> None:
+        """Replaces the open changes of ``zone``. ``blocked``: why nothing is sent now."""
+        here = self._zones.setdefault(zone, _Zone())
+        here.is_planned = True
+        sent = here.sent
+        rows = [
+            self._row(here, zone, change, why, now)
+            for change, why in [*((c, blocked) for c in plan.changes), *plan.waiting]
+            if not (sent and change_id(zone, change) in sent)
+        ]
+        self._forget_held(here)
+        for question in plan.held:
+            self.held[question.id] = question
+            here.remembered.add(question.id)
+            since_wall = question.change.created_wall or now.wall
+            rows.append(question.to_view(self._born.setdefault(question.id, since_wall)))
+        if rows != here.open:
+            here.open = rows
+            self.revision += 1
+        self._prune(zone, here)
+
+    def _row(
+        self,
+        here: _Zone,
+        zone: str,
+        change: Change,
+        blocked: str | None,
+        now: Now,
+        plan_id: str | None = None,
+    ) -> ChangeView:
+        """``plan_id``: of the plan that is being written with it, if any."""
+        id_ = change_id(zone, change)
+        here.remembered.add(id_)
+        self._decided.setdefault(id_, now.mono)
+        attempts, error = self.failures.get(id_, (0, None))
+        return to_view(
+            id_,
+            zone,
+            change,
+            "pending" if plan_id is None else "applying",
+            self._born.setdefault(id_, now.wall),
+            why_not_now=blocked,
+            plan_id=plan_id,
+            attempts=attempts,
+            error=error,
+        )
+
+    def _forget_held(self, here: _Zone) -> None:
+        for view in here.open:
+            self.held.pop(view.id, None)
+
+    def sent(self, plan: Plan, now: Now) -> None:
+        """The plan is being written."""
+        here = self._zones.setdefault(plan.zone, _Zone())
+        here.applying[plan.id] = [
+            self._row(here, plan.zone, change, None, now, plan.id) for change in plan.changes
+        ]
+        self.revision += 1
+
+    def _end(self, plan: Plan) -> list[ChangeView]:
+        """The rows of a plan whose write has ended."""
+        here = self._zones.get(plan.zone)
+        return [] if here is None else here.applying.pop(plan.id, [])
+
+    def superseded(self, plan: Plan) -> None:
+        """The plan was not sent; the next round lists what is still wanted."""
+        if self._end(plan):
+            self.revision += 1
+
+    def applied(self, plan: Plan, now: Now) -> list[ChangeView]:
+        """The provider accepted it; returns the finished rows."""
+        rows = [self._finished(view, view.attempts + 1, now) for view in self._end(plan)]
+        self._add_done(rows)
+        self.revision += 1
+        return rows
+
+    def found(self, zone: str, made: Iterable[Unanswered], now: Now) -> None:
+        """Changes whose answer was lost are in DNS."""
+        here = self._zones.setdefault(zone, _Zone())
+        rows = [self._row(here, zone, change, None, now, plan_id) for change, plan_id, _ in made]
+        ids = {row.id for row in rows}
+        here.open = [row for row in here.open if row.id not in ids]
+        self._add_done([self._finished(row, row.attempts, now) for row in rows])
+        self._prune(zone, here)
+        self.revision += 1
+
+    def _add_done(self, rows: list[ChangeView]) -> None:
+        self._done += rows
+        self._unlisted += len(rows)
+        del self._done[: -max(DONE_MAX, self._unlisted)]
+
+    def _finished(self, view: ChangeView, attempts: int, now: Now) -> ChangeView:
+        decided = self._decided.pop(view.id, None)
+        self._born.pop(view.id, None)
+        self.failures.pop(view.id, None)
+        return replace(
+            view,
+            state="applied",
+            attempts=attempts,
+            error=None,
+            applied_wall=now.wall,
+            decided_to_applied_s=None if decided is None else now.mono - decided,
+            failed_to_applied_s=self._failing_for_s(view, now),
+        )
+
+    def failed(self, plan: Plan, failure: Failure) -> None:
+        """The write failed; its changes stay pending, with the error."""
+        pending: dict[str, ChangeView] = {}
+        for view in self._end(plan):
+            attempts = self.failures.get(view.id, (0, ""))[0] + 1
+            self.failures[view.id] = (attempts, failure.sentence)
+            failed = replace(view, state="failed", attempts=attempts, error=failure.sentence)
+            pending[view.id] = replace(failed, state="pending", plan_id=None)
+            if failure.kind == "refused":
+                self._add_failed(failed)
+        here = self._zones.get(plan.zone)
+        if here is not None and here.is_planned:
+            here.open = [*(row for row in here.open if row.id not in pending), *pending.values()]
+        self.revision += 1
+
+    def _add_failed(self, view: ChangeView) -> None:
+        """In place of the try before, so that many of them push nothing else out."""
+        before = (view.id, "failed", view.attempts - 1)
+        self._done = [one for one in self._done if (one.id, one.state, one.attempts) != before]
+        self._done.append(view)
+        del self._done[: -max(DONE_MAX, self._unlisted)]
+
+    def published(self, seen: Iterable[Expected], now: Now) -> None:
+        """All name servers that were asked answer these."""
+        keys = {(e.plan_id, e.key, e.applied_wall) for e in seen}
+        if not keys:
+            return
+        for i, view in enumerate(self._done):
+            if (view.plan_id, view.key, view.applied_wall) in keys and view.state == "applied":
+                self._done[i] = replace(view, state="published", published_wall=now.wall)
+                self.revision += 1
+
+    def forget_zones(self, zones: Iterable[str]) -> None:
+        """Zones that are not ours any more have no open changes."""
+        for zone in zones:
+            if (here := self._zones.get(zone)) is None:
+                continue
+            self._forget_held(here)
+            here.open, here.is_planned = [], False
+            self._prune(zone, here)
+            self.revision += 1
+
+    def _prune(self, zone: str, here: _Zone) -> None:
+        """Forgets ages and failures of changes that are not wanted any more, or were made."""
+        gone = here.remembered - {view.id for view in here.open} - here.sent
+        for i, view in enumerate(self._done if gone else ()):
+            if view.state == "failed" and view.id in gone:
+                self._done[i] = replace(view, state="superseded")
+                self.revision += 1
+        for id_ in gone:
+            for memory in (self._born, self._decided, self.failures):
+                memory.pop(id_, None)
+        here.remembered -= gone
+        if not (here.open or here.applying):
+            del self._zones[zone]
+
+    def views(self) -> tuple[ChangeView, ...]:
+        """Open ones first, then the finished ones, newest first."""
+        zones = self._zones.values()
+        open_rows = [view for here in zones for view in here.open]
+        applying = [view for here in zones for views in here.applying.values() for view in views]
+        listed = (*applying, *open_rows, *reversed(self._done))
+        del self._done[:-DONE_MAX]
+        self._unlisted = 0
+        return listed

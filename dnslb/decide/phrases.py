@@ -1,0 +1,268 @@
+"""What operators read: sentences about what was decided and why.
+
+Decides nothing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence, Sized
+from datetime import UTC, datetime
+from sys import intern
+
+from dnslb.decide.votes import VoteDetails
+from dnslb.model.health import Verdict
+from dnslb.model.operator_commands import Override, Pause
+from dnslb.model.records import Lag, steps
+
+_ORDER_LENGTH_MAX = 120
+_ORDERS_TOLD = 3
+_NO_KEY = "KEY REFUSED"
+"""`Lag.rcode` of a server that refuses our key."""
+_NO_TCP = "TRUNCATED"
+"""`Lag.rcode` of a server that answers by UDP that it takes TCP, and does not answer by TCP."""
+_ADDRESSES_TOLD = 3
+DONE = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
+"""What an order does, by its kind."""
+
+
+def verdict(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
+    """``2 of 3 agents say down (connection refused)``."""
+    total = seen.ups + seen.downs + seen.unknowns
+    if total == 0:
+        return "no agents are configured, so nothing is known"
+    if seen.state == "up":
+        return intern(f"{seen.ups} of {total} agents say up")
+    if seen.state == "down":
+        text = f"{seen.downs} of {total} agents say down"
+        message = vote_details.why_down(index)
+        return f"{text} ({message})" if message else text
+    return (
+        f"{seen.ups} up, {seen.downs} down, {seen.unknowns} without a vote of {total} agents: "
+        f"more than half must agree, so nothing changes"
+    )
+
+
+def endpoint(
+    seen: Verdict,
+    index: int,
+    vote_details: VoteDetails,
+    override: Override | None,
+    waiting_s: float | None,
+    flaps: int,
+) -> str:
+    """The state of one endpoint in one sentence. It has no ages, so it stays the same meanwhile.
+
+    ``waiting_s``: how long the verdict must stand before it counts, where it does not yet.
+    """
+    text = verdict(seen, index, vote_details)
+    if override is not None:
+        whose = f"its site {override.site} is " if override.site else ""
+        return f"{whose}{spoken(override)}; {text}"
+    if waiting_s is not None:
+        text += f"; it counts as {'living' if seen.state == 'up' else 'dead'} after {waiting_s:g} s"
+        if flaps and seen.state == "up":
+            text += f" ({plural(flaps, 'recent flap')})"
+    return text
+
+
+AWAITS_APPROVAL = "it lives again, and stays out of DNS until a person approves its return"
+
+
+def awaiting_approval(addresses: Sequence[str]) -> str:
+    verb, it = ("lives", "it") if len(addresses) == 1 else ("live", "they")
+    stays = "stays" if len(addresses) == 1 else "stay"
+    return (
+        f"{listed(addresses)} {verb} again; failback is manual, so {it} {stays} out of DNS until a "
+        "person approves it"
+    )
+
+
+def spoken(override: Override) -> str:
+    """``drained by kim: disk swap``."""
+    text = f"{DONE[override.kind]} by {override.by}: {override.reason}"
+    if override.expires_wall is not None:
+        text += f" (until {instant(override.expires_wall)})"
+    return text
+
+
+def ordered(override: Override, *, ended: bool = False) -> str:
+    """``drained by kim: disk swap``, of bounded length; ``ended``: it holds no more."""
+    text = f"{DONE[override.kind]} by {override.by}: {override.reason}"
+    text = text if len(text) <= _ORDER_LENGTH_MAX else f"{text[: _ORDER_LENGTH_MAX - 1]}…"
+    return f"no longer {text}" if ended else text
+
+
+def paused(pause: Pause) -> str:
+    """Why a change waits."""
+    return f"paused by {pause.by}: {pause.reason}"
+
+
+def by_orders(orders: Mapping[str, str], changed: int, why: str) -> str:
+    """``drained by kim: disk swap; 1 of 2 addresses live``; each order once. ``orders``: by
+    address; those of them are named where not all of the ``changed`` addresses have the same."""
+    addresses: dict[str, list[str]] = {}
+    for address, text in orders.items():
+        addresses.setdefault(text, []).append(address)
+    shared = len(addresses) == 1 and len(orders) == changed
+    told = [text if shared else f"{listed(of, 3)} {text}" for text, of in addresses.items()]
+    more = len(told) - _ORDERS_TOLD
+    return "; ".join(
+        [*told[:_ORDERS_TOLD], *([plural(more, "more order")] if more > 0 else []), why]
+    )
+
+
+RAISES_SERIAL = (
+    "raises the serial: somebody changed the zone without a higher one, so secondaries would "
+    "ignore it"
+)
+
+
+WAY_TO_THE_STORE = (
+    "put right what the sentence names; dnslb then goes on by itself, within a minute"
+)
+"""After the reason why something could not be stored."""
+
+
+UNANSWERED = "done, but the answer to this write was lost"
+
+
+def change(added: Sequence[str], withdrawn: Sequence[str], why: str) -> str:
+    """``adds 192.0.2.1, withdraws 192.0.2.2: 1 of 2 addresses live``."""
+    parts = []
+    if added:
+        parts.append(f"adds {listed(added)}")
+    if withdrawn:
+        parts.append(f"withdraws {listed(withdrawn)}")
+    return f"{', '.join(parts) or 'sets the TTL'}: {why}"
+
+
+def edited(there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False) -> str:
+    """What somebody else made of an RRset: `` to 198.51.100.1``; of many addresses only those that
+    differ: ``: it has 198.51.100.7 and not 192.0.2.1``."""
+    verb = "had" if is_past else "has"
+    more = [address for address in there if address not in wanted]
+    less = [address for address in wanted if address not in there]
+    if not more and not less:
+        return f": it {verb} another TTL"
+    if len(there) <= _ADDRESSES_TOLD:
+        return f" to {listed(there)}"
+    if not more:
+        return f": it {verb} no {listed(less, _ADDRESSES_TOLD)}"
+    missing = f" and not {listed(less, _ADDRESSES_TOLD)}" if less else ""
+    return f": it {verb} {listed(more, _ADDRESSES_TOLD)}{missing}"
+
+
+def of_lag(lag: Lag) -> str:
+    """``ns2.example.org (192.0.2.53) answers 192.0.2.2 (TTL 60) for www.example.org A; missing
+    there: www.example.org A, since ...``."""
+    names = listed(lag.names, len(lag.names))
+    if lag.count > len(lag.names):
+        names += f" and {lag.count - len(lag.names)} more"
+    since = f"since {instant(lag.since_wall)}"
+    if lag.rcode not in ("", _NO_TCP, _NO_KEY):
+        return f"{lag.server} {lag.sentence}, so nobody gets {names} there, {since}"
+    if lag.silent:
+        return f"{lag.server} {lag.sentence}, so nobody knows whether it has {names}, {since}"
+    why = ", as the primary does without the key: it may be another view" if lag.other_view else ""
+    if lag.serials is not None:
+        answers, newest, at = lag.serials
+        if answers == newest:
+            why = f", though it has serial {newest}, as {at}"
+        else:
+            why = f" and has serial {answers}, where {at} has {newest}"
+    return f"{lag.server} {lag.sentence}{why}; missing there: {names}, {since}"
+
+
+def way_to_the_newest(lag: Lag, provider: str) -> str:
+    """What to do about a server that has other records. ``provider``: its kind."""
+    if lag.rcode == _NO_TCP:
+        return "let the firewalls pass DNS over TCP (port 53), which long answers need"
+    if lag.rcode == _NO_KEY:
+        return "give dnslb and that server the same key (-bind-key-file) and the right time"
+    if lag.rcode == "SERVFAIL":
+        return "see in the log of that server why it does not load the zone, or lets it expire"
+    if lag.rcode and provider == "file" and lag.is_here:
+        return (
+            "let that server load the zone from its file again; if only others serve it, name them "
+            "by -verify-servers"
+        )
+    if lag.rcode:
+        return (
+            "let that server serve the zone to this machine, or take it out of the NS records; "
+            "-verify-servers names whom to ask"
+        )
+    if lag.silent:
+        return "look at that server and the way to it; name whom to ask by -verify-servers"
+    if lag.other_view:
+        return (
+            "let the key choose the view at that server too, or name only servers that show this "
+            "machine the view which is written, by -verify-servers; else look at the transfer of "
+            "the zone to that server: NOTIFY, TSIG, its log"
+        )
+    behind = 0 if lag.serials is None else steps(lag.serials.answers, lag.serials.newest)
+    if provider == "file" and lag.is_here:
+        if behind > 0:
+            return (
+                "reload the zone there, and see to it that -file-reload-command does so after each "
+                "change; if that does not help, the server reads another file"
+            )
+        return (
+            "see which file that server reads for the zone, and to whom it shows it (views); name "
+            "whom to ask by -verify-servers"
+        )
+    if lag.serials is not None and behind == 0:
+        if provider == "bind":  # it raises the serial by itself
+            return (
+                "see from where that server has the zone: maybe from another primary or view; if "
+                "from the right one, run rndc retransfer for the zone there"
+            )
+        return (
+            "raise the serial of the zone with each change, since secondaries compare nothing else "
+            "(in PowerDNS: SOA-EDIT-API)"
+        )
+    if behind < 0:
+        return "run rndc retransfer for the zone there: it ignores versions with a lower serial"
+    return "look at the transfer of the zone to that server: NOTIFY, TSIG, its log"
+
+
+def way_to_a_zone(name: str, provider: str | None) -> str:
+    """What to do where the provider has no zone for a name."""
+    if provider == "bind":
+        return (
+            "set -bind-server to the primary of its zone, create the zone there, or look into "
+            "which view the key leads; or take the name out of the configuration"
+        )
+    if provider != "file":
+        return "create the zone at the provider, or take the name out of the configuration"
+    above = name.partition(".")[2]
+    zone = above if "." in above else name
+    return (
+        f"put its zone file into the directory of -file-dir, as {zone}.zone or db.{zone}, or name "
+        "the file with -file-zones"
+    )
+
+
+def listed(values: Sequence[str], most: int = 6) -> str:
+    """At most ``most`` values by name, the rest as a number."""
+    if len(values) <= most:
+        return ", ".join(values) if values else "nothing"
+    return f"{', '.join(values[:most])} and {len(values) - most} more"
+
+
+def published(addresses: Sequence[str] | None) -> str:
+    """What stands at a name. Where nothing does, a wildcard may answer."""
+    return listed(addresses or ("no record of its own",))
+
+
+def are(things: Sized) -> str:
+    """The verb for so many."""
+    return "is" if len(things) == 1 else "are"
+
+
+def plural(count: int, noun: str) -> str:
+    return f"{count} {noun}" if count == 1 else f"{count} {noun}s"
+
+
+def instant(wall: float) -> str:
+    """RFC 3339 in UTC, to the second."""
+    return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

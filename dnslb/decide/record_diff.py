@@ -1,0 +1,206 @@
+"""Compares the wanted addresses with the records of a zone, and finds out whose these are.
+
+Whether a change may go out now is decided by the planner.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Literal, NamedTuple
+
+from dnslb.decide import phrases
+from dnslb.decide.balancer import Balancer
+from dnslb.decide.zones.zone import Zone
+from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.records import Cause, Change, RRset, RRsetKey
+from dnslb.model.stored_state import EARLIER_MAX, Owned
+
+Relation = Literal["ours", "new", "foreign", "drifted"]
+"""``new``: there is no RRset. ``foreign``: there is one that is not known as ours, and not what we
+want. ``drifted``: it was ours, and somebody else changed it (`safety.md` 3.3)."""
+
+
+def relation(
+    existing: RRset | None, wanted: Sequence[str], ttl: int, owned: Owned | None
+) -> Relation:
+    """Compares what was read with what we last wrote or were about to write."""
+    values = existing.values if existing else ()
+    if owned is None:
+        if existing is None:
+            return "new"
+        return "ours" if values == tuple(wanted) and existing.ttl == ttl else "foreign"
+    if is_as_left(existing, owned) and (existing is None or existing.ttl in (owned.ttl, ttl)):
+        return "ours"
+    if is_as_left(existing, owned) and values != owned.values:
+        # A write of ours whose result was never stored: the provider may have set any TTL.
+        return "ours"
+    if values == tuple(wanted) and (existing is None or existing.ttl == ttl):
+        return "ours"
+    return "drifted"
+
+
+def is_as_left(existing: RRset | None, owned: Owned | None) -> bool:
+    """Whether the addresses in DNS are what we last wrote or were about to write."""
+    values = existing.values if existing else ()
+    return owned is not None and values in owned.may_show
+
+
+def earlier_than(
+    intended: tuple[str, ...] | None, values: tuple[str, ...], known: Owned
+) -> tuple[tuple[str, ...], ...]:
+    """What earlier writes may still leave in DNS, newest first, beside ``values`` and what the
+    newest write intends. The next leader must know all of it as ours."""
+    before = () if known.intended is None else (known.intended,)
+    listed = dict.fromkeys((*before, *known.earlier))
+    return tuple(one for one in listed if one not in (values, intended))[:EARLIER_MAX]
+
+
+def as_written(zone: str, stored: RRset, asked_ttl: int) -> Owned:
+    """Return what is ours after a write that asked for ``asked_ttl`` and left ``stored``."""
+    if stored.ttl == asked_ttl:
+        return Owned(zone, stored.ttl, stored.values)
+    return Owned(zone, stored.ttl, stored.values, asked_ttl=asked_ttl)
+
+
+def as_found(zone: str, existing: RRset, known: Owned | None) -> Owned:
+    """Return what is ours when ``existing`` is as wanted."""
+    if known is None or known.ttl != existing.ttl:
+        return Owned(zone, existing.ttl, existing.values)
+    asked_ttl, proxied = known.asked_ttl, known.proxied
+    return Owned(zone, existing.ttl, existing.values, asked_ttl=asked_ttl, proxied=proxied)
+
+
+class Difference(NamedTuple):
+    """One RRset that is not as wanted. ``wanted`` is sorted; empty: it should not exist."""
+
+    balancer: Balancer
+    key: RRsetKey
+    existing: RRset | None
+    wanted: tuple[str, ...]
+    ttl: int
+    relation: Relation
+    owned: Owned | None
+    asked_ttl: int | None = None
+    """The TTL to write, if the provider is known to store it as ``ttl``."""
+
+    @property
+    def before(self) -> tuple[str, ...]:
+        return self.existing.values if self.existing else ()
+
+    @property
+    def withdrawn(self) -> frozenset[str]:
+        return frozenset(self.before) - frozenset(self.wanted)
+
+    @property
+    def is_one(self) -> bool:
+        """Whether anything differs at all."""
+        return self.before != self.wanted or bool(self.existing and self.existing.ttl != self.ttl)
+
+    @property
+    def cause(self) -> Cause:
+        if self.relation == "drifted":
+            return "drift"
+        if self.withdrawn & self.balancer.operator_out:
+            return "operator"
+        added = set(self.wanted) - set(self.before)
+        known = set(self.balancer.lb.addresses) | set(self.balancer.lb.policy.fallback)
+        if self.withdrawn - known or not (added or self.withdrawn):
+            return "configuration"
+        return "health"
+
+
+def _wanted_values(balancer: Balancer, rtype: str) -> tuple[str, ...]:
+    return tuple(sorted(a for a in balancer.desired.addresses if rtype_of(a) == rtype))
+
+
+def differences(
+    balancer: Balancer,
+    zone: Zone,
+    owned: Mapping[RRsetKey, Owned],
+    ttl_min: int,
+) -> tuple[list[Difference], list[RRsetKey]]:
+    """What differs at this load balancer's name, and the RRsets that are just as wanted."""
+    policy = balancer.lb.policy
+    different: list[Difference] = []
+    equal: list[RRsetKey] = []
+    for rtype in balancer.lb.rtypes:
+        key = RRsetKey(balancer.lb.name, rtype)
+        existing, wanted = zone.rrsets.get(key), _wanted_values(balancer, rtype)
+        mine = owned.get(key)
+        if mine is not None and mine.zone != zone.name and not is_as_left(existing, mine):
+            # The name moved here from another zone, where its records were ours.
+            mine = None
+        if existing is None and not wanted:
+            if mine is not None:
+                equal.append(key)
+            continue
+        standing = mine or existing
+        kept_ttl = standing.ttl if standing and policy.keeps_ttl else 0
+        ttl = max(kept_ttl or policy.ttl, ttl_min)
+        asked_ttl = None
+        if mine and mine.asked_ttl == ttl and not (existing and existing.ttl == ttl):
+            # What the provider made of this TTL is ours, and writing it again changes nothing.
+            asked_ttl, ttl = ttl, mine.ttl
+        if existing is not None and existing.values == wanted and existing.ttl == ttl:
+            equal.append(key)
+            continue
+        relates = relation(existing, wanted, ttl, mine)
+        different.append(Difference(balancer, key, existing, wanted, ttl, relates, mine, asked_ttl))
+    return different, equal
+
+
+def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -> Change | None:
+    """The change that may go out now, without the withdrawal of ``kept``; None if nothing changes.
+
+    ``others_live``: the name keeps addresses of the other family, so this RRset may be removed.
+    """
+    d = difference
+    values = tuple(sorted(set(d.wanted) | kept))
+    empties_because: str | None = None
+    if not values:
+        empties_because = _may_empty(d, others_live)
+        if empties_because is None:
+            return None
+    after = RRset(d.key, d.ttl, values) if values else None
+    if after == d.existing:
+        return None
+    if after is not None and d.asked_ttl is not None:
+        # The provider may accept it by now.
+        after = RRset(d.key, d.asked_ttl, values)
+    added = [v for v in values if v not in d.before]
+    withdrawn = [v for v in d.before if v not in values]
+    text = phrases.change(added, withdrawn, _why_now(d, added, withdrawn))
+    return Change(d.key, d.existing, after, text, d.cause, empties_because)
+
+
+def why(d: Difference) -> str:
+    """The load balancer's sentence, or what somebody else did."""
+    if d.relation == "drifted":
+        return "somebody else changed it, and drift is restored"
+    known = set(d.balancer.lb.addresses) | set(d.balancer.lb.policy.fallback)
+    if gone := sorted(d.withdrawn - known):
+        verb = "is" if len(gone) == 1 else "are"
+        where = "listed any more" if d.balancer.lb.sources else "in the configuration"
+        text = f"{phrases.listed(gone)} {verb} not {where}"
+        return f"{text}; {d.balancer.desired.sentence}"
+    return d.balancer.desired.sentence
+
+
+def _why_now(d: Difference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
+    """Why these addresses change, with the operator's order that caused it."""
+    text = why(d)
+    if d.relation == "drifted":
+        return text
+    if d.existing is not None and not added and not withdrawn:
+        return f"from {d.existing.ttl} to {d.ttl} s"
+    told = {a: d.balancer.order_on(a, adds=a in added) for a in (*added, *withdrawn)}
+    orders = {address: order for address, order in told.items() if order is not None}
+    return phrases.by_orders(orders, len(told), text) if orders else text
+
+
+def _may_empty(d: Difference, others_live: bool) -> str | None:
+    if others_live:
+        return f"{d.key.name} keeps addresses of the other family"
+    if d.balancer.desired.rule == "none":
+        return "when-all-down is none"
+    return None

@@ -1,0 +1,55 @@
+"""Decides when the rejection of a held change (`dnslbctl drop`) lapses.
+
+Held changes are not stored: each lease holder finds them again by planning. So a change that is
+missing from the list is gone only if its load balancer was planned with a health state for every
+endpoint. Until then, as after a start or a leader change, the rejection stays (`safety.md` 4.6).
+"""
+
+from __future__ import annotations
+
+from dnslb.decide.withdrawal_guard import Guard
+from dnslb.decide.write_dispatch import StepContext, Writer
+from dnslb.decide.zones.schedule import Backlog
+from dnslb.model.operator_commands import Approval, OperatorState
+from dnslb.model.records import RRsetKey
+
+
+def lapsed_rejections(
+    operator: OperatorState,
+    writer: Writer,
+    guard: Guard,
+    unevaluated: Backlog,
+    context: StepContext,
+) -> list[str]:
+    """Return the ids of the rejected changes that are known not to be held any more."""
+    if not operator.dropped or context.gate.waits:
+        return []
+
+    def is_known(name: str, kind: str) -> bool:
+        """Return whether the held changes of this kind are all listed for a load balancer."""
+        balancer = context.balancers.get(name)
+        if balancer is None:
+            return True
+        if name in unevaluated or not writer.has_planned(name):
+            return False
+        if balancer.unsure or balancer.due_mono is not None:
+            return False
+        if kind in ("withdrawal", "return"):
+            return balancer.desired.rule not in ("unknown", "frozen")
+        return not balancer.desired.is_echo
+
+    def has_lapsed(rejection: Approval) -> bool:
+        name, kind = rejection.lb, rejection.kind
+        if not name:
+            return all(is_known(one, kind) for one in context.balancers)
+        if kind == "withdrawal" and not any(
+            guard.episode(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")
+        ):
+            return True
+        if kind == "configuration" and not writer.active_configuration.is_agreed:
+            # Only the member with the other configuration holds it, and that one may lead again.
+            return False
+        return is_known(name, kind)
+
+    held = writer.history.held
+    return [id_ for id_, one in operator.dropped.items() if id_ not in held and has_lapsed(one)]

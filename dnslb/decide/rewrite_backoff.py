@@ -1,0 +1,83 @@
+"""Backs off from RRsets that dnslb has to rewrite again and again.
+
+Another writer, or the provider itself, may keep undoing a write. The first repairs go out at once.
+From the third edit in a row the RRset is *contested*: an alert fires, and each repair waits twice
+as long as the one before. That ends when nobody has edited the RRset for `QUIET_S`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Set as AbstractSet
+from typing import NamedTuple
+
+from dnslb.decide.record_diff import Difference
+from dnslb.decide.zones.failure_backoff import doubled_s
+from dnslb.model.names import is_within
+from dnslb.model.records import RRset, RRsetKey
+
+_EDITS_CONTESTED = 3
+_WAIT_S, _WAIT_S_MAX = 10.0, 300.0
+QUIET_S = 900.0
+"""Longer than the longest wait plus the default time between two comparisons of a zone."""
+
+
+def can_wait(d: Difference, held: AbstractSet[str]) -> bool:
+    """Return whether a drifted RRset only needs a repair, which may be delayed.
+
+    It needs more if it is gone, if one of our own addresses has to leave, or if an address is to be
+    published that we had not published before the edit. ``held``: addresses that the guard keeps
+    in DNS anyway.
+    """
+    if d.existing is None or d.owned is None:
+        return False
+    lb = d.balancer.lb
+    ours = {*lb.addresses, *lb.policy.fallback, *d.owned.values}
+    return ours.isdisjoint(d.withdrawn - held) and set(d.wanted) <= set(d.owned.values)
+
+
+class _Streak(NamedTuple):
+    edits: int
+    last_mono: float
+
+
+class RewriteWatch:
+    """Counts the edits of each RRset that were not ours."""
+
+    def __init__(self) -> None:
+        self._streaks: dict[RRsetKey, _Streak] = {}
+        self._seen: dict[RRsetKey, RRset | None] = {}
+        """The edit that was counted last, until it is undone."""
+
+    def note_drift(self, key: RRsetKey, existing: RRset | None, mono: float) -> None:
+        """Count a drifted RRset as an edit, unless it has been counted already."""
+        if key in self._seen and self._seen[key] == existing:
+            return
+        self._seen[key] = existing
+        streak = self._streaks.get(key)
+        before = streak.edits if streak and mono < streak.last_mono + QUIET_S else 0
+        self._streaks[key] = _Streak(before + 1, mono)
+
+    def note_undone(self, key: RRsetKey) -> None:
+        """Note that the RRset was rewritten or is as wanted, so the same drift is a new edit."""
+        self._seen.pop(key, None)
+
+    def forgive(self, names: Collection[str]) -> None:
+        """End the back-off of the RRsets at or below ``names``."""
+        for key in [k for k in self._streaks if any(is_within(k.name, name) for name in names)]:
+            del self._streaks[key]
+
+    def contested_until(self, key: RRsetKey, mono: float) -> float | None:
+        """Return until when the RRset is contested without a new edit; None if it is not."""
+        streak = self._streaks.get(key)
+        if streak is None or streak.edits < _EDITS_CONTESTED:
+            return None
+        until_mono = streak.last_mono + QUIET_S
+        return until_mono if mono < until_mono else None
+
+    def wait_until(self, key: RRsetKey) -> float:
+        """Return the instant from which the RRset may be repaired."""
+        streak = self._streaks.get(key)
+        if streak is None or streak.edits < _EDITS_CONTESTED:
+            return float("-inf")
+        times = streak.edits - _EDITS_CONTESTED + 1
+        return streak.last_mono + doubled_s(times, _WAIT_S, _WAIT_S_MAX)

@@ -1,0 +1,215 @@
+"""The configuration that is in force in DNS, compared with our own.
+
+Members of a cluster can have different files for a while, or by mistake. A new leader holds what
+only its own configuration would change, until a person approves it or all voters have the same
+one. Changes of health go out meanwhile (`safety.md` 3.5). In doubt, a change comes from the
+configuration, and waits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from operator import is_
+
+from dnslb.decide.record_diff import Difference
+from dnslb.model.decision_settings import Settings
+from dnslb.model.fingerprint import digest_of
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.stored_state import Precedent
+
+_PRINT_BYTES = 5
+_FALLBACK = -1
+
+
+def _print(*facts: object) -> bytes:
+    return digest_of(facts, _PRINT_BYTES)
+
+
+def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
+    """That of each address; if there are several, which monitor has which."""
+    found: dict[str, set[tuple[int, str]]] = {}
+    for one in endpoints:
+        found.setdefault(one.address, set()).add((one.priority, one.monitor.id))
+    return {
+        address: min(pairs)[0] if min(pairs)[0] == max(pairs)[0] else sorted(pairs)
+        for address, pairs in found.items()
+    }
+
+
+def prints_of(lb: LoadBalancer) -> bytes:
+    """Digests of a load balancer: first of the whole, then of each address with its monitors, and
+    of each address with its priority. Stored, so that the next leader can compare. Endpoints that
+    were found count as the sources that they came from, which all members decide on alike."""
+    checks: dict[str, list[str]] = {}
+    listed = _listed(lb)
+    for endpoint in listed:
+        checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
+    priorities = {**dict.fromkeys(lb.policy.fallback, _FALLBACK), **_priorities(listed)}
+    parts = {_print(address, sorted(ids)) for address, ids in checks.items()}
+    parts |= {_print(address, priority) for address, priority in priorities.items()}
+    sources = (_print(lb.sources),) if lb.sources else ()
+    whole = _print(lb.policy, sorted(endpoint.fingerprint() for endpoint in listed), *sources)
+    return whole + b"".join(sorted(parts.union(sources)))
+
+
+def _listed(lb: LoadBalancer) -> tuple[Endpoint, ...]:
+    """As they are configured: what was learned of plain addresses is no change."""
+    listed = lb.endpoints[: len(lb.endpoints) - len(lb.found)]
+    if not lb.visits.servers:
+        return listed
+    return (*(one for one in listed if one not in lb.visits.checks), *lb.visits.servers)
+
+
+class _Known:
+    """Compares one load balancer of ours with the digests of the configuration in force."""
+
+    def __init__(self, prints: bytes, ours: LoadBalancer) -> None:
+        step = _PRINT_BYTES
+        self._prints = {prints[i : i + step] for i in range(step, len(prints), step)}
+        self._checks: dict[str, list[str]] = {}
+        fallback = dict.fromkeys(ours.policy.fallback, _FALLBACK)
+        self._priorities = {**fallback, **_priorities((*_listed(ours), *ours.found))}
+        self._found = {endpoint.address for endpoint in ours.found}
+        self._found_alike = bool(ours.sources) and _print(ours.sources) in self._prints
+        for endpoint in (*_listed(ours), *ours.found):
+            self._checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
+
+    def checked_alike(self, address: str) -> bool:
+        if address in self._found:
+            return self._found_alike
+        ids = self._checks.get(address)
+        return ids is not None and _print(address, sorted(ids)) in self._prints
+
+    def placed_alike(self, address: str) -> bool:
+        """Whether the address has the same priority and, if it is checked, the same monitors."""
+        if address in self._found:
+            return self._found_alike
+        priority = self._priorities.get(address)
+        if priority is None or _print(address, priority) not in self._prints:
+            return False
+        return address not in self._checks or self.checked_alike(address)
+
+
+def _without_configuration_changes(d: Difference, prints: bytes | None) -> Difference:
+    """``d`` without what only our configuration would change. ``prints``: digests of the load
+    balancer in the configuration in force; None if it has none of that name."""
+    existing = d.existing
+    if prints is None:
+        return d._replace(wanted=d.before, ttl=existing.ttl if existing else d.ttl)
+    balancer, known = d.balancer, _Known(prints, d.balancer.lb)
+    ours = frozenset(a for values in (d.owned.may_show if d.owned else ()) for a in values)
+    alike = all(map(known.placed_alike, balancer.desired.addresses))
+
+    def may_leave(address: str) -> bool:
+        if address in balancer.operator_out or address not in ours:
+            return True
+        if address in balancer.living:
+            return alike and known.placed_alike(address)
+        return known.checked_alike(address) or (alike and known.placed_alike(address))
+
+    leaving = {a for a in d.withdrawn if may_leave(a)}
+    coming = {a for a in d.wanted if a in ours or known.placed_alike(a)}
+    ttl = d.owned.ttl if d.owned else existing.ttl if existing else d.ttl
+    return d._replace(wanted=tuple(sorted((set(d.before) - leaving) | coming)), ttl=ttl)
+
+
+class ActiveConfiguration:
+    """The configuration that is in force in DNS, compared with our own. ``in_force``: None if no
+    other instance decides here. ``due``: what is in force, but not stored yet. ``revision`` grows
+    when either may have changed."""
+
+    def __init__(self) -> None:
+        self._digest = ""
+        self._printed: tuple[LoadBalancer, ...] = ()
+        self._mine: dict[str, bytes] = {}
+        self._agreed = ""
+        self._stored = Precedent()
+        self._looked_at: tuple[object, ...] = ()
+        self._meant: set[str] = set()
+        self._faulty: set[str] = set()
+        """Ours could not be read, so what is in force stays in force."""
+        self.due: Precedent | None = None
+        self.revision = 0
+
+    def configure(self, settings: Settings, *, leads: bool) -> None:
+        """A leader that is reloaded puts its new configuration in force, for all load balancers
+        whose old one was."""
+        before, stored = self._mine, self._stored.prints
+        lbs = settings.loadbalancers if settings.digest else ()
+        self._faulty = {lb.name for lb in lbs if lb.fault}
+        self._digest = settings.digest
+        if lbs is self._printed:
+            return
+        same = {lb.name for lb, old in zip(lbs, self._printed, strict=False) if lb is old}
+        self._mine = {
+            lb.name: before[lb.name] if lb.name in same else prints_of(lb)
+            for lb in lbs
+            if not lb.fault
+        }
+        self._printed = lbs
+        if leads and self._looked_at:
+            names = {*before, *self._mine}
+            self._meant |= {name for name in names if stored.get(name) == before.get(name)}
+
+    def set_agreed(self, digest: str) -> None:
+        """All voters have the configuration with this digest; "": not all have the same."""
+        self._agreed = digest
+
+    @property
+    def is_agreed(self) -> bool:
+        """Return whether all voters have this instance's configuration."""
+        return self._agreed == self._digest
+
+    def on_lease_lost(self) -> None:
+        """Another instance may put its configuration in force from now on."""
+        self._looked_at, self._meant, self.due = (), set(), None
+
+    def look(self, stored: Precedent, *, storable: bool) -> None:
+        """Called by the lease holder before each round. ``storable`` is false after a commit
+        failed: then the stored configuration stays in force for now, and changes of health go
+        on."""
+        basis = (stored, self._mine, self._agreed, storable)
+        if len(self._looked_at) and all(map(is_, basis, self._looked_at)):
+            return
+        self._looked_at, self._stored = basis, stored
+        self.revision += 1
+        self.due = None
+        if not self._digest:
+            return
+        if not stored.digest or self._agreed == self._digest:
+            self._meant = {*stored.prints, *self._mine}
+        due = self._with_ours(stored, self._meant)
+        if due == stored:
+            self._meant = set()
+        elif storable:
+            self.due = due
+
+    @property
+    def in_force(self) -> Precedent | None:
+        judged_by = self.due or self._stored
+        return judged_by if self._digest and judged_by.digest else None
+
+    def differs(self, name: str) -> bool:
+        """Whether another configuration of this load balancer is in force."""
+        in_force = self.in_force
+        return in_force is not None and in_force.prints.get(name) != self._mine.get(name)
+
+    def part_of(self, d: Difference) -> Difference:
+        """The part of ``d`` that needs no approval; ``d`` itself if that is all."""
+        in_force, name = self.in_force, d.balancer.lb.name
+        if in_force is None or not self.differs(name):
+            return d
+        free = _without_configuration_changes(d, in_force.prints.get(name))
+        return d if (free.wanted, free.ttl) == (d.wanted, d.ttl) else free
+
+    def approved(self, names: Iterable[str]) -> Precedent:
+        """What is in force when a person has approved our configuration of these names."""
+        return self._with_ours(self._stored, self._meant.union(names))
+
+    def _with_ours(self, base: Precedent, names: set[str]) -> Precedent:
+        names = names - self._faulty
+        prints: Mapping[str, bytes] = {
+            **{name: one for name, one in base.prints.items() if name not in names},
+            **{name: self._mine[name] for name in names & self._mine.keys()},
+        }
+        return Precedent(self._digest if prints == self._mine else base.digest, prints)

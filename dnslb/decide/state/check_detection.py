@@ -1,0 +1,277 @@
+"""Derives auto-detected checks from the agents' reports (`model.auto_checks`).
+
+Only what is stored is in force, so that each leader judges by the same.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from dnslb.decide.balancer import Balancer
+from dnslb.decide.events import Commit
+from dnslb.decide.phrases import WAY_TO_THE_STORE
+from dnslb.decide.state.store import Store
+from dnslb.decide.votes import VoteDetails
+from dnslb.model.auto_checks import (
+    Known,
+    Seen,
+    Way,
+    Ways,
+    agreed,
+    checked_by,
+    is_common,
+    is_weaker,
+    learn,
+    living_by,
+    next_step,
+    seen_by,
+    told,
+)
+from dnslb.model.decision_settings import Settings
+from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import HTTP_PROTOCOLS, LoadBalancer
+from dnslb.model.stored_state import RecordWays
+
+RELEARN_S = 30.0
+"""For so long all servers must be dead and answer in another way."""
+_RETRY_S = 5.0
+_NAMES_AT_ONCE = 100
+_NAMES_A_SECOND = 500.0
+
+
+class Note(NamedTuple):
+    """What a person should know of a name, and what helps."""
+
+    sentence: str
+    step: str
+
+
+class Learning:
+    """``in_force``: what is stored. ``notes``: by name, what is not as visitors expect it.
+    ``renoted``: names of which that has changed, until somebody clears it."""
+
+    def __init__(self) -> None:
+        self.in_force: Ways = {}
+        self.notes: dict[str, Note] = {}
+        self.renoted: set[str] = set()
+        self._open: dict[str, LoadBalancer] = {}
+        self._configured: frozenset[str] = frozenset()
+        self._quorum = 1
+        self._news: dict[str, Known] = {}
+        self._turning: dict[str, tuple[Way, float]] = {}
+        self._ticket: int | None = None
+        self._not_before_mono = float("-inf")
+        self._proposed: dict[str, Known | None] = {}
+        self._refusal = ""
+        self._heard: list[tuple[bytes, Mapping[int, str]]] = []
+
+    def configure(self, settings: Settings) -> None:
+        """``settings``: with what is in force."""
+        lbs = [lb for lb in settings.loadbalancers if lb.visits.servers]
+        self._configured = frozenset(lb.name for lb in lbs)
+        self._open = {
+            lb.name: lb
+            for lb in lbs
+            if lb.name not in self.in_force or lb.visits.asked or lb.visits.unseen
+        }
+        self._quorum = settings.quorum
+        self._heard = []
+        self._turning = {n: way for n, way in self._turning.items() if n in self._configured}
+        self._news.clear()
+        for name in self.notes.keys() - self._configured:
+            self._note(name, None)
+
+    def adopt(self, ways: Ways) -> bool:
+        """Puts in force what is stored. Returns whether it is something else than before."""
+        before, self.in_force = self.in_force, ways
+        return ways != before
+
+    def look(
+        self,
+        balancers: Mapping[str, Balancer],
+        evaluated: Iterable[str],
+        details: VoteDetails,
+        now: Now,
+    ) -> None:
+        """Learns what can be learned now. ``evaluated``: names whose health may have changed."""
+        if not self._configured:
+            return
+        names = self._configured.intersection(evaluated)
+        heard = [(votes, report.messages) for votes, report in details.fresh]
+        if heard != self._heard:
+            self._heard = heard
+            names = names.union(self._open)
+        for name in sorted(names.union(self._turning)):
+            note = self._look_at(balancers[name], details, now)
+            if name in self._news and self._refusal:
+                text = f"what visitors get of {name} is known, and could not be stored"
+                note = Note(f"{text}, so DNS stays: {self._refusal}", WAY_TO_THE_STORE)
+            self._note(name, note)
+
+    def _note(self, name: str, note: Note | None) -> None:
+        if note == self.notes.get(name):
+            return
+        self.renoted.add(name)
+        if note is None:
+            del self.notes[name]
+        else:
+            self.notes[name] = note
+
+    def _look_at(self, balancer: Balancer, details: VoteDetails, now: Now) -> Note | None:
+        lb = balancer.lb
+        known = self.in_force.get(lb.name)
+        if known is None or known.way.protocol == "tcp":
+            seen = self._seen(lb, details)
+            way = learn(seen)
+            # A tool for certificates answers at port 80 for some seconds, also on a mail server.
+            is_new = known is None and lb.name in self.notes
+            is_brief = way is not None and way.protocol == "http" and is_new
+            if not self._lasts(lb.name, way if is_brief else None, now) and is_brief:
+                text = f"servers of {lb.name} began to answer by http; DNS stays as it is until"
+                return Note(f"{text} that has lasted for {RELEARN_S:g} s", "nothing")
+            if way is not None and (known is None or way.protocol != "tcp"):
+                self._news[lb.name] = _by(way, seen)
+            elif known is not None:
+                self._note_living(balancer, known)
+            if way is not None and way.protocol != "tcp":
+                return None
+            return _unclear(lb.name, seen, known)
+        if balancer.living:
+            self._turning.pop(lb.name, None)
+            self._note_living(balancer, known)
+            return _unseen(balancer, details)
+        if lb.visits.asked:
+            self._learn_again(lb, known.way, self._seen(lb, details), now)
+        return _weaker(lb, known.way, details)
+
+    def _note_living(self, balancer: Balancer, known: Known) -> None:
+        alive = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
+        if alive:
+            lived = tuple(sorted({*known.lived, *alive}))
+            self._news[balancer.lb.name] = known._replace(lived=lived)
+
+    def _seen(self, lb: LoadBalancer, details: VoteDetails) -> list[Seen]:
+        """What visitors get from each server; nothing while not all have been asked."""
+        found = []
+        for one in (*lb.visits.checks, *lb.visits.asked):
+            if one.monitor.protocol in HTTP_PROTOCOLS:
+                said = details.said(details.monitors.index_of[one.monitor])
+                seen = agreed([seen_by(one, text) for text in said], self._quorum)
+                if seen is None:
+                    return []
+                found.append(seen)
+        return found
+
+    def _learn_again(self, lb: LoadBalancer, old: Way, seen: list[Seen], now: Now) -> None:
+        way = learn(seen)
+        if way is None or is_weaker(way, old) or not is_common(way, seen):
+            self._turning.pop(lb.name, None)
+            return
+        if self._lasts(lb.name, way, now):
+            self._news[lb.name] = _by(way, seen)
+
+    def _lasts(self, name: str, way: Way | None, now: Now) -> bool:
+        """Whether the servers have answered so for long enough."""
+        if way is None:
+            self._turning.pop(name, None)
+            return False
+        if self._turning.get(name, (None, 0.0))[0] != way:
+            self._turning[name] = way, now.mono
+        return now.mono >= self._turning[name][1] + RELEARN_S
+
+    def next_due(self, now: Now) -> float | None:
+        """When a way has been another one for long enough, or is to be stored again."""
+        due = [since_mono + RELEARN_S for _, since_mono in self._turning.values()]
+        due.append(self._not_before_mono)
+        return min((at for at in due if at > now.mono), default=None)
+
+    def take(self) -> Ways:
+        """What is new, for a dry run, which stores nothing."""
+        news, self._news = self._news, {}
+        return {**self.in_force, **news}
+
+    def propose(self, store: Store, now: Now) -> list[Commit]:
+        """Stores what is new, and removes names that left the configuration."""
+        if self._ticket is not None or now.mono < self._not_before_mono:
+            return []
+        changes: dict[str, Known | None] = {
+            name: known for name, known in self._news.items() if self.in_force.get(name) != known
+        }
+        changes |= dict.fromkeys(self.in_force.keys() - self._configured)
+        self._news.clear()
+        if not changes:
+            return []
+        commit = store.propose_alone(RecordWays(changes))
+        self._ticket, self._proposed = commit.ticket, changes
+        # Each record makes the configuration anew, which takes long with thousands of names.
+        many = max(0, len(self._configured) - _NAMES_AT_ONCE)
+        self._not_before_mono = now.mono + many / _NAMES_A_SECOND
+        return [commit]
+
+    def committed(self, ticket: int) -> dict[str, str]:
+        """If this was the commit of `propose`: by name, in which other way it is checked now."""
+        if self._ticket != ticket:
+            return {}
+        self._ticket, self._refusal = None, ""
+        changes, self._proposed = self._proposed, {}
+        return {
+            name: checked_by(name, known.way)
+            for name, known in changes.items()
+            if known is not None
+            and (name not in self.in_force or self.in_force[name].way != known.way)
+        }
+
+    def failed(self, ticket: int, sentence: str, now: Now) -> bool:
+        """Whether this was the commit of `propose`. It is tried again after some seconds."""
+        if self._ticket != ticket:
+            return False
+        self._ticket, self._refusal, self._heard = None, sentence, []
+        self._not_before_mono = now.mono + _RETRY_S
+        return True
+
+
+def _by(way: Way, seen: Iterable[Seen]) -> Known:
+    lived = {one.host for one in living_by(way.protocol, seen)}
+    return Known(way, tuple(sorted(lived)))
+
+
+def _unclear(name: str, seen: list[Seen], known: Known | None) -> Note | None:
+    """Where no page is known that could be checked."""
+    if not seen:
+        return None
+    stays = "DNS stays as it is" if known is None else "only the ports are checked"
+    return Note(f"{told(name, seen)}; until then {stays}", next_step(seen))
+
+
+def _unseen(balancer: Balancer, details: VoteDetails) -> Note | None:
+    """Where some servers live, and others never did."""
+    lb = balancer.lb
+    failing: dict[str, str] = {}
+    for one in lb.visits.checks:
+        why = details.why_down(details.monitors.index_of[one.monitor])
+        if why and one.address in lb.visits.unseen and one.address not in balancer.living:
+            failing.setdefault(one.address, why)
+    if not failing:
+        return None
+    address, why = next(iter(failing.items()))
+    others = f" and {len(failing) - 1} more" if len(failing) > 1 else ""
+    return Note(
+        f"{address}{others} never showed {lb.name} to the agents ({why}), so it is not known "
+        "whether visitors get it; DNS stays as it is there",
+        f"mend that, or dnslbctl drain {address} --lb {lb.name} --reason dead",
+    )
+
+
+def _weaker(lb: LoadBalancer, way: Way, details: VoteDetails) -> Note | None:
+    """Where no server lives, but all answer: perhaps that is on purpose."""
+    pages = [one for one in lb.visits.checks if one.monitor.protocol == way.protocol]
+    why = [details.why_down(details.monitors.index_of[one.monitor]) for one in pages]
+    seen = list(map(seen_by, pages, why))
+    if not all(why) or not all(one.lives for one in seen):
+        return None
+    answers = ", ".join(dict.fromkeys(str(one) for one in seen))
+    return Note(
+        f"all servers of {lb.name} answer ({answers}), but not as they did before",
+        f"if visitors are to get that, dnslbctl learn {lb.name}",
+    )

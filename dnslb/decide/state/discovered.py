@@ -1,0 +1,68 @@
+"""Endpoints that were found elsewhere, as the store has them."""
+
+from __future__ import annotations
+
+from dnslb.decide.events import Commit
+from dnslb.decide.state.store import Store
+from dnslb.model.decision_settings import Settings
+from dnslb.model.discovery import Found, Target, places_of
+from dnslb.model.instant import Now
+from dnslb.model.stored_state import RecordFound
+
+_FOUND_RETRY_S = 5.0
+
+
+class FoundEndpoints:
+    """The endpoints that were found elsewhere. Only what is stored is in force, so that all members
+    check and publish the same ones."""
+
+    def __init__(self) -> None:
+        self.in_force: Found = {}
+        self._news: dict[str, tuple[Target, ...]] = {}
+        self._compared_with: Settings | None = None
+        self._ticket: int | None = None
+        self._not_before_mono = float("-inf")
+
+    def add(self, found: Found) -> None:
+        """``found``: of some places, the newest answer."""
+        self._news.update(found)
+
+    def adopt(self, found: Found) -> bool:
+        """Puts in force what is stored. Returns whether it is something else than before."""
+        before, self.in_force = self.in_force, found
+        return found != before
+
+    def on_lease_lost(self) -> None:
+        """Another instance finds out by itself."""
+        self._news.clear()
+
+    def propose(self, settings: Settings, store: Store, now: Now) -> list[Commit]:
+        """Stores what is new, and removes places that left the configuration."""
+        if not self._news and settings is self._compared_with:
+            return []
+        if self._ticket is not None or now.mono < self._not_before_mono:
+            return []
+        self._compared_with, places = settings, places_of(settings.loadbalancers)
+        changes: dict[str, tuple[Target, ...] | None] = {
+            place: targets
+            for place, targets in self._news.items()
+            if place in places and self.in_force.get(place) != targets
+        }
+        changes |= dict.fromkeys(self.in_force.keys() - places)
+        self._news.clear()
+        if not changes:
+            return []
+        commit = store.propose_alone(RecordFound(changes))
+        self._ticket = commit.ticket
+        return [commit]
+
+    def ended(self, ticket: int, failed: Now | None = None) -> bool:
+        """Whether this was the commit of `propose`. ``failed``: when it failed; the next answer is
+        the next attempt."""
+        if self._ticket != ticket:
+            return False
+        self._ticket = None
+        if failed is not None:
+            self._compared_with = None
+            self._not_before_mono = failed.mono + _FOUND_RETRY_S
+        return True

@@ -1,0 +1,101 @@
+"""Extends drains and force-downs to providers that were not configured when they were given.
+
+A provider that joins a zone, or is added back, must not publish a server that an operator has taken
+out. Each override lists the providers for which it is already decided whether it applies
+(`Override.decided_for`). Any other provider of the same DNS name inherits a copy for the same
+server: the same endpoint or, in another view, the same check with another address.
+
+The result depends only on the stored state and the configuration, so it is the same after a reload,
+a restart and a change of leader.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
+
+from dnslb.errors import InvalidValue
+from dnslb.model.decision_settings import Settings
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.names import plain_name
+from dnslb.model.operator_commands import Override, plain_id
+from dnslb.model.sites import to_subject
+
+Overrides = Mapping[tuple[str, str], Override]
+
+
+def providers_by_name(settings: Settings, names: Iterable[str]) -> dict[str, dict[str, str]]:
+    """Map the DNS name of each of these load balancers to its providers and its name at each."""
+    found: dict[str, dict[str, str]] = {plain_name(name): {} for name in names}
+    for name in settings.by_name:
+        if (providers := found.get(plain_name(name))) is not None:
+            providers[settings.provider_of(name).name] = name
+    return found
+
+
+def inherited_overrides(
+    overrides: Overrides, settings: Settings, owned: Collection[str]
+) -> tuple[Override, ...]:
+    """Return the overrides to store: the copies, and their originals with `decided_for` updated.
+
+    ``owned``: the load balancers that have records of ours, configured or not. Once the result is
+    stored, nothing more is returned for the same arguments.
+    """
+    configured = providers_by_name(settings, (lb for lb, _ in overrides))
+    has_absent_provider = {plain_name(name) for name in owned if name not in settings.by_name}
+    originals: dict[tuple[str, str], Override] = {}
+    copies: dict[tuple[str, str], Override] = {}
+    # The newest comes last and wins, as if the provider had been there for each command.
+    for override in sorted(overrides.values(), key=lambda one: one.created_wall):
+        if override.kind == "force-up":
+            continue
+        plain = plain_name(override.lb)
+        present, decided = configured[plain], set(override.decided_for)
+        must_record = False
+        if not decided:
+            # An older release stored it. Assume that it was given with today's providers, and
+            # record that if one is absent: after it is added back, that could not be told.
+            decided = {p for p, name in present.items() if name in owned or name == override.lb}
+            must_record = bool(decided) and plain in has_absent_provider
+        heirs = {
+            provider: subjects
+            for provider, name in present.items()
+            if provider not in decided
+            and name != override.lb
+            and (subjects := _same_server(override, settings.by_name[name], settings))
+        }
+        if not (heirs or must_record):
+            continue
+        originals[override.key] = replace(override, decided_for=tuple(sorted({*decided, *heirs})))
+        for_copies = tuple(sorted({*decided, *present}))
+        for provider, subjects in heirs.items():
+            name = present[provider]
+            for subject in subjects:
+                own = overrides.get((name, subject))
+                if own is None or own.created_wall < override.created_wall:
+                    copy = replace(override, lb=name, endpoint=subject, decided_for=for_copies)
+                    copies[copy.key] = copy
+    return tuple((originals | copies).values())
+
+
+def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> list[str]:
+    """Return the subjects in ``lb`` that are the server of an override at another provider."""
+    if override.endpoint in _subjects(lb):
+        return [override.endpoint]
+    origin = settings.by_name.get(override.lb)
+    there = {override.endpoint} if origin is None else _subjects(origin)
+    if override.endpoint in there:
+        with contextlib.suppress(InvalidValue):  # An override of a site has no check.
+            label = Endpoint.from_id(override.endpoint).label
+            return [one.id for one in lb.endpoints if one.label == label and one.id not in there]
+    return []
+
+
+def _subjects(lb: LoadBalancer) -> set[str]:
+    """Return everything in a load balancer that an override can name."""
+    return {
+        subject
+        for one in lb.endpoints
+        for subject in (one.id, plain_id(one.address), to_subject(one.site))
+    }

@@ -1,0 +1,553 @@
+"""Checks operators' commands, and turns them into changes of the stored state.
+
+A command is in force when its changes are durable. Runs on the lease holder only.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from dnslb.decide import phrases
+from dnslb.decide.approvals import Question
+from dnslb.decide.balancer import Balancer, override_of, pause_on
+from dnslb.decide.state.inherited_drains import providers_by_name
+from dnslb.errors import CommandRefused, InvalidValue
+from dnslb.model.decision_settings import Settings
+from dnslb.model.draining import rest_of
+from dnslb.model.instant import Now
+from dnslb.model.loadbalancer import Endpoint
+from dnslb.model.names import plain_name, to_shown_name, ways_to_say
+from dnslb.model.normalize import read_called
+from dnslb.model.operator_commands import (
+    ANY_SCOPE,
+    Approval,
+    Approve,
+    ClearOverrides,
+    ClearPauses,
+    Command,
+    Drop,
+    OperatorState,
+    Override,
+    OverrideKind,
+    Pause,
+    RequestDeletion,
+    SetOverrides,
+    SetPause,
+    Settle,
+    plain_address_in,
+    plain_id,
+)
+from dnslb.model.records import RRsetKey
+from dnslb.model.sites import site_in, to_subject
+from dnslb.model.stored_state import Owned, Precedent, PutInForce, RecordWays, StateChange
+
+_REASON_LENGTH_MAX = 200
+_OVERRIDES_MAX = 20_000
+_HELD_ID = re.compile("[0-9a-f]{8}")
+Target = tuple[Balancer, Endpoint]
+
+
+@dataclass(frozen=True, slots=True)
+class LiveState:
+    """What a command is checked against; read only. ``in_force_with``: the configuration in force
+    when that of the given names is approved. ``given_up``: names whose release
+    was ordered before."""
+
+    balancers: Mapping[str, Balancer]
+    zones: frozenset[str]
+    operator: OperatorState
+    held: Mapping[str, Question]
+    owned: Mapping[RRsetKey, Owned]
+    in_force_with: Callable[[Iterable[str]], Precedent]
+    given_up: Iterable[str]
+    settings: Settings
+
+    def meant(self, said: str, names: Iterable[str]) -> list[str]:
+        """Those of ``names`` that an operator means; a plain name stands for all its providers."""
+        plain = plain_name(said)
+        alike = (name for name in names if plain_name(name) == plain)
+        return sorted(name for name in alike if said in self._ways_to_say(name))
+
+    def _ways_to_say(self, name: str) -> tuple[str, ...]:
+        return ways_to_say(name, self.settings.provider_of(name).name)
+
+
+@dataclass(frozen=True, slots=True)
+class Accepted:
+    """Changes to commit, the answer when they are durable, and what they concern. ``forget``: names
+    that are not ours any more. ``reread``: zones, or names in them, to be read again."""
+
+    changes: tuple[StateChange, ...]
+    sentence: str
+    lbs: tuple[str, ...] = ()
+    addresses: tuple[str, ...] = ()
+    forget: tuple[str, ...] = ()
+    reread: frozenset[str] = frozenset()
+
+
+def judge(command: Command, live: LiveState, now: Now) -> Accepted:
+    """Raises `CommandRefused` with the sentence for the operator."""
+    try:
+        return _judge(command, live, now)
+    except InvalidValue as e:
+        raise CommandRefused(str(e)) from e
+
+
+def _judge(command: Command, live: LiveState, now: Now) -> Accepted:
+    if len(command.reason) > _REASON_LENGTH_MAX:
+        raise CommandRefused(f"the reason is longer than {_REASON_LENGTH_MAX} characters")
+    if command.expires_wall is not None and command.expires_wall <= now.wall:
+        raise CommandRefused("the given end is in the past")
+    match command.kind:
+        case "drain" | "force-up" | "force-down":
+            return _override(command, command.kind, live, now)
+        case "clear":
+            return _clear(command, live)
+        case "pause":
+            return _pause(command, live, now)
+        case "resume":
+            return _resume(command, live)
+        case "approve":
+            return _approve(command, live, now)
+        case "drop":
+            return _drop(command, live, now)
+        case "release":
+            return _release(command, live, now)
+        case "sync":
+            return _sync(command, live)
+        case "learn":
+            return _learn(command, live)
+
+
+def _only_subject(command: Command, expected: str) -> str:
+    if len(command.subjects) != 1:
+        raise CommandRefused(f"{expected} was expected")
+    return command.subjects[0]
+
+
+def _reason(command: Command) -> str:
+    if reason := command.reason.strip():
+        return reason
+    raise CommandRefused(f"{command.kind} needs a reason, so that others know why (--reason)")
+
+
+def _until(command: Command) -> str:
+    """`` until 2026-01-31T03:12:00Z``, if it has an end."""
+    wall = command.expires_wall
+    return "" if wall is None else f" until {phrases.instant(wall)}"
+
+
+def _loadbalancers(subject: str, live: LiveState) -> list[str]:
+    """At least one."""
+    name = to_shown_name(subject)
+    if not (found := live.meant(name, live.balancers)):
+        raise CommandRefused(f"there is no load balancer {name}; see dnslbctl endpoints")
+    return found
+
+
+def _targets(command: Command, live: LiveState) -> list[Target]:
+    """All endpoints that the command's subject names, in all load balancers or that of ``--lb``."""
+    wanted = _only_subject(command, "exactly one endpoint")
+    called = read_called(wanted)
+    lbs = live.balancers
+    if command.lb is not None:
+        lbs = {name: lbs[name] for name in _loadbalancers(command.lb, live)}
+    found = [
+        (balancer, endpoint)
+        for _, balancer in sorted(lbs.items())
+        for endpoint in balancer.lb.endpoints
+        if endpoint.is_called(called)
+    ]
+    if not found:
+        where = f" in {command.lb}" if command.lb else ""
+        raise CommandRefused(f"no endpoint{where} is called {wanted}; see dnslbctl endpoints")
+    return found
+
+
+def _override(command: Command, kind: OverrideKind, live: LiveState, now: Now) -> Accepted:
+    _reason(command)
+    found = _targets(command, live)
+    if (site := site_in(command.subjects[0])) is not None:
+        return _override_site(command, kind, site, found, live, now)
+    if len(live.operator.overrides) + len(found) > _OVERRIDES_MAX:
+        raise CommandRefused(f"more than {_OVERRIDES_MAX} overrides; clear some first")
+    if kind == "drain":
+        _check_drains(found, command.insist, live)
+    called = dict(_called(balancer, endpoint) for balancer, endpoint in found)
+    overrides = _overrides(command, kind, called, live, now)
+    labels = phrases.listed([f"{spoken} in {lb}" for (lb, _), spoken in called.items()])
+    sentence = f"{labels} {phrases.are(called)} {phrases.DONE[kind]}{_until(command)}"
+    return Accepted((SetOverrides(overrides),), sentence, *_concerned(found))
+
+
+def _overrides(
+    command: Command,
+    kind: OverrideKind,
+    keys: Collection[tuple[str, str]],
+    live: LiveState,
+    now: Now,
+) -> tuple[Override, ...]:
+    """Build an override for each (load balancer, subject), noting the providers of its name."""
+    reason, until = _reason(command), command.expires_wall
+    found = providers_by_name(live.settings, (lb for lb, _ in keys))
+    providers = {name: tuple(sorted(present)) for name, present in found.items()}
+    return tuple(
+        Override(lb, subject, kind, reason, command.by, now.wall, until, providers[plain_name(lb)])
+        for lb, subject in keys
+    )
+
+
+def _called(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], str]:
+    """The key of an order on this endpoint, and how people name it. An order on a plain address is
+    one on all of its checks, which may become others."""
+    if endpoint in balancer.lb.visits.checks:
+        return (balancer.lb.name, plain_id(endpoint.address)), endpoint.address
+    return (balancer.lb.name, endpoint.id), endpoint.spoken
+
+
+def _override_site(
+    command: Command, kind: OverrideKind, site: str, found: list[Target], live: LiveState, now: Now
+) -> Accepted:
+    """One order for all endpoints of a site, also for those that are configured later."""
+    leaving = _by_balancer(found)
+    lbs = [] if command.lb is None else [balancer.lb.name for balancer, _ in leaving]
+    if kind == "drain" and not command.insist:
+        few = [
+            balancer.lb.name
+            for balancer, addresses in leaving
+            if balancer.living & addresses
+            and 0 < len(balancer.living - addresses) < balancer.lb.least
+        ]
+        if few:
+            raise CommandRefused(
+                f"{phrases.listed(few)} would keep fewer living addresses than min-published; "
+                "--yes drains the site all the same"
+            )
+    keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
+    orders = _overrides(command, kind, keys, live, now)
+    size = f"{phrases.plural(len(found), 'endpoint')} of {phrases.plural(len(leaving), 'name')}"
+    where = f" in {phrases.listed(lbs)}" if lbs else ""
+    sentence = f"site {site}{where} ({size}) is {phrases.DONE[kind]}{_until(command)}"
+    stay = [b.lb.name for b, addresses in leaving if b.living and b.living <= addresses]
+    if kind == "drain" and stay:
+        sentence += (
+            f"; its addresses still serve {phrases.listed(stay)}, where no other address lives"
+        )
+    return Accepted((SetOverrides(orders),), sentence, *_concerned(found))
+
+
+def _by_balancer(found: list[Target]) -> list[tuple[Balancer, set[str]]]:
+    """Each load balancer with the addresses that are meant."""
+    addresses: dict[str, tuple[Balancer, set[str]]] = {}
+    for balancer, endpoint in found:
+        addresses.setdefault(balancer.lb.name, (balancer, set()))[1].add(endpoint.address)
+    return list(addresses.values())
+
+
+def _concerned(found: list[Target]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    lbs = tuple(dict.fromkeys(b.lb.name for b, _ in found))
+    return lbs, tuple(dict.fromkeys(e.address for _, e in found))
+
+
+def _check_drains(found: list[Target], insist: bool, live: LiveState) -> None:
+    """As `_check_drain`, for all names. A refusal names those where the drain is possible."""
+    refusals, possible = [], []
+    for balancer in {b.lb.name: b for b, _ in found}.values():
+        try:
+            _check_drain(balancer, [e for b, e in found if b is balancer], insist)
+        except CommandRefused as refusal:
+            refusals.append(str(refusal))
+        else:
+            possible.append(balancer.lb.name)
+    if not refusals:
+        return
+    why = refusals[0]
+    if len(possible) == 1:
+        why += f"; --lb {live.settings.alone(possible[0])} drains it there alone"
+    elif possible:
+        names = [*map(live.settings.alone, possible[:3]), *possible[3:]]
+        why += f"; --lb NAME drains it in one name alone: {phrases.listed(names, 3)}"
+    raise CommandRefused(why)
+
+
+def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) -> None:
+    """Refuses a drain that leaves too few living endpoints, with the arithmetic."""
+    lb, living_now = balancer.lb, balancer.living
+    leaving = {e.address for e in endpoints}
+    losing = living_now & leaving
+    rest = rest_of(living_now, leaving, balancer.desired.addresses, lb.least)
+    if rest == "nothing" and not losing:
+        raise CommandRefused(
+            f"{lb.name} would be left without any published address; not even --yes does that"
+        )
+    if rest == "nothing":
+        raise CommandRefused(
+            f"{phrases.listed(sorted(losing))} is the last living endpoint of {lb.name} "
+            f"({len(living_now)} living - {len(losing)} drained = 0); not even --yes drains it"
+        )
+    if rest == "few" and not insist:
+        raise CommandRefused(
+            f"{lb.name} would keep {len(living_now - leaving)} living of {len(living_now)}, and "
+            f"min-published is {lb.policy.min_published_text}; --yes drains it all the same"
+        )
+
+
+def _clear(command: Command, live: LiveState) -> Accepted:
+    """Ends overrides, also of endpoints and load balancers that have left the configuration."""
+    wanted = _only_subject(command, "exactly one endpoint")
+    called = read_called(wanted)
+    if (site := site_in(wanted)) is not None:
+        return _clear_site(site, command, live)
+    found = []
+    for name, id_ in sorted(_orders_in(command.lb, live)):
+        if site_in(id_) is not None:
+            continue
+        endpoints = _configured(live, name, id_) or [Endpoint.from_id(id_)]
+        if any(endpoint.is_called(called) for endpoint in endpoints):
+            found.append((name, id_, endpoints[0]))
+    if not found:
+        return _already_clear(command, live)
+    keys = tuple((name, id_) for name, id_, _ in found)
+    labels = phrases.listed(
+        [f"{plain_address_in(id_) or endpoint.spoken} in {name}" for name, id_, endpoint in found]
+    )
+    sentence = f"{labels} {phrases.are(found)} judged by the agents again"
+    lbs = tuple(dict.fromkeys(name for name, _, _ in found))
+    addresses = tuple(dict.fromkeys(endpoint.address for _, _, endpoint in found))
+    return Accepted((ClearOverrides(keys),), sentence, lbs, addresses)
+
+
+def _orders_in(lb: str | None, live: LiveState) -> list[tuple[str, str]]:
+    """The keys of all overrides, or of those in ``lb``."""
+    keys = live.operator.overrides
+    if lb is None:
+        return list(keys)
+    names = live.meant(to_shown_name(lb), {name for name, _ in keys})
+    return [key for key in keys if key[0] in names]
+
+
+def _already_clear(command: Command, live: LiveState) -> Accepted:
+    """Nothing is left to do, so that a deployment can be repeated. Raises `CommandRefused` if there
+    is no such endpoint, or if an order on more than was named is still on it."""
+    found, is_site = _targets(command, live), site_in(command.subjects[0]) is not None
+    spoken = dict.fromkeys(endpoint.spoken for _, endpoint in found)
+    labels = command.subjects[0] if is_site else phrases.listed([*spoken])
+    where = f" in {to_shown_name(command.lb)} alone" if command.lb else ""
+    for balancer, endpoint in found:
+        order = override_of(live.operator, balancer.lb.name, endpoint)
+        if order is not None and order.site is not None:
+            only = f" --lb {live.settings.alone(order.lb)}" if order.lb else ""
+            raise CommandRefused(
+                f"nothing overrides {labels}{where}, but {order.endpoint} is "
+                f"{phrases.spoken(order)}; dnslbctl{only} clear {order.endpoint} ends that"
+            )
+    sentence = f"nothing overrides {labels}{where}: the agents judge already"
+    return Accepted((), sentence, *_concerned(found))
+
+
+def _clear_site(site: str, command: Command, live: LiveState) -> Accepted:
+    """Ends the orders on the site. Those on single endpoints there stay."""
+    subject = to_subject(site)
+    keys = tuple(key for key in _orders_in(command.lb, live) if key[1] == subject)
+    if not keys:
+        return _already_clear(command, live)
+    names = {name for name, _ in keys}
+    found = [
+        (balancer, endpoint)
+        for name, balancer in sorted(live.balancers.items())
+        for endpoint in balancer.lb.endpoints
+        if endpoint.site == site and not names.isdisjoint((ANY_SCOPE, name))
+    ]
+    where = "" if ANY_SCOPE in names else f" in {phrases.listed(sorted(names))}"
+    sentence = f"the endpoints of site {site}{where} are judged by the agents again"
+    return Accepted((ClearOverrides(keys),), sentence, *_concerned(found))
+
+
+def _configured(live: LiveState, lb: str, id_: str) -> list[Endpoint]:
+    """``id_``: of an endpoint, or a plain address."""
+    balancer = live.balancers.get(lb)
+    endpoints = balancer.lb.endpoints if balancer is not None else ()
+    address = plain_address_in(id_)
+    return [one for one in endpoints if one.id == id_ or one.address == address]
+
+
+def _scope(command: Command, live: LiveState) -> str:
+    if not command.subjects:
+        return ANY_SCOPE
+    if len(command.subjects) != 1:
+        raise CommandRefused("one load balancer or zone was expected, or none for everything")
+    _known(command.subjects[0], live)
+    return to_shown_name(command.subjects[0])
+
+
+def _sync(command: Command, live: LiveState) -> Accepted:
+    names = sorted({name for subject in command.subjects for name in _known(subject, live)})
+    what, verb = phrases.listed(names), phrases.are(names)
+    if not names:
+        names, what, verb = [*live.balancers, *live.zones], "all zones", "are"
+    return Accepted((), f"{what} {verb} being read and compared", reread=frozenset(names))
+
+
+def _learn(command: Command, live: LiveState) -> Accepted:
+    """Forgets how visitors use a name, so that it is learned from what its servers answer now."""
+    subject = _only_subject(command, "the name of one load balancer")
+    name, found = to_shown_name(subject), _loadbalancers(subject, live)
+    if not (visited := [one for one in found if live.balancers[one].lb.visits.servers]):
+        raise CommandRefused(
+            f"{name} has no plain addresses: its configuration says how they are checked"
+        )
+    sentence = f"what the servers of {name} answer now is what visitors are to get"
+    return Accepted((RecordWays(dict.fromkeys(visited)),), sentence)
+
+
+def _known(subject: str, live: LiveState) -> list[str]:
+    """The load balancers and zones that it means; at least one."""
+    name = to_shown_name(subject)
+    if not (found := live.meant(name, {*live.balancers, *live.zones})):
+        raise CommandRefused(f"{name} is neither a load balancer nor a zone of dnslb")
+    return found
+
+
+def _pause(command: Command, live: LiveState, now: Now) -> Accepted:
+    reason, scope = _reason(command), _scope(command, live)
+    pause = Pause(scope, reason, command.by, now.wall, command.expires_wall)
+    where = scope or "everything"
+    sentence = f"changes of {where} are paused{_until(command)}; nothing is written"
+    return Accepted((SetPause(pause),), sentence)
+
+
+def _resume(command: Command, live: LiveState) -> Accepted:
+    pauses = live.operator.pauses
+    scopes = tuple(pauses)
+    if command.subjects:
+        scope = to_shown_name(command.subjects[0])
+        scopes = (scope,) if scope in pauses else tuple(s for s in pauses if plain_name(s) == scope)
+        if not scopes:
+            if (wider := _pause_over(_known(scope, live), pauses, live)) is not None:
+                raise CommandRefused(f"{scope} is paused {_as_part_of(wider)}")
+            return Accepted((), f"{scope} is not paused")
+    if not scopes:
+        return Accepted((), "nothing is paused")
+    what = phrases.listed([s or "everything" for s in scopes])
+    sentence = f"changes of {what} go on"
+    left = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
+    names = live.meant(scopes[0], {*live.balancers, *live.zones})
+    if (wider := _pause_over(names, left, live)) is not None:
+        sentence = f"{what} is still paused {_as_part_of(wider)}"
+    return Accepted((ClearPauses(scopes),), sentence)
+
+
+def _pause_over(names: list[str], pauses: Mapping[str, Pause], live: LiveState) -> Pause | None:
+    """One that covers any of these load balancers and zones."""
+    for name in names:
+        zone = balancer.zone if (balancer := live.balancers.get(name)) else None
+        if pause := pause_on(pauses, zone, name, live.settings.provider_of(name).name):
+            return pause
+    return pauses.get(ANY_SCOPE)
+
+
+def _as_part_of(pause: Pause) -> str:
+    step = f"dnslbctl resume {pause.scope}".strip()
+    return f"as a part of {pause.scope or 'everything'}; {step} ends that"
+
+
+def _held(command: Command, live: LiveState) -> list[Question]:
+    if not command.subjects:
+        raise CommandRefused("the id of a held change was expected; see dnslbctl changes")
+    found = []
+    for id_ in dict.fromkeys(command.subjects):
+        held = live.held.get(id_)
+        if held is None and (returns := _returns(id_, live)):
+            found += returns
+            continue
+        if held is None and not _HELD_ID.fullmatch(id_):
+            raise CommandRefused(
+                f"no held change has the id {id_}, and nothing called so waits to return; "
+                "see dnslbctl changes"
+            )
+        if held is None:
+            raise CommandRefused(
+                f"{id_} is not the id of a change that is held now; it may have changed "
+                "meanwhile: look at dnslbctl changes again"
+            )
+        found.append(held)
+    return found
+
+
+def _returns(subject: str, live: LiveState) -> list[Question]:
+    """Addresses that wait to return: of a load balancer, a site or an endpoint."""
+    waiting = [held for held in live.held.values() if held.kind == "return"]
+    with contextlib.suppress(InvalidValue):
+        if names := live.meant(to_shown_name(subject), live.balancers):
+            return [held for held in waiting if held.lb in names]
+    called = read_called(subject)
+    return [
+        held
+        for held in waiting
+        if (balancer := live.balancers.get(held.lb)) is not None
+        and any(e.address in held.addresses and e.is_called(called) for e in balancer.lb.endpoints)
+    ]
+
+
+def _approve(command: Command, live: LiveState, now: Now) -> Accepted:
+    found = _held(command, live)
+    ours = [h.lb for h in found if h.kind == "configuration"]
+    others = [h for h in found if h.kind != "configuration"]
+    changes: list[StateChange] = []
+    if others:
+        changes.append(Approve(tuple(Approval(h.id, command.by, now.wall) for h in others)))
+    if ours:
+        changes.append(PutInForce(live.in_force_with(ours)))
+    names = [f"the configuration of {lb}" for lb in ours]
+    names += [_spoken(h, is_approved=True) for h in others]
+    return Accepted(
+        tuple(changes),
+        f"approved: {phrases.listed(names)}",
+        tuple(dict.fromkeys(h.lb for h in found)),
+        tuple(dict.fromkeys(a for h in found for a in sorted(h.addresses))),
+    )
+
+
+def _spoken(held: Question, *, is_approved: bool = False) -> str:
+    change = held.change
+    if held.kind == "return":
+        return f"the return of {', '.join(held.addresses)} to {held.lb}"
+    if is_approved and change.before and not change.after:
+        return f"the deletion of {change.key} ({phrases.listed(change.before)})"
+    return str(change.key)
+
+
+def _drop(command: Command, live: LiveState, now: Now) -> Accepted:
+    found = _held(command, live)
+    drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in found)
+    names = phrases.listed([_spoken(h) for h in found])
+    return Accepted((Drop(drops),), f"left as it is in DNS: {names}")
+
+
+def _release(command: Command, live: LiveState, now: Now) -> Accepted:
+    name = to_shown_name(_only_subject(command, "the name of one released load balancer"))
+    owned = {key.name for key in live.owned}
+    if name not in owned:
+        # Records may be deleted, so a plain name does not stand for several providers here.
+        name, *others = live.meant(name, owned) or [name]
+        if others:
+            names = phrases.listed([name, *others])
+            raise CommandRefused(f"several providers have {plain_name(name)}; say which: {names}")
+    if name in live.balancers:
+        raise CommandRefused(f"{name} is still configured; take it out of the configuration first")
+    if name not in owned:
+        if not live.meant(name, live.given_up):
+            raise CommandRefused(
+                f"dnslb keeps no records at {name}, so there is nothing to release"
+            )
+        return Accepted((), f"{name} was released before: dnslb keeps no records there")
+    if command.delete:
+        request = RequestDeletion(name, Approval(name, command.by, now.wall))
+        return Accepted((request,), f"the records of {name} are being deleted", (name,))
+    sentence = f"{name} is not dnslb's any more; its records stay as they are"
+    # A deletion that could not be done yet, since the zone is gone, is off, too.
+    changes = (Settle(names=(name,)),) if name in live.operator.deletions else ()
+    return Accepted(changes, sentence, forget=(name,))

@@ -1,0 +1,315 @@
+"""Builds the `Status` that is published after a pass.
+
+Decides nothing. What did not change since the last status is the same object in the next one.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from dnslb.decide.alert_list import AttentionList
+from dnslb.decide.alerts import wording
+from dnslb.decide.balancer import Balancer
+from dnslb.decide.events import Action, Answer, Apply
+from dnslb.decide.state.check_detection import Learning
+from dnslb.decide.state.store import Store
+from dnslb.decide.votes import Agents, VoteCount
+from dnslb.decide.write_dispatch import FEW_NAMES, StepContext, Writer
+from dnslb.decide.zones.registry import Zones
+from dnslb.model.decision_settings import Settings
+from dnslb.model.health import VOTE_WORDS
+from dnslb.model.instant import Now
+from dnslb.model.lease import FencingToken
+from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
+from dnslb.model.sites import to_subject
+from dnslb.model.status import (
+    AgentView,
+    Attention,
+    ChangeView,
+    LoadBalancerView,
+    SiteCounts,
+    SiteView,
+    Status,
+    ZoneView,
+)
+
+_APART_S = 0.2
+"""Between two statuses of more than `FEW_NAMES`, unless a person gave a command, or the
+configuration, the lease or the gate changed."""
+_MANY_CHANGES, _LONG_APART_S = 2000, 0.5
+_FEW_CHANGES = 250
+"""With no more in the list, each write is shown as it begins: a replay knows from that which names
+a server refused."""
+_AGENTS_START_S = 15.0
+"""How long agents may take to report for the first time before that is worth a row."""
+_GATE_ALERT_AFTER_S = 30.0
+"""How long the start-up gate may wait for a full round of checks before that is an alert."""
+_AGENTS_RESTART_S = 60.0
+"""An agent that falls silent has so long to return before people are told: all may restart."""
+
+
+class Resigned(NamedTuple):
+    """The lease that this instance gave up, and why. Void as soon as it gets a new one."""
+
+    token: FencingToken
+    why: str
+
+
+class StatusBuilder:
+    """``newest``: the last status that was built."""
+
+    def __init__(
+        self, agents: Agents, zones: Zones, store: Store, writer: Writer, learning: Learning
+    ) -> None:
+        self._learning = learning
+        self._agents = agents
+        self._zones = zones
+        self._store = store
+        self._writer = writer
+        self.newest: Status | None = None
+        self._started_mono: float | None = None
+        self._gate_alert_mono: float | None = None
+        self._restarting: Mapping[str, float] = {}
+        """Agents that fell silent a moment ago, and until when people are not told."""
+        self._balancers: Mapping[str, Balancer] = {}
+        self._balancer_views: Mapping[str, LoadBalancerView] = {}
+        self._zone_views: Mapping[str, ZoneView] = {}
+        self._sites = _SiteBook()
+        self._attention = AttentionList()
+        self._changes: tuple[ChangeView, ...] = ()
+        self._restored: list[ChangeView] = []
+        """What somebody else had changed, and was put right; the newest first."""
+        self._changes_revision = -1
+        self._evaluated: dict[str, None] = {}
+        self._zone_news: set[str] = set()
+        """Names and zones that changed since the last status."""
+        self._basis: tuple[object, ...] = ()
+        self._put_off_until_mono: float | None = None
+        self._revision = 0
+        self._released: tuple[str, ...] = ()
+        self._released_basis: object = None
+
+    def build(
+        self,
+        context: StepContext,
+        evaluated: Collection[str],
+        votes: VoteCount,
+        resigned: Resigned | None,
+        counters: Mapping[str, float],
+        actions: Iterable[Action],
+    ) -> Generator[None, None, Status | None]:
+        """None: it is put off until `next_due`. ``evaluated``: the load balancers that may have
+        changed in this pass. ``actions``: of this pass."""
+        settings, operator, now = context.settings, self._store.operator, context.now
+        self._evaluated.update(dict.fromkeys(evaluated))
+        self._zone_news |= self._zones.news
+        if self._puts_off(context, actions):
+            return None
+        yield from self._update_balancers(context.balancers, settings)
+        yield from self._update_zones(settings, now)
+        self._update_changes()
+        self._update_released(context.balancers)
+        for name in sorted(self._learning.renoted):
+            self._attention.put_visitors(name, self._learning.notes.get(name))
+        self._learning.renoted.clear()
+        agents, sites = self._agents.views(), self._sites.views(operator)
+        if self._started_mono is None:
+            self._started_mono = now.mono
+        has_started = now.mono >= self._started_mono + _AGENTS_START_S
+        self._restarting = _restarting(agents, settings, now)
+        rows = wording.of_agents(agents, settings, has_started, self._restarting)
+        rows += self._gate_alerts(context, agents)
+        rows += self._rows(context, sites, resigned)
+        self._revision += 1
+        self.newest = Status(
+            revision=self._revision,
+            at=now,
+            monitors=settings.monitors,
+            loadbalancers=self._balancer_views,
+            agents=agents,
+            zones=self._zone_views,
+            changes=self._changes,
+            lease=context.lease,
+            gate=context.gate.told,
+            operator=operator,
+            released=self._released,
+            attention=self._attention.update(
+                rows,
+                self._writer.history,
+                settings,
+                now,
+                waits_for_agents=bool(self._restarting) or not has_started,
+            ),
+            dry_run=settings.dry_run,
+            counters=dict(counters),
+            sites=sites,
+            verdicts={w: votes.states.count(byte) for byte, w in enumerate(VOTE_WORDS)},
+        )
+        return self.newest
+
+    def _puts_off(self, context: StepContext, actions: Iterable[Action]) -> bool:
+        before = self._basis
+        self._basis = (context.settings, context.lease, context.gate.closed, self._store.operator)
+        self._put_off_until_mono = None
+        if self.newest is None or len(context.balancers) <= FEW_NAMES:
+            return False
+        awaited = Answer | Apply if len(self._changes) <= _FEW_CHANGES else Answer
+        if any(isinstance(action, awaited) for action in actions):
+            return False
+        is_long = len(self._changes) > _MANY_CHANGES
+        until_mono = self.newest.at.mono + (_LONG_APART_S if is_long else _APART_S)
+        if context.now.mono < until_mono and self._basis == before:
+            self._put_off_until_mono = until_mono
+        return self._put_off_until_mono is not None
+
+    def next_due(self, now: Now) -> float | None:
+        """When the status changes without an event."""
+        due = [self._put_off_until_mono, self._gate_alert_mono, *self._restarting.values()]
+        if self._started_mono is not None:
+            due.append(self._started_mono + _AGENTS_START_S)
+        if (wait_s := wording.orders_due(self._store.operator, now)) is not None:
+            due.append(now.mono + wait_s)
+        return min((at for at in due if at is not None and at > now.mono), default=None)
+
+    def _gate_alerts(self, context: StepContext, agents: tuple[AgentView, ...]) -> list[Attention]:
+        """Return an alert if the gate has been closed for too long, and note when one is due."""
+        why, since_mono = context.gate.told, context.gate.waiting_since_mono
+        self._gate_alert_mono = None
+        if why is None or since_mono is None or not context.settings.loadbalancers:
+            return []
+        self._gate_alert_mono = since_mono + _GATE_ALERT_AFTER_S
+        if context.now.mono < self._gate_alert_mono:
+            return []
+        return wording.of_closed_gate(why, agents, context.settings)
+
+    def _rows(
+        self, context: StepContext, sites: Iterable[SiteView], resigned: Resigned | None
+    ) -> list[Attention]:
+        """What people should know beside names, zones, agents and held changes."""
+        settings, operator, now = context.settings, self._store.operator, context.now
+        rows = wording.of_settings(settings)
+        if settings.providers:
+            rows += wording.of_unasked(self._zones.unasked(), settings, now)
+            unserved = self._zones.unserved()
+            rows += [wording.of_unserved(n, settings.provider_of(n)) for n in unserved]
+        rows += wording.of_sites(sites)
+        if context.lease is not None and self._store.error is not None:
+            rows.append(wording.of_store(self._store.error))
+        if resigned is not None:
+            rows.append(wording.of_resigned(resigned.why))
+        rows += wording.of_released(self._released, operator, self._zones)
+        rows += wording.of_restored(self._restored, now)
+        rows += wording.of_operator(operator, settings, now)
+        return rows
+
+    def _update_balancers(
+        self, balancers: Mapping[str, Balancer], settings: Settings
+    ) -> Iterator[None]:
+        evaluated, self._evaluated = self._evaluated, {}
+        if not evaluated and balancers is self._balancers:
+            return
+        views = dict(self._balancer_views)
+        if balancers is not self._balancers:
+            self._balancers = balancers
+            for name in views.keys() - balancers.keys():
+                del views[name]
+                self._sites.put(name, {})
+                self._attention.put_name(name, None, settings)
+        for name in evaluated:
+            if name in balancers and (view := balancers[name].view) is not None:
+                views[name] = view
+                self._sites.put(name, view.sites)
+                self._attention.put_name(name, view, settings)
+                yield
+        self._balancer_views = views
+
+    def _update_zones(self, settings: Settings, now: Now) -> Iterator[None]:
+        """Of the zones that changed, and of those whose trouble gets more severe with time."""
+        news, self._zone_news = self._zone_news, set()
+        news.update(self._attention.zones_due.pop_due(now.mono))
+        if not news:
+            return
+        views = dict(self._zone_views)
+        for name in sorted(news):
+            zone, plan = self._zones.by_name.get(name), self._writer.plans.get(name)
+            if zone is None:
+                views.pop(name, None)
+            else:
+                views[name] = zone.to_view(settings.provider_of(name))
+            planned = () if plan is None else plan.troubles
+            self._attention.put_zone(name, zone, planned, settings, now)
+            yield
+        self._zone_views = views
+
+    def _update_changes(self) -> None:
+        history = self._writer.history
+        if history.revision == self._changes_revision:
+            return
+        self._changes_revision = history.revision
+        self._changes = history.views()
+        self._restored = [
+            change
+            for change in self._changes
+            if change.cause == "drift"
+            and change.applied_wall is not None
+            and change.before != change.after
+        ]
+
+    def _update_released(self, balancers: Mapping[str, Balancer]) -> None:
+        """Names that are ours and not configured; found anew only when either changed."""
+        decisions = self._store.decisions
+        basis = (decisions.names_revision, decisions.loads, id(balancers))
+        if basis != self._released_basis:
+            self._released_basis = basis
+            names = {k.name for k in decisions.owned if k.name not in balancers}
+            self._released = tuple(sorted(names))
+
+
+def _restarting(agents: Iterable[AgentView], settings: Settings, now: Now) -> dict[str, float]:
+    """Agents that fell silent a moment ago, and until when people are not told."""
+    silent_mono = {
+        agent.name: agent.seen_mono + settings.report_max_age_s
+        for agent in agents
+        if not agent.fresh and agent.seen_mono is not None
+    }
+    return {
+        name: at + _AGENTS_RESTART_S
+        for name, at in silent_mono.items()
+        if at <= now.mono < at + _AGENTS_RESTART_S
+    }
+
+
+class _SiteBook:
+    """Adds up the sites of thousands of load balancers, without looking at all of them."""
+
+    def __init__(self) -> None:
+        self._of: dict[str, Mapping[str, SiteCounts]] = {}
+        self._names: Counter[str] = Counter()
+        self._counts: dict[str, SiteCounts] = {}
+
+    def put(self, lb: str, counts: Mapping[str, SiteCounts]) -> None:
+        """Replaces the counts of a load balancer; none: it left the configuration."""
+        before = self._of.pop(lb, {})
+        if counts:
+            self._of[lb] = counts
+        for change, sign in ((before, -1), (counts, 1)):
+            for site, one in change.items():
+                self._names[site] += sign
+                known = self._counts.get(site, SiteCounts())
+                self._counts[site] = SiteCounts(
+                    *(a + sign * b for a, b in zip(known, one, strict=True))
+                )
+
+    def views(self, operator: OperatorState) -> tuple[SiteView, ...]:
+        return tuple(
+            SiteView(
+                site,
+                self._names[site],
+                counts,
+                operator.overrides.get((ANY_SCOPE, to_subject(site))),
+            )
+            for site, counts in sorted(self._counts.items())
+            if counts.total
+        )

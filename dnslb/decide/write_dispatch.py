@@ -1,0 +1,654 @@
+"""Turns plans into writes: which zone may be written now, and what must be stored first.
+
+A plan goes out (as `Apply`) when the planner allows it, no gate forbids it, and what it is about to
+write is durable. The lease is checked here only to save work; the proof is the zone worker's
+`WriteGate`, directly before the first byte.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Generator, Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from itertools import islice
+from typing import NamedTuple
+
+from dnslb.decide import phrases
+from dnslb.decide.alerts import wording
+from dnslb.decide.balancer import Balancer
+from dnslb.decide.change_history import ChangeHistory, FailingFor
+from dnslb.decide.event_log import Journal
+from dnslb.decide.events import Action, Apply, Recall
+from dnslb.decide.plan import Draft, Kept, Planner, PlanningInputs, ZonePlan
+from dnslb.decide.record_diff import as_found, as_written, differences, earlier_than, is_as_left
+from dnslb.decide.state.active_config import ActiveConfiguration
+from dnslb.decide.state.store import Store
+from dnslb.decide.verification import Verification
+from dnslb.decide.withdrawal_guard import StartupGate, Withdrawal
+from dnslb.decide.zones.pacing import WAITS_FOR_BUDGET
+from dnslb.decide.zones.registry import Zones
+from dnslb.decide.zones.schedule import Backlog, Schedule
+from dnslb.decide.zones.zone import GATED_WAIT_S, Unanswered, Zone
+from dnslb.errors import PlanRefused
+from dnslb.model.decision_settings import Settings
+from dnslb.model.instant import Now
+from dnslb.model.lease import Lease
+from dnslb.model.records import (
+    Change,
+    Failure,
+    Plan,
+    Receipt,
+    RRsetKey,
+    Sighting,
+    WriteOutcome,
+)
+from dnslb.model.stored_state import Owned
+
+_WORK_A_PASS = 100
+"""Load balancers and zones that are planned or sent in one pass, since other events wait for it."""
+_READY_S_MAX = 10.0
+"""What waited longer for its commit is planned anew."""
+_UNDER_WAY = "a write is under way"
+_PAUSES = "waiting out zone-sync-interval-upload"
+WRITTEN_SOON = (_UNDER_WAY, _PAUSES)
+"""In `ZoneView.blocked`, if the next write only has to wait a moment."""
+_FEW_WRITES = 16
+"""While more writes than these wait, nothing new is verified."""
+FEW_NAMES = 250
+"""With more, each commit and each status costs so much that changes are gathered for them."""
+
+
+@dataclass(frozen=True, slots=True)
+class StepContext:
+    """What holds during one pass of the controller. ``flapped``: load balancers with returns or
+    flaps that may be worth storing."""
+
+    settings: Settings
+    balancers: Mapping[str, Balancer]
+    flapped: Collection[str]
+    lease: Lease | None
+    gate: StartupGate
+    now: Now
+
+
+class _Ready(NamedTuple):
+    """Changes of a zone that go out as soon as ``version`` of the decisions is durable. ``made``:
+    when they were decided."""
+
+    zone: Zone
+    plan: ZonePlan
+    changes: list[Change]
+    version: int
+    made: Now
+
+    def changes_the_same(self, changes: Iterable[Change]) -> bool:
+        """Whatever the reasons are."""
+        ours, theirs = (
+            [(one.key, one.before, one.after) for one in each] for each in (self.changes, changes)
+        )
+        return ours == theirs
+
+
+class Writer:
+    """Plans the zones where something changed: as many in each pass as `_WORK_A_PASS` allows, and
+    each of them completely.
+
+    ``plans``: of the zones that are not as wanted. A plan is kept until something that it depends
+    on changes.
+    """
+
+    def __init__(
+        self, zones: Zones, store: Store, journal: Journal, failing_for_s: FailingFor
+    ) -> None:
+        self._zones = zones
+        self._store = store
+        self._planner = Planner()
+        self.history = ChangeHistory(failing_for_s)
+        self.plans: dict[str, ZonePlan] = {}
+        self._open: dict[str, set[str]] = {}
+        """By zone: names that are not as wanted, or were not looked at yet."""
+        self._withdrawing: set[str] = set()
+        """Zones from which an address may have to leave. They go first, and wait for no others."""
+        self._to_plan = Backlog(self._withdrawing.__contains__)
+        self._incomplete: set[str] = set()
+        """Zones to plan as soon as all of their names are evaluated, since each write has a
+        price."""
+        self._asked: dict[str, list[Withdrawal]] = {}
+        """Zones that wait until the guard can see the whole failure."""
+        self._judged = Backlog()
+        """Zones that waited so, and are planned when there is nothing newer."""
+        self._ready: dict[str, _Ready] = {}
+        self._replanned: dict[str, _Ready] = {}
+        """Those that were ready when something changed in their zone."""
+        self._basis: tuple[object, ...] = ()
+        self._no_withdrawals: str | None = None
+        self._due = Schedule()
+        self._approvals: dict[str, dict[str, tuple[RRsetKey, frozenset[str]]]] = {}
+        self._held_logged: set[str] = set()
+        self._journal = journal
+        self.verification = Verification(zones, store, journal)
+        self.active_configuration = ActiveConfiguration()
+        self._settings = Settings()
+
+    def configure(self, settings: Settings, *, leads: bool) -> None:
+        """Names that left the configuration have no held withdrawals any more."""
+        self.active_configuration.configure(settings, leads=leads)
+        self._settings = settings
+        self.verification.configure(settings)
+        guard = self._store.decisions.guard
+        guard.outages.keep(settings.by_name)
+        for key, episode in list(guard.episodes.items()):
+            if key.name not in settings.by_name:
+                guard.release(key, set(episode.addresses))
+        for names in self._open.values():
+            names.intersection_update(settings.by_name)
+
+    def on_lease_lost(self) -> None:
+        """Drops all plans."""
+        self.active_configuration.on_lease_lost()
+        self._forget({*self.plans, *self._open, *self._ready})
+        self._withdrawing.clear()
+        for waiting in (self._to_plan, self._incomplete, self._asked, self._judged):
+            waiting.clear()
+
+    def restore_soon(self, names: Collection[str]) -> None:
+        """Also what a rival writer left there."""
+        self._planner.rewrites.forgive(names)
+
+    def _forget(self, zones: Collection[str]) -> None:
+        """Drops the plans of these zones."""
+        for zone in zones:
+            for known in (self.plans, self._open, self._ready, self._replanned):
+                known.pop(zone, None)
+            self._withdrawing.discard(zone)
+            self._due.put(zone, float("inf"))
+        self._zones.news.update(zones)
+        self.history.forget_zones(zones)
+
+    @property
+    def due_mono(self) -> float:
+        """When a plan may change by itself, or verification has waited long enough."""
+        return min(self._due.soonest, self.verification.due_mono)
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether more can be planned or sent at once than the last pass had room for."""
+        oldest = next(iter(self._ready.values()), None)
+        is_durable = oldest is not None and oldest.version <= self._store.decisions.committed
+        return bool(self._to_plan or self._judged) or is_durable
+
+    def has_planned(self, name: str) -> bool:
+        """Return whether a load balancer was compared with DNS since its last evaluation."""
+        zone = self._zones.by_name.get(self._zones.of_owner.get(name, ""))
+        if zone is None or not self._zones.is_readable(zone):
+            return False
+        if name not in zone.names_read or name in zone.hidden:
+            return False
+        waiting = (self._to_plan, self._incomplete, self._asked, self._judged)
+        return not any(zone.name in zones for zones in waiting)
+
+    def plan(
+        self, evaluated: Iterable[str], unevaluated: Backlog, context: StepContext
+    ) -> Generator[None, None, list[Action]]:
+        """Returns the commits and writes that are due. ``evaluated``: load balancers that may
+        differ from DNS now. ``unevaluated``: those of which that is not known yet; nothing is
+        planned or sent for them."""
+        lease, now, decisions = context.lease, context.now, self._store.decisions
+        self._look_at_configuration(lease, now)
+        self._note_news(evaluated, context)
+        yield
+        inputs = PlanningInputs(
+            decisions,
+            self._store.operator,
+            context.settings,
+            self.active_configuration,
+            context.gate.no_withdrawals,
+            now,
+        )
+        drafts: list[Draft] = []
+        for zone, balancers in self._next_zones(context.balancers, unevaluated):
+            drafts.append((yield from self._planner.draft(zone, balancers, inputs)))
+        # Names without an address in DNS withdraw none, however many of them wait.
+        is_whole = not (unevaluated.has_urgent or self._to_plan.has_urgent)
+        drafts, kept = yield from self._judge(drafts, inputs, is_whole=is_whole)
+        actions: list[Action] = []
+        planned: list[tuple[Zone, ZonePlan, list[Change]]] = []
+        for draft in drafts:
+            zone, plan = draft.zone, (yield from self._planner.finish(draft, kept, inputs))
+            self._keep(zone, plan)
+            zone.blocked = self._blocked(zone, context) if plan.changes else None
+            changes = self._select(zone, plan, now) if zone.blocked is None else []
+            self.history.record_plan(zone.name, plan, zone.blocked, now)
+            self._store.settle(names=plan.deleted_names)
+            if not (plan.changes or plan.waiting):
+                zone.nothing_to_write()
+                if zone.outstanding:
+                    actions.append(Recall(zone.name))
+            if changes:
+                planned.append((zone, plan, changes))
+            else:
+                self._replanned.pop(zone.name, None)
+        self._log_held(now)
+        if lease is None:
+            return []
+        if (due := self.active_configuration.due) is not None:
+            # The next leader must know by which configuration the next write was decided.
+            commit = self._store.propose_precedent(due, now)
+            return actions if commit is None else [*actions, commit]
+        decisions.note_charges()
+        for zone, plan, changes in planned:
+            self._intend(zone, plan, changes, now)
+            yield
+        newest = next(reversed(self._ready.values()), None)
+        awaited = newest is not None and newest.version > decisions.committed
+        more = bool(self._judged) or self._to_plan.has_urgent
+        if self._withdrawing.isdisjoint(self._ready):
+            more = more or bool(self._to_plan) or len(context.balancers) > FEW_NAMES
+        flapped = (context.balancers[name] for name in context.flapped)
+        if commit := self._store.propose_record(flapped, now, awaited=awaited, more=more):
+            actions.append(commit)
+        for ready in self._pop_durable(unevaluated, now):
+            actions += self._send(ready, context, lease)
+            yield
+        return actions
+
+    def _select(self, zone: Zone, plan: ZonePlan, now: Now) -> list[Change]:
+        """Return the changes that go out now: not those set aside, nor repairs without budget."""
+        changes = zone.quarantine.select(plan.changes, now)
+        repairs: set[str] = set()
+        if plan.repairs:
+            paced = plan.repairs - zone.keys_under_way()
+            urgent = {change.key.name for change in changes if change.key not in paced}
+            repairs = {key.name for key in paced} - urgent
+        admitted = self._zones.pacing.admit(zone.name, changes, repairs, now.mono)
+        if changes and not admitted:
+            # The quarantine may have passed over an urgent change in favour of these repairs.
+            skipped = {key.name for key in plan.repairs}
+            skipped -= {c.key.name for c in plan.changes if c.key not in plan.repairs}
+            admitted = zone.quarantine.select(plan.changes, now, skipped)
+            admitted = [change for change in admitted if change.key not in plan.repairs]
+            zone.blocked = None if admitted else WAITS_FOR_BUDGET
+        return admitted
+
+    def _look_at_configuration(self, lease: Lease | None, now: Now) -> None:
+        waited = self.active_configuration.due
+        self.active_configuration.look(
+            self._store.precedent, storable=self._store.can_put_in_force(now)
+        )
+        if waited is not None and waited == self._store.precedent and lease is not None:
+            text = f"DNS follows the configuration of {lease.holder} from now on"
+            self._journal.log("configuration", text, now, digest=waited.digest)
+
+    def _note_news(self, names: Iterable[str], context: StepContext) -> None:
+        """Notes which zones have to be planned anew."""
+        lease, gate, now = context.lease, context.gate, context.now
+        news = {*self._zones.news, *self._due.pop_due(now.mono)}
+        for name in names:
+            zone_name, balancer = self._zones.of_owner.get(name), context.balancers[name]
+            if zone_name is not None and not self._is_settled(balancer):
+                self._open.setdefault(zone_name, set()).add(name)
+                news.add(zone_name)
+                if not set(balancer.desired.addresses).issuperset(
+                    self._zones.published(name) or ()
+                ):
+                    self._withdrawing.add(zone_name)
+            elif zone_name in self._incomplete:
+                news.add(zone_name)
+        if gate.no_withdrawals != self._no_withdrawals:
+            news |= self._concerned_by_stall(gate.no_withdrawals)
+        basis = (
+            context.settings,
+            self._store.decisions.loads,
+            self._store.operator,
+            self.active_configuration.revision,
+            gate.closed,
+            lease is not None and (lease.token, lease.holds(now.boot)),
+        )
+        if has_other_basis := basis != self._basis:
+            self._basis = basis
+            news.update(self.plans, self._open, self._incomplete, self._asked, self._deleting())
+        self._incomplete -= news
+        self._to_plan.add(news)
+        for name in news:
+            if (ready := self._ready.pop(name, None)) is not None:
+                self._replanned[name] = ready
+        if has_other_basis:
+            self._replanned.clear()
+
+    def _is_settled(self, balancer: Balancer) -> bool:
+        """Whether DNS is as wanted, known as ours, with nothing held, so that it need not be
+        planned."""
+        name = balancer.lb.name
+        zone = self._zones.by_name.get(self._zones.of_owner.get(name, ""))
+        if zone is None or balancer.frozen is not None or not self._zones.is_readable(zone):
+            return False
+        if zone.write_trouble is not None or zone.quarantine.trouble is not None:
+            return False
+        if zone.serial_fell:
+            return False
+        if name in self._open.get(zone.name, ()) or name in zone.cnames:
+            return False
+        if name not in zone.names_read:
+            return False
+        decisions = self._store.decisions
+        if balancer.awaiting or decisions.guard.outages.kept_out_of(name):
+            return False
+        ttl_min = self._settings.provider_of(zone.name).capabilities.ttl_min
+        different, equal = differences(balancer, zone, decisions.owned, ttl_min)
+        return not different and all(
+            decisions.guard.episode(key) is None
+            and (rrset := zone.rrsets.get(key)) is not None
+            and (known := decisions.owned.get(key)) == as_found(zone.name, rrset, known)
+            for key in equal
+        )
+
+    def _concerned_by_stall(self, no_withdrawals: str | None) -> set[str]:
+        """Withdrawals are forbidden from now on, or allowed again. Only plans with withdrawals are
+        made anew: on a slow machine, planning everything would stall the event loop again."""
+        before, self._no_withdrawals = self._no_withdrawals, no_withdrawals
+        concerned: set[str] = set()
+        if before is not None:
+            concerned.update(
+                name
+                for name, plan in self.plans.items()
+                if any(why == before for _, why in plan.waiting)
+            )
+        if no_withdrawals is not None:
+            concerned.update(
+                name
+                for name, ready in self._ready.items()
+                if any(change.withdrawn for change in ready.changes)
+            )
+        return concerned
+
+    def _next_zones(
+        self, balancers: Mapping[str, Balancer], unevaluated: Backlog
+    ) -> Iterator[tuple[Zone, list[Balancer]]]:
+        """As many as fit into one pass, each with the load balancers to look at."""
+        deleting, room = self._deleting(), _WORK_A_PASS
+        while room > 0 and (self._to_plan or self._judged):
+            is_newer = self._to_plan.has_urgent or not self._judged
+            name = (self._to_plan if is_newer else self._judged).take()
+            self._judged.discard(name)
+            self._asked.pop(name, None)
+            zone, names = self._zones.by_name.get(name), self._open.get(name, set())
+            if zone is None:
+                self._forget([name])
+            elif self._zones.has_any(name, unevaluated):
+                self._incomplete.add(name)
+                if name in self._withdrawing:
+                    unevaluated.hurry(self._zones.names_in(name))
+            elif (names or name in deleting or name in self.plans) and self._zones.is_readable(
+                zone
+            ):
+                # With thousands of names, `&` would go through all of them for each zone.
+                here = [
+                    one
+                    for one in sorted(names)
+                    if self._zones.of_owner.get(one) == name
+                    and one in zone.names_read
+                    and one in balancers
+                ]
+                room -= 1 + len(here)
+                yield zone, [balancers[one] for one in here]
+            elif self._zones.pacing.has_unfinished_read(name) and any(
+                self._has_other_addresses(balancers[one]) for one in names if one in balancers
+            ):
+                self._zones.hurry(name)
+
+    def _has_other_addresses(self, balancer: Balancer) -> bool:
+        """Return whether the wanted addresses differ from those last read or written."""
+        published = self._zones.published(balancer.lb.name) or ()
+        return set(balancer.desired.addresses) != set(published)
+
+    def _judge(
+        self, drafts: list[Draft], inputs: PlanningInputs, *, is_whole: bool
+    ) -> Generator[None, None, tuple[list[Draft], Kept]]:
+        """Returns the drafts that can be finished, and what must stay in DNS. The guard must see a
+        failure whole, however many zones it concerns. Until then, zones where it has something new
+        to decide wait."""
+        others: list[Withdrawal] = []
+        if is_whole:
+            others = [withdrawal for each in self._asked.values() for withdrawal in each]
+            self._judged.add(self._asked)
+            self._asked.clear()
+        else:
+            is_judged = [self._planner.is_judged(draft, inputs) for draft in drafts]
+            for draft, is_known in zip(drafts, is_judged, strict=True):
+                if not is_known:
+                    self._asked[draft.zone.name] = draft.withdrawals
+            drafts = [draft for draft in drafts if draft.zone.name not in self._asked]
+        kept = yield from self._planner.judge(drafts, others, self._zones.by_name, inputs)
+        return drafts, kept
+
+    def _keep(self, zone: Zone, plan: ZonePlan) -> None:
+        """Remembers what the next passes must know of a plan."""
+        name = zone.name
+        self._zones.news.add(name)
+        unread = self._open.pop(name, set()) - zone.names_read
+        if still := plan.open | unread & self._zones.names_in(name):
+            self._open[name] = still
+        else:
+            self._withdrawing.discard(name)
+        if plan.changes or plan.waiting or plan.held or plan.troubles:
+            self.plans[name] = plan
+        else:
+            self.plans.pop(name, None)
+        self._due.put(name, plan.due_mono)
+
+    def _deleting(self) -> set[str]:
+        """Zones with names that a person asked to be deleted."""
+        found = (self._zones.of_owner.get(n) for n in self._store.operator.deletions)
+        return {zone for zone in found if zone is not None}
+
+    def _pop_durable(self, unevaluated: Backlog, now: Now) -> list[_Ready]:
+        """What may be sent now, as much as fits into one pass."""
+        committed = self._store.decisions.committed
+        # In the order in which they were planned, so what is durable comes first.
+        oldest = islice(self._ready.values(), _WORK_A_PASS)
+        durable = [
+            ready
+            for ready in oldest
+            if ready.version <= committed
+            and not any(change.key.name in unevaluated for change in ready.changes)
+        ]
+        for ready in durable:
+            del self._ready[ready.zone.name]
+        late = [r.zone.name for r in durable if now.mono - r.made.mono > _READY_S_MAX]
+        self._to_plan.add(late)
+        return [ready for ready in durable if ready.zone.name not in late]
+
+    def _blocked(self, zone: Zone, context: StepContext) -> str | None:
+        """Why nothing of this zone is sent now, or None."""
+        settings, lease, now = context.settings, context.lease, context.now
+        if settings.dry_run:
+            return "dry run: nothing is written"
+        if lease is None or not lease.holds(now.boot):
+            return "this instance does not hold the right to write"
+        if context.gate.closed is not None:
+            return context.gate.closed
+        marked = settings.provider_of(zone.name).capabilities.marked
+        if marked and zone.fence != lease.token:
+            return "the marker of the zone does not hold this instance's token yet"
+        if len(zone.outstanding) > 1:
+            return _UNDER_WAY
+        if zone.outstanding:
+            return None
+        if now.mono < zone.not_before_mono:
+            return "waiting before the next try"
+        if now.mono < zone.may_write_at(settings.upload_interval_s):
+            return _PAUSES
+        return None
+
+    def _intend(self, zone: Zone, plan: ZonePlan, changes: list[Change], now: Now) -> None:
+        """Records what is about to be written; it must be durable before the write is sent."""
+        decisions = self._store.decisions
+        for change in changes:
+            known = decisions.owned.get(change.key)
+            values = change.before.values if change.before else ()
+            ttl = change.before.ttl if change.before else change.after.ttl if change.after else 0
+            if known is not None:
+                # Somebody else's edit does not become ours by our wish to undo it.
+                values = known.values if change.cause == "drift" else values
+                ttl = known.ttl
+            intended = change.after.values if change.after else ()
+            earlier = () if known is None else earlier_than(intended, values, known)
+            owned = Owned(zone.name, ttl, values, intended, earlier)
+            if known is not None:
+                owned = replace(owned, asked_ttl=known.asked_ttl)
+            decisions.remember(change.key, owned)
+        before = self._replanned.pop(zone.name, None)
+        if before is not None and before.changes_the_same(changes):
+            # One more vote must not cost another round of heartbeats (`safety.md` 1.8).
+            now = before.made
+        # By now this version has what the guard charged for these changes, too.
+        self._ready[zone.name] = _Ready(zone, plan, changes, decisions.version, now)
+
+    def _send(self, ready: _Ready, context: StepContext, lease: Lease) -> list[Action]:
+        zone, plan, changes, _, made = ready
+        self._zones.news.add(zone.name)
+        outgoing = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot)
+        if outgoing.id in zone.outstanding:
+            return []
+        owned = {name for name in self._zones.names_in(zone.name) if name in context.balancers}
+        owned |= self._store.operator.deletions.keys()
+        try:
+            outgoing.check(owned)
+        except PlanRefused as e:
+            plan.troubles.append(wording.refused(zone.name, e))
+            return []
+        zone.outstanding[outgoing.id] = outgoing
+        self._zones.pacing.record_write(zone.name)
+        capabilities = context.settings.provider_of(zone.name).capabilities
+        zone.note_write(capabilities.pause_s, context.now.mono)
+        self._approvals[outgoing.id] = dict(plan.approvals)
+        self.history.sent(outgoing, context.now)
+        return [Apply(outgoing)]
+
+    def record_outcome(self, outcome: WriteOutcome, now: Now) -> None:
+        """A write has ended: updates what is known of the zone, or when to try again."""
+        plan, result = outcome.plan, outcome.result
+        approvals = self._approvals.pop(plan.id, {})
+        zone = self._zones.by_name.get(plan.zone)
+        if zone is not None:
+            zone.outstanding.pop(plan.id, None)
+            if plan.id in zone.left_behind:
+                zone.left_behind.remove(plan.id)
+                self.history.superseded(plan)
+                return
+        if not isinstance(result, Failure) or result.kind == "conflict":
+            for change in plan.changes:
+                self._planner.rewrites.note_undone(change.key)
+        if isinstance(result, Failure):
+            if result.kind == "gated":
+                self.history.superseded(plan)
+                if zone is not None:
+                    zone.not_before_mono = max(zone.not_before_mono, now.mono + GATED_WAIT_S)
+                return
+            self.history.failed(plan, result)
+            if zone is not None and result.kind in ("unknown", "temporary", "unmarked"):
+                zone.record_unanswered(plan, approvals)
+            if zone is not None and (
+                result.kind == "refused" or zone.quarantine.foresaw(plan.changes, result)
+            ):
+                zone.record_refusal(plan, result, now)
+            elif zone is not None:
+                zone.record_write_failure(result, now)
+                self._zones.note_answer(zone.name, result, zone.write_trouble)
+            return
+        self._zones.note_answer(plan.zone, None, None)
+        if zone is not None:
+            zone.record_receipt(plan, result, now)
+            self._settle(plan, zone)
+            self.verification.expect(zone, {c.key: plan.id for c in plan.changes}, now)
+        self.history.applied(plan, now)
+        self._remember_written(plan, result, set() if zone is None else zone.keys_under_way())
+        changed = {change.key for change in plan.changes}
+        for id_, (key, addresses) in approvals.items():
+            if key in changed:
+                self._use_up(id_, key, addresses)
+
+    def _remember_written(
+        self, plan: Plan, receipt: Receipt, under_way: Collection[RRsetKey]
+    ) -> None:
+        """Record as ours what the provider stored, which may have another TTL than the plan."""
+        decisions = self._store.decisions
+        stored = {rrset.key: rrset for rrset in receipt.rrsets}
+        for change in plan.changes:
+            after, known = change.after, decisions.owned.get(change.key)
+            owned = None
+            if after is not None:
+                owned = as_written(plan.zone, stored.get(change.key, after), after.ttl)
+            if change.key in under_way and known is not None:
+                # A later write is under way; the next leader must know its values, too.
+                owned = owned or Owned(plan.zone, known.ttl, ())
+                earlier = earlier_than(known.intended, owned.values, known)
+                owned = replace(owned, intended=known.intended, earlier=earlier)
+            decisions.remember(change.key, owned)
+
+    def _use_up(self, approval: str, key: RRsetKey, addresses: frozenset[str]) -> None:
+        """What a person approved is done."""
+        self._store.decisions.guard.release(key, addresses)
+        self._store.settle(held_ids=[approval])
+
+    def _settle(self, written: Plan, zone: Zone) -> None:
+        """What was written as a whole needs no other plan, unless the evaluation that follows finds
+        a difference."""
+        plan, names = self.plans.get(zone.name), self._open.get(zone.name)
+        if names is None or plan is None or zone.outstanding:
+            return
+        if plan.waiting or plan.held or plan.troubles:
+            return
+        names.difference_update(c.key.name for c in written.changes if c.cause == "health")
+        if not names:
+            del self._open[zone.name]
+            self._withdrawing.discard(zone.name)
+
+    def recognize(self, zone: Zone, now: Now) -> list[Unanswered]:
+        """After a zone was read: finds the writes whose answer was lost, but which were made. What
+        they left is ours, even if a later plan intends something else by now."""
+        decisions = self._store.decisions
+        seen = {key for key in zone.unanswered if key.name not in zone.hidden}
+        found: list[Unanswered] = []
+        for key in sorted(seen - zone.keys_under_way()):
+            existing, known = zone.rrsets.get(key), decisions.owned.get(key)
+            sent = reversed(zone.unanswered.pop(key))
+            done = next((one for one in sent if one.change.has_led_to(existing)), None)
+            if done is None:
+                continue
+            after = done.change.after
+            if known is not None and existing and after and existing.ttl != after.ttl:
+                decisions.remember(key, as_written(zone.name, existing, after.ttl))
+            elif known is not None and not is_as_left(existing, known):
+                ttl, values = (existing.ttl, existing.values) if existing else (known.ttl, ())
+                decisions.remember(key, Owned(zone.name, ttl, values))
+            for id_, addresses in done.approvals.items():
+                self._use_up(id_, key, addresses)
+            told = f"{done.change.reason} ({phrases.UNANSWERED})"
+            found.append(done._replace(change=replace(done.change, reason=told)))
+        if found:
+            self.history.found(zone.name, found, now)
+            self.verification.expect(zone, {one.change.key: one.plan_id for one in found}, now)
+        return found
+
+    def verify(self, leads: bool, now: Now) -> Generator[None, None, list[Action]]:
+        """What the verifier is to be told, if anything changed."""
+        yield from self.verification.review(leads, now)
+        is_crowded = leads and len(self._approvals) + len(self._ready) > _FEW_WRITES
+        return self.verification.requests(is_crowded, now)
+
+    def record_sighting(self, sighting: Sighting, now: Now) -> None:
+        """The verifier says what the servers of a zone answer."""
+        zone = self._zones.by_name.get(sighting.zone)
+        self.history.published(self.verification.record(sighting, zone, now), now)
+
+    def _log_held(self, now: Now) -> None:
+        """One entry in the event log for each held change."""
+        current = self.history.held
+        for id_ in sorted(current.keys() - self._held_logged):
+            question = current[id_]
+            if question.dropped_by is not None:
+                continue
+            text = f"held {id_}: {question.change.reason}"
+            addresses = phrases.listed(sorted(question.addresses))
+            self._journal.log("held", text, now, id=id_, addresses=addresses)
+        self._held_logged = set(current)

@@ -1,0 +1,181 @@
+"""Encodes the state as the data of a ConfigMap, and decodes it. Pure.
+
+    state.json      the state, as a state file holds it: with format and digest
+    additions.json  what newer releases added to it; may be missing
+    state.json.xz   instead of both, where they are too large: all of it by xz and base64
+    claim           "<uid of the Lease> <term> <nonce>"
+
+Data that cannot be trusted is refused with recovery commands. It is never read as an empty state.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import lzma
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import NamedTuple
+
+from dnslb.election.kubernetes.codec import KubernetesObject, Payload
+from dnslb.election.state_codec import Saved, from_bytes, join, split, to_bytes
+from dnslb.errors import StoreError
+from dnslb.model.stored_state import Flaps
+
+STATE, ADDITIONS, CLAIM = "state.json", "additions.json", "claim"
+PACKED = "state.json.xz"
+STATE_BYTES_MAX = 1024 * 1024
+"""Of all values of a ConfigMap, which the API server holds to."""
+UNPACKED_BYTES_MAX = 64 * 1024 * 1024
+_XZ = [{"id": lzma.FILTER_LZMA2, "preset": 1, "dict_size": 16 * 1024 * 1024}]
+"""Names come again megabytes later, which gzip does not notice."""
+
+
+class Claim(NamedTuple):
+    """Who may change the state: one holding of one Lease by one process."""
+
+    lease_uid: str
+    term: int
+    nonce: str
+
+    def continues(self, before: Claim | None) -> bool:
+        """Return whether this claim can keep the epoch of the claim ``before``.
+
+        It cannot if the Lease is new or its term was set back: fencing tokens must only grow.
+        """
+        if before is None or before.lease_uid != self.lease_uid:
+            return False
+        return self.term > before.term or self == before
+
+
+class ClaimedState(NamedTuple):
+    """The content of the ConfigMap. ``claim``: None before the first."""
+
+    saved: Saved
+    claim: Claim | None
+
+    def predates(self, known: ClaimedState) -> bool:
+        """Return whether this is an earlier copy of ``known``, such as a restored backup.
+
+        The term and the time must agree, since either one alone can be set back. Copies made under
+        another Lease cannot be ordered.
+        """
+        if self.claim is None or known.claim is None:
+            return False
+        return (
+            self.claim.lease_uid == known.claim.lease_uid
+            and self.claim.term <= known.claim.term
+            and self.saved.saved_wall < known.saved.saved_wall
+        )
+
+
+def own_data(found: KubernetesObject) -> Payload:
+    """Return the entries of a ConfigMap that dnslb writes."""
+    keys = (STATE, ADDITIONS, PACKED, CLAIM)
+    return {key: value for key, value in found.payload.items() if key in keys}
+
+
+def is_immutable(found: KubernetesObject) -> bool:
+    return found.document.get("immutable") is True
+
+
+def to_data(kept: ClaimedState, where: str) -> Payload:
+    """Raises `StoreError` where it would be too large, or could not be read back. Takes a
+    second or two for 20,000 names."""
+    claim = kept.claim
+    plain, additions = split(kept.saved)
+    data = {STATE: to_bytes(plain).decode()}
+    if additions != Saved():
+        data[ADDITIONS] = to_bytes(additions).decode()
+    if _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
+        # Releases that do not know this key refuse the ConfigMap, since it has no `STATE`.
+        data = {PACKED: _packed(_in_whole_seconds(kept.saved))}
+    has_flaps = bool(kept.saved.state.checkpoint.guard.flaps)
+    if has_flaps and _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
+        # Without them, what comes and goes returns sooner after a change of the holder.
+        data = {PACKED: _packed(_in_whole_seconds(kept.saved, with_flaps=False))}
+    if claim is not None:
+        data[CLAIM] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
+    if (size := _size(data)) > STATE_BYTES_MAX:
+        raise StoreError(
+            f"{where} would be {size} bytes, and a ConfigMap holds {STATE_BYTES_MAX}: nothing was "
+            "changed. Ending some of what `dnslbctl overrides` shows makes room, and so do fewer "
+            "load balancers per installation, or -election raft."
+        )
+    return data
+
+
+_CLAIM_BYTES_MAX = 1024
+
+
+def _size(data: Mapping[str, str]) -> int:
+    return sum(len(value.encode()) for value in data.values())
+
+
+def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedState:
+    """Decode the ConfigMap. Raises `StoreError` if it is damaged or of a newer format."""
+    target = f"-n {namespace} configmap {found.name}"
+    way_out = (
+        f"`kubectl get {target} -o yaml` shows it; restore it from a backup, or stop "
+        f"all instances and `kubectl delete {target}` to start with an empty state"
+    )
+    state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM)
+    packed = _payload_text(found.payload, PACKED)
+    if packed is not None and state is None:
+        saved = from_bytes(_unpacked(packed, where, way_out), where, way_out)
+        return ClaimedState(saved, _claim(claim, where, way_out))
+    if state is None:
+        raise StoreError(f"{where} has no {STATE}. dnslb does not start over by itself; {way_out}.")
+    saved = from_bytes(state.encode(), where, way_out)
+    additions = _payload_text(found.payload, ADDITIONS)
+    if additions is not None:
+        saved = join(saved, from_bytes(additions.encode(), f"{ADDITIONS} in {where}", way_out))
+    return ClaimedState(saved, _claim(claim, where, way_out))
+
+
+def _in_whole_seconds(saved: Saved, *, with_flaps: bool = True) -> Saved:
+    """Fractions take more room than all else, and the guard's ages are of minutes."""
+    checkpoint = saved.state.checkpoint
+    guard = checkpoint.guard
+    flaps = {
+        member: Flaps(
+            one.count,
+            None if one.returned_age_s is None else round(one.returned_age_s),
+            round(one.changed_age_s),
+        )
+        for member, one in guard.flaps.items()
+        if with_flaps
+    }
+    lost = {member: float(round(age_s)) for member, age_s in guard.lost.items()}
+    checkpoint = replace(checkpoint, guard=replace(guard, flaps=flaps, lost=lost))
+    return replace(saved, state=replace(saved.state, checkpoint=checkpoint))
+
+
+def _packed(saved: Saved) -> str:
+    return base64.b64encode(lzma.compress(to_bytes(saved), filters=_XZ)).decode()
+
+
+def _unpacked(text: str, where: str, way_out: str) -> bytes:
+    try:
+        stream = lzma.LZMADecompressor(lzma.FORMAT_XZ)
+        data = stream.decompress(base64.b64decode(text, validate=True), UNPACKED_BYTES_MAX)
+    except (binascii.Error, ValueError, lzma.LZMAError) as e:
+        raise StoreError(f"{PACKED} in {where} is damaged: {e}; {way_out}.") from e
+    if not stream.eof:
+        raise StoreError(f"{PACKED} in {where} is cut off, or far too large; {way_out}.")
+    return data
+
+
+def _claim(text: str | None, where: str, way_out: str) -> Claim | None:
+    if text is None:
+        return None
+    match text.split(" "):
+        case [uid, term, nonce] if uid and nonce and term.isascii() and term.isdigit():
+            return Claim(uid, int(term), nonce)
+        case _:
+            raise StoreError(f"The claim in {where} cannot be read; {way_out}.")
+
+
+def _payload_text(payload: Mapping[str, object], key: str) -> str | None:
+    value = payload.get(key)
+    return value if isinstance(value, str) else None

@@ -1,0 +1,542 @@
+"""Stores the state in a ConfigMap beside the Lease, by compare-and-set.
+
+Only the holder of the Lease changes it, under the claim that it made when it took the Lease. What a
+former holder sends late meets another version, and is refused. A change is in force when the server
+confirms it, or when reading shows it. A watch only says that there is something to read: of two
+ways to hear of an object the older news could come last.
+
+While an instance has the claim, its memory is authoritative. If the ConfigMap is deleted, emptied,
+damaged or replaced, the holder rewrites it in three steps: read it, confirm the Lease, write over
+the version that was read. A successor takes the Lease before it claims the state, so either the
+confirmation fails, or the write conflicts, or the successor reads what was written.
+
+The other instances keep the newest state that they have seen if the ConfigMap is deleted, emptied
+or replaced by an earlier copy, and write it back when they take over.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from typing import Literal
+
+import trio
+
+from dnslb.election.interfaces import NewestEpoch, Note
+from dnslb.election.kubernetes.codec import (
+    Kind,
+    KubernetesObject,
+    KubernetesObjects,
+    Payload,
+    version_of,
+)
+from dnslb.election.kubernetes.configmap_codec import (
+    Claim,
+    ClaimedState,
+    from_object,
+    is_immutable,
+    own_data,
+    to_data,
+)
+from dnslb.election.kubernetes.error_advice import next_step
+from dnslb.election.state_codec import Saved
+from dnslb.errors import (
+    DnslbError,
+    KubernetesConflict,
+    KubernetesError,
+    KubernetesRefusal,
+    KubernetesTemporary,
+    KubernetesUnknown,
+    StoreError,
+    StoreImmutable,
+    StoreUncertain,
+)
+from dnslb.model.lease import Lease, next_epoch
+from dnslb.model.status import Severity
+from dnslb.model.stored_state import StateChange, StoredState
+from dnslb.net.clock import Backoff, Clock
+from dnslb.ports import Alerts, PublishState
+
+CONFLICTS_MAX = 5
+ENCODED_HERE_MAX = 500
+"""RRsets; a larger state is encoded in a thread, so that it does not hold up the event loop."""
+LOOK_S_MAX = 5.0
+"""For the look after a write without an answer."""
+CHECK_S_MAX = 10.0
+PROBE_EVERY_S = 30.0
+"""How often the holder tests that it can still update the ConfigMap."""
+RETRY_S = 2.0
+"""Between checks after a failure, and while the watch is down."""
+CHECKS_APART_S = 0.5
+"""Between two rewrites, in case another controller keeps reverting the ConfigMap."""
+HAND_OVER_AFTER_S = 10.0
+"""How long the holder retries an intact ConfigMap before it lets another instance try."""
+LOST_ALERT_S = 3600.0
+"""How long the alert about a takeover without state stays; nothing shows when it is dealt with."""
+NOTICE, LOST = "kubernetes-state", "kubernetes-state-lost"
+_STAYS = "DNS stays as it is"
+_AGAIN = Backoff(first_s=0.5, max_s=30.0)
+
+_Loss = Literal["deleted", "emptied", "damaged", "replaced"]
+_Alert = tuple[Severity, str, str]
+"""Severity, sentence and next step."""
+
+
+class _Superseded(StoreError):
+    """The Lease no longer names the claim under which a write was to be made."""
+
+
+@dataclass(frozen=True, slots=True)
+class _LastSeen:
+    """The newest known state, and the ConfigMap as it was last read or written."""
+
+    kept: ClaimedState
+    found: KubernetesObject | None
+    """None if there is no ConfigMap."""
+    loss: _Loss | None = None
+    """Why ``found`` does not contain ``kept``; None if it does, or if nothing was ever stored."""
+
+    def is_intact_in(self, found: KubernetesObject) -> bool:
+        """Return whether ``found`` still has the data that ``kept`` was read from or written as."""
+        if self.loss is not None or self.found is None or self.kept.claim is None:
+            return False
+        return own_data(found) == own_data(self.found)
+
+
+def _no_note(kind: str, message: str, **fields: object) -> None:
+    """Discard an event, for a store that has no event log."""
+
+
+class KubernetesStateStore:
+    """Implements `dnslb.ports.StateStore` and the elector's `TermStore`.
+
+    ``name``: of the ConfigMap and the Lease, in ``namespace``. ``lease``: the one in force.
+    ``newest_epoch``: of our markers, called when an epoch is minted. ``hand_over``: gives up the
+    Lease, with a reason; None if there is no elector.
+    """
+
+    def __init__(
+        self,
+        objects: KubernetesObjects,
+        namespace: str,
+        name: str,
+        clock: Clock,
+        alerts: Alerts,
+        lease: Callable[[], Lease | None],
+        newest_epoch: NewestEpoch,
+        *,
+        note: Note = _no_note,
+        hand_over: Callable[[str], Awaitable[None]] | None = None,
+    ) -> None:
+        self._objects = objects
+        self._namespace = namespace
+        self._name = name
+        self._clock = clock
+        self._alerts = alerts
+        self._lease = lease
+        self._newest_epoch = newest_epoch
+        self._note = note
+        self._hand_over = hand_over
+        self._where = f"The ConfigMap {namespace}/{name}"
+        self._turn = trio.Lock()
+        self._loaded = trio.Event()
+        self._woken = trio.Event()
+        self._began_without_state = trio.Event()
+        self._publish: PublishState | None = None
+        self._published: StoredState | None = None
+        self._claim: Claim | None = None
+        self._last_seen: _LastSeen | None = None
+        self._must_read = True
+        # The watch reports our own writes, too, and may lag behind them.
+        self._own_versions: deque[tuple[str, str] | None] = deque(maxlen=16)
+        self._has_news = False
+        self._probe_at = math.inf
+        self._failing_since: float | None = None
+        self._alert: _Alert | None = None
+        self._watch_alert: _Alert | None = None
+
+    # --------------------------------------------------------------------------------- its life
+
+    async def run(self, publish_state: PublishState) -> None:
+        self._publish = publish_state
+        await self._load()
+        self._loaded.set()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch)
+            nursery.start_soon(self._report_lost_state)
+            await self._keep_checking()
+
+    async def _load(self) -> None:
+        """Until it is known what there is: an API server that does not answer has not said that
+        there is nothing."""
+        failures = 0
+        while True:
+            try:
+                async with self._turn:
+                    await self._read()
+                    self._publish_if_changed()
+                self._set_alert(None)
+                return
+            except KubernetesError as error:
+                failures += 1
+                sentence = f"{self._where} cannot be read: {error}"
+                step = self._step(error, f"unless another instance writes, {_STAYS}")
+                self._set_alert(("critical", sentence, step))
+            await trio.sleep(_AGAIN.delay_s(failures, random.random()))
+
+    async def _watch(self) -> None:
+        """Request a check whenever the ConfigMap has a version that is not known here."""
+        failures = 0
+        while True:
+            try:
+                async with self._objects.watch(Kind.CONFIG_MAP, self._name) as changes:
+                    async for found in changes:
+                        failures, self._watch_alert = 0, None
+                        self._set_alert(self._alert)
+                        # After a write in progress, so that its own event is recognized.
+                        async with self._turn:
+                            known = (version_of(self._seen.found), *self._own_versions)
+                            if version_of(found) not in known:
+                                self._check_soon()
+            except KubernetesError as error:
+                failures += 1
+                sentence = f"{self._where} cannot be watched: {error}"
+                step = self._step(error, f"it is polled every {RETRY_S:g} s meanwhile")
+                self._watch_alert = ("warning", sentence, step)
+                self._set_alert(self._alert)
+                self._check_soon()
+            await trio.sleep(_AGAIN.delay_s(max(1, failures), random.random()))
+
+    def _check_soon(self) -> None:
+        self._has_news = True
+        self._woken.set()
+
+    @property
+    def _seen(self) -> _LastSeen:
+        assert self._last_seen is not None
+        return self._last_seen
+
+    def _publish_if_changed(self) -> None:
+        saved = self._seen.kept.saved
+        if self._publish is not None and saved.state != self._published:
+            self._published = saved.state
+            self._publish(saved.state, saved.guard_age_s(self._clock.now().wall))
+
+    # ---------------------------------------------------------------------------------- checking
+
+    async def _keep_checking(self) -> None:
+        """Check the ConfigMap when it changed, after a failure, and when a probe is due."""
+        while True:
+            is_polling = self._failing_since is not None or self._watch_alert is not None
+            due = self._clock.now().mono + RETRY_S if is_polling else self._probe_at
+            with trio.move_on_at(due):
+                await self._woken.wait()
+            self._woken = trio.Event()
+            if not (is_polling or self._has_news or self._clock.now().mono >= self._probe_at):
+                continue
+            self._has_news = False
+            if self._claim is None:
+                self._probe_at = math.inf
+            try:
+                async with self._turn:
+                    was_rewritten = await self._check()
+            except _Superseded:
+                # The elector reads the same Lease, and ends the term.
+                self._probe_at = self._clock.now().mono + RETRY_S
+            except (StoreError, KubernetesError) as error:
+                await self._check_failed(error)
+            else:
+                self._failing_since = None
+                self._set_alert(None)
+                if was_rewritten:
+                    await trio.sleep(CHECKS_APART_S)
+
+    async def _check(self) -> bool:
+        """Read the ConfigMap; as the holder, also rewrite or probe it. Return whether it was lost.
+
+        Raises `StoreError` and `KubernetesError`.
+        """
+        with trio.move_on_after(CHECK_S_MAX):
+            for _ in range(CONFLICTS_MAX):
+                seen = await self._read()
+                self._publish_if_changed()
+                if self._claim is None:
+                    return False
+                try:
+                    if seen.loss is None:
+                        await self._probe(seen)
+                    else:
+                        await self._write(seen, seen.kept)
+                except KubernetesConflict:
+                    continue
+                return seen.loss is not None
+            raise StoreError("Another client keeps changing it.")
+        raise KubernetesTemporary(f"No answer from the API server within {CHECK_S_MAX:g} s.")
+
+    async def _probe(self, seen: _LastSeen) -> None:
+        """Send an update that changes nothing, so that a refusal shows before a failover needs it.
+
+        The API server authorizes and admits such an update, but does not store it.
+        """
+        assert seen.found is not None
+        self._refuse_immutable(seen.found)
+        if self._failing_since is not None or self._clock.now().mono >= self._probe_at:
+            found = await self._objects.replace(seen.found, seen.found.payload)
+            self._last_seen = replace(seen, found=found)
+            self._postpone_probe()
+
+    def _probe_soon(self) -> None:
+        self._probe_at = min(self._probe_at, self._clock.now().mono + RETRY_S)
+        self._woken.set()
+
+    def _postpone_probe(self) -> None:
+        self._probe_at = self._clock.now().mono + PROBE_EVERY_S if self._claim else math.inf
+
+    async def _check_failed(self, error: StoreError | KubernetesError) -> None:
+        now, loss = self._clock.now().mono, self._seen.loss
+        is_first = self._failing_since is None
+        if self._failing_since is None:
+            self._failing_since = now
+        if is_first and not (loss or isinstance(error, StoreError | KubernetesRefusal)):
+            return
+        if self._claim is None:
+            if isinstance(error, StoreError):
+                self._set_alert(("critical", str(error), self._step(error, f"{_STAYS} meanwhile")))
+            else:
+                step = self._step(error, "it is read again when this instance takes over")
+                self._set_alert(("warning", f"{self._where} cannot be read: {error}", step))
+            return
+        problem = f"was {loss} and cannot be rewritten" if loss else "cannot be updated"
+        sentence = f"{self._where} {problem}, so overrides are refused and {_STAYS}: {error}"
+        meanwhile = "dnslb keeps retrying"
+        if loss:
+            meanwhile += "; do not restart this instance, which has the state in memory"
+        self._set_alert(("critical", sentence, self._step(error, meanwhile)))
+        # A successor cannot write an immutable ConfigMap either, and may not know a lost state.
+        may_help = loss is None and not isinstance(error, StoreImmutable)
+        if may_help and self._hand_over and now - self._failing_since >= HAND_OVER_AFTER_S:
+            await self._hand_over("this instance cannot update the ConfigMap")
+
+    # ----------------------------------------------------------------------------------- reading
+
+    async def _read(self) -> _LastSeen:
+        """Read the ConfigMap. If that fails, the known state is kept.
+
+        Raises `KubernetesError`, and `StoreError` if its content cannot be trusted.
+        """
+        found = await self._objects.read(Kind.CONFIG_MAP, self._name)
+        before = self._last_seen
+        if found is None or not found.payload:
+            kept = ClaimedState(Saved(), None) if before is None else before.kept
+            loss: _Loss = "deleted" if found is None else "emptied"
+            seen = _LastSeen(kept, found, None if kept.claim is None else loss)
+        elif before is not None and before.is_intact_in(found):
+            seen = replace(before, found=found)
+        else:
+            seen = self._compared(found, before)
+        self._last_seen, self._must_read = seen, False
+        return seen
+
+    def _compared(self, found: KubernetesObject, before: _LastSeen | None) -> _LastSeen:
+        """Decide whether changed data or the known state counts. Raises `StoreError`."""
+        try:
+            stored = from_object(found, self._where, self._namespace)
+        except StoreError:
+            # Without the claim, the unreadable data may be newer than ours. Without any of our
+            # keys, the ConfigMap belongs to somebody else.
+            if before is None or self._claim is None or not own_data(found):
+                raise
+            return _LastSeen(before.kept, found, "damaged")
+        if before is None:
+            return _LastSeen(stored, found)
+        known = before.kept
+        if self._claim is None:
+            is_current = not stored.predates(known)
+        else:
+            # One of our own writes that arrived although its response did not.
+            is_late = stored.saved.saved_wall > known.saved.saved_wall
+            is_current = stored == known or (stored.claim == self._claim and is_late)
+        return _LastSeen(stored, found) if is_current else _LastSeen(known, found, "replaced")
+
+    async def _confirm(self, claim: Claim) -> None:
+        """Read the Lease, and raise `_Superseded` unless it is still that of ``claim``."""
+        lease = await self._objects.read(Kind.LEASE, self._name)
+        if (
+            lease is None
+            or lease.uid != claim.lease_uid
+            or lease.payload.get("leaseTransitions") != claim.term
+            or not str(lease.payload.get("holderIdentity")).endswith(f"_{claim.nonce}")
+        ):
+            raise _Superseded(
+                f"{self._where} is unchanged: this instance no longer holds the Lease; "
+                "`dnslbctl status` names who does."
+            )
+
+    # ---------------------------------------------------------------------------- taking it over
+
+    async def begin_term(self, lease_uid: str, term: int, nonce: str) -> int:
+        await self._loaded.wait()
+        claim, newest = Claim(lease_uid, term, nonce), None
+        async with self._turn:
+            with self._translated("is not claimed"):
+                for _ in range(CONFLICTS_MAX):
+                    seen = await self._read()
+                    saved, before = seen.kept
+                    if not claim.continues(before):
+                        if before is not None:
+                            # That claim is either a successor's, or of a Lease that was recreated
+                            # or restored.
+                            await self._confirm(claim)
+                        newest = await self._newest_epoch() if newest is None else newest
+                        epoch = next_epoch(self._clock.now().wall, saved.epoch, newest)
+                        saved = replace(saved, epoch=epoch)
+                    try:
+                        await self._write(seen, ClaimedState(saved, claim))
+                    except KubernetesConflict:
+                        continue
+                    if before is None and newest:
+                        self._began_without_state.set()
+                    self._claim, self._failing_since = claim, None
+                    self._postpone_probe()
+                    self._woken.set()
+                    self._set_alert(None)
+                    self._publish_if_changed()
+                    return saved.epoch
+        raise StoreError(f"{self._where} is not claimed: others change it all the time.")
+
+    def end_term(self) -> None:
+        self._claim, self._probe_at = None, math.inf
+        self._must_read = True
+        self._check_soon()
+
+    # --------------------------------------------------------------------------------- proposing
+
+    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
+        async with self._turn:
+            claim, remaining_s = self._held()
+            with trio.move_on_after(remaining_s), self._translated("is unchanged"):
+                for _ in range(CONFLICTS_MAX):
+                    seen = await self._read() if self._must_read else self._seen
+                    if seen.kept.claim != claim:
+                        # The term ended while we waited, and a successor's state was read.
+                        await self._confirm(claim)
+                    saved = seen.kept.saved.changed(changes, self._clock.now().wall)
+                    try:
+                        await self._write(seen, ClaimedState(saved, claim))
+                    except KubernetesConflict:
+                        continue
+                    except (KubernetesError, StoreUncertain):
+                        self._probe_soon()
+                        raise
+                    self._published = saved.state
+                    self._failing_since = None
+                    self._set_alert(None)
+                    return saved.state
+                raise StoreError(f"{self._where} is unchanged: others change it all the time.")
+            self._probe_soon()
+            raise StoreUncertain(
+                f"{self._where} may be changed or not: the lease ended before the API server "
+                "answered."
+            )
+
+    def _held(self) -> tuple[Claim, float]:
+        """Our claim, and for how long it holds."""
+        claim, lease, now = self._claim, self._lease(), self._clock.now()
+        is_held = lease is not None and claim is not None and lease.term == claim.term
+        if claim is None or lease is None or not is_held or not lease.holds(now.boot):
+            raise StoreError(
+                "This instance does not hold the Lease, so nothing was changed; "
+                "`dnslbctl status` names who does."
+            )
+        return claim, lease.good_until_boot - now.boot
+
+    # ----------------------------------------------------------------------------------- writing
+
+    async def _write(self, seen: _LastSeen, kept: ClaimedState) -> None:
+        """Write over exactly the version in ``seen``.
+
+        If no response comes, a read decides. The write may still arrive later, but conflicts as
+        soon as anything else has been written.
+        """
+        claim = kept.claim
+        assert claim is not None
+        # Strictly increasing even if the clock is set back, so that copies can be ordered.
+        wall = max(self._clock.now().wall, seen.kept.saved.saved_wall + 0.001)
+        kept = ClaimedState(replace(kept.saved, saved_wall=wall), claim)
+        data = await self._encoded(kept)
+        self._must_read = True
+        if seen.loss is not None:
+            await self._confirm(claim)
+        try:
+            if seen.found is None:
+                found = await self._objects.create(Kind.CONFIG_MAP, self._name, data)
+            else:
+                self._refuse_immutable(seen.found)
+                found = await self._objects.replace(seen.found, data)
+        except KubernetesUnknown as error:
+            found = await self._seen_after(data, error)
+        self._last_seen, self._must_read = _LastSeen(kept, found), False
+        self._own_versions.append(version_of(found))
+        self._postpone_probe()
+        if seen.loss is not None:
+            self._note("state-rewritten", f"{self._where} was {seen.loss}; rewritten from memory")
+
+    def _refuse_immutable(self, found: KubernetesObject) -> None:
+        if is_immutable(found):
+            raise StoreImmutable(f"{self._where} is immutable.", self._name)
+
+    async def _encoded(self, kept: ClaimedState) -> Payload:
+        if len(kept.saved.state.checkpoint.owned) <= ENCODED_HERE_MAX:
+            return to_data(kept, self._where)
+        return await trio.to_thread.run_sync(to_data, kept, self._where, abandon_on_cancel=True)
+
+    async def _seen_after(self, data: object, error: KubernetesUnknown) -> KubernetesObject:
+        sentence = f"{self._where} may be changed or not: {error}"
+        with trio.move_on_after(LOOK_S_MAX):
+            try:
+                found = await self._objects.read(Kind.CONFIG_MAP, self._name)
+            except KubernetesError as again:
+                raise StoreUncertain(sentence) from again
+            if found is not None and found.payload == data:
+                return found
+        raise StoreUncertain(sentence) from error
+
+    @contextmanager
+    def _translated(self, outcome: str) -> Iterator[None]:
+        try:
+            yield
+        except KubernetesError as error:
+            raise StoreError(f"{self._where} {outcome}: {error}") from error
+
+    # ------------------------------------------------------------------------------------ alerts
+
+    async def _report_lost_state(self) -> None:
+        """Warn if this instance took over without state, although a marker shows earlier writes."""
+        await self._began_without_state.wait()
+        sentence = (
+            f"{self._where} was missing or empty at takeover, but this owner id has written DNS "
+            "before: any earlier drains, forces and pauses are lost"
+        )
+        step = (
+            "check dnslbctl overrides and dnslbctl changes, and repeat the overrides that are "
+            "missing; this alert clears after an hour"
+        )
+        self._alerts.put("warning", LOST, f"{self._namespace}/{self._name}", sentence, step)
+        await trio.sleep(LOST_ALERT_S)
+        self._alerts.clear(LOST)
+
+    def _step(self, error: DnslbError, meanwhile: str) -> str:
+        return f"{next_step(error, self._namespace)}; {meanwhile}"
+
+    def _set_alert(self, alert: _Alert | None) -> None:
+        """Show ``alert``, or else the failure of the watch, if any."""
+        self._alert = alert
+        if (shown := alert or self._watch_alert) is None:
+            self._alerts.clear(NOTICE)
+        else:
+            severity, sentence, step = shown
+            self._alerts.put(severity, NOTICE, f"{self._namespace}/{self._name}", sentence, step)

@@ -1,0 +1,458 @@
+"""A member's log, term, vote and snapshot in one SQLite database.
+
+One database, because truncating the log and writing the snapshot that replaces it must be one
+transaction (`docs/internals/decisions.md`). Damage is reported with what to do, never read as
+empty.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import secrets
+import shutil
+import sqlite3
+import struct
+import tempfile
+import zlib
+from collections.abc import Iterator
+from itertools import pairwise
+from pathlib import Path
+
+import msgspec
+
+from dnslb.election.raft.log import (
+    AcceptedRun,
+    Entry,
+    HardState,
+    Snapshot,
+    StoredMember,
+    WriteBatch,
+)
+from dnslb.election.state_directory import REPLACED_SUFFIX, FileStamp, open_for_owner, stamp_at
+from dnslb.errors import StoreError
+from dnslb.net.file_access import sync_directory
+
+DATABASE_NAME = "raft.sqlite"
+APPLICATION_ID = 0x646E736C
+FORMAT = 1
+FORGET_ENTRIES_MAX = 256
+FORGET_BYTES_MAX = 1024 * 1024
+COPIES_MAX = 20
+
+_SCHEMA = """
+create table log (
+    position integer primary key, term integer not null, command blob not null,
+    digest integer not null
+) strict;
+create table facts (
+    one integer primary key check (one = 1), content blob not null, digest integer not null
+) strict;
+create table snapshot (
+    one integer primary key check (one = 1), content blob not null, digest integer not null
+) strict;
+"""
+_RUNS = """
+create table if not exists runs (
+    run text primary key, digest integer not null
+) strict, without rowid;
+create table if not exists accepted (
+    member text primary key, incarnation text not null, run text not null, digest integer not null
+) strict, without rowid;
+"""
+"""Added to format 1 without raising it: 0.1.0 ignores tables that it does not know, so it can still
+be started on the same directory."""
+
+
+class _Content(msgspec.Struct, forbid_unknown_fields=True):
+    """The row of the table `facts`, stored by the names of the fields."""
+
+    incarnation: str
+    facts: HardState
+
+
+_encode = msgspec.msgpack.Encoder(order="deterministic").encode
+_contents = msgspec.msgpack.Decoder(_Content)
+_snapshots = msgspec.msgpack.Decoder(Snapshot)
+
+
+class SqliteStore:
+    """``directory`` must exist; a missing database is created, with a new incarnation. Raises
+    `StoreError` if it is damaged, of another format, or in use.
+
+    `commit` returns once SQLite has synced its write-ahead log (WAL with synchronous=FULL). After
+    an error the store refuses everything: what it holds is unknown until it is opened again."""
+
+    def __init__(self, directory: Path) -> None:
+        self.path = directory / DATABASE_NAME
+        self._broken: str | None = None
+        self._open()
+
+    def _open(self) -> None:
+        _make_file(self.path)
+        try:
+            self._database = sqlite3.connect(self.path, timeout=0, isolation_level=None)
+        except sqlite3.Error as e:
+            raise StoreError(f"The raft store {self.path} cannot be opened: {e}.") from e
+        try:
+            self._prepare()
+            self._stored = self._read()
+        except BaseException:
+            self._database.close()
+            raise
+        self._accepted = dict(self._stored.accepted)
+        self._stamps = self._read_stamps()
+        self._was_disturbed = False
+
+    def load(self) -> StoredMember:
+        """What it held when it was opened."""
+        return self._stored
+
+    def close(self) -> None:
+        self._broken = self._broken or "it is closed"
+        self._database.close()
+
+    # ------------------------------------------------------------------------------- opening
+
+    def _prepare(self) -> None:
+        with self._reading():
+            ask = self._database.execute
+            ask("pragma locking_mode = exclusive")
+            [mode] = ask("pragma journal_mode = wal").fetchone()
+            if mode != "wal":
+                raise StoreError(
+                    f"The raft store {self.path} lies on a file system without what sqlite needs "
+                    f"for a log of writes (journal mode {mode}): choose another with -raft-dir."
+                )
+            ask("pragma synchronous = full")
+            ask("pragma cell_size_check = on")
+            ask("begin exclusive")
+            [application] = ask("pragma application_id").fetchone()
+            [tables] = ask("select count(*) from sqlite_schema").fetchone()
+            if (application, tables) == (0, 0):
+                for statement in filter(str.strip, _SCHEMA.split(";")):
+                    ask(statement)
+                ask(f"pragma application_id = {APPLICATION_ID}")
+                ask(f"pragma user_version = {FORMAT}")
+                self._write_hard_state(secrets.token_hex(8), HardState())
+            elif application != APPLICATION_ID:
+                raise StoreError(f"{self.path} is a database of another program: {_advice()}")
+            [version] = ask("pragma user_version").fetchone()
+            if version == FORMAT:
+                for statement in filter(str.strip, _RUNS.split(";")):
+                    ask(statement)
+            ask("commit")
+
+    def _read(self) -> StoredMember:
+        with self._reading():
+            ask = self._database.execute
+            [version] = ask("pragma user_version").fetchone()
+            if version != FORMAT:
+                raise StoreError(
+                    f"The raft store {self.path} has format {version}, this dnslb reads {FORMAT}: "
+                    "it was written by another version; start that one."
+                )
+            [verdict] = ask("pragma quick_check(1)").fetchone()
+            if verdict != "ok":
+                raise self._damaged(verdict)
+            rows = ask("select content, digest from facts").fetchall()
+            content = _contents.decode(self._sound(rows, "facts") or b"")
+            rows = ask("select content, digest from snapshot").fetchall()
+            taken = self._sound(rows, "snapshot")
+            snapshot = None if taken is None else _snapshots.decode(taken)
+            entries = []
+            for index, term, command, digest in ask(
+                "select position, term, command, digest from log order by position"
+            ):
+                if _entry_digest(index, term, command) != digest:
+                    raise self._damaged(f"entry {index} is not what was written")
+                entries.append(Entry(command, index, term))
+            accepted = self._read_runs()
+            stored = StoredMember(
+                content.incarnation, content.facts, tuple(entries), snapshot, accepted
+            )
+            if (reason := _incoherence(stored)) is not None:
+                raise self._damaged(reason)
+            self._incarnation = content.incarnation
+            self._oldest = entries[0].position if entries else 0
+            return stored
+
+    def _read_runs(self) -> dict[str, AcceptedRun]:
+        """Read our own runs, and return the accepted runs of other members."""
+        ask = self._database.execute
+        accepted = {}
+        self._runs: set[str] = set()
+        for run, digest in ask("select run, digest from runs"):
+            if _digest(run) != digest:
+                raise self._damaged("the runs are not what was written")
+            self._runs.add(run)
+        for member, incarnation, run, digest in ask("select * from accepted"):
+            if _digest(member, incarnation, run) != digest:
+                raise self._damaged("the runs of other members are not what was written")
+            accepted[member] = AcceptedRun(incarnation, run)
+        return accepted
+
+    def _sound(self, rows: list[tuple[bytes, int]], table: str) -> bytes | None:
+        """The checked content of a table with one row; None if it is empty."""
+        for content, digest in rows:
+            if zlib.crc32(content) != digest:
+                raise self._damaged(f"the {table} are not what was written")
+            return content
+        if table == "facts":
+            raise self._damaged("term and vote are missing")
+        return None
+
+    @contextlib.contextmanager
+    def _reading(self) -> Iterator[None]:
+        try:
+            yield
+        except sqlite3.OperationalError as e:
+            if e.sqlite_errorcode in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
+                raise StoreError(
+                    f"The raft store {self.path} is in use by another process; stop that dnslb "
+                    "first."
+                ) from e
+            raise StoreError(f"The raft store {self.path} cannot be opened: {e}.") from e
+        except (sqlite3.Error, msgspec.MsgspecError, ValueError, TypeError) as e:
+            raise self._damaged(str(e)) from e
+
+    def _damaged(self, reason: str) -> StoreError:
+        return StoreError(f"The raft store {self.path} is damaged: {reason}. {_advice()}")
+
+    def has_run(self, run: str) -> bool:
+        return run in self._runs
+
+    # ----------------------------------------------------------------- files that have vanished
+
+    def _read_stamps(self) -> tuple[FileStamp | None, FileStamp | None]:
+        return stamp_at(self.path), stamp_at(Path(f"{self.path}-wal"))
+
+    def is_in_place(self) -> bool:
+        """Return whether the files at the path are the open database, changed by nobody else."""
+        return not self._was_disturbed and self._read_stamps() == self._stamps
+
+    def is_replaced(self) -> bool:
+        """Return whether another database is at the path."""
+        return stamp_at(self.path) is not None and not self.is_in_place()
+
+    def rewrite(
+        self, hard_state: HardState, entries: tuple[Entry, ...], snapshot: Snapshot | None
+    ) -> Path | None:
+        """Write a new database for the same member at the path, and use it from now on.
+
+        The content comes from memory, since the open files may have been overwritten. Returns where
+        the database that was at the path is kept, if there was one. Raises `StoreError`; unless the
+        new database is in place by then, the open one stays in use."""
+        first = entries[0].position
+        content = WriteBatch(
+            first, first, entries, hard_state, snapshot, self._incarnation,
+            tuple(self._runs), self._accepted,
+        )  # fmt: skip
+        directory = self.path.parent
+        try:
+            with tempfile.TemporaryDirectory(prefix=".rewrite-", dir=directory) as beside:
+                os.close(open_for_owner(Path(beside), os.O_RDONLY | os.O_DIRECTORY))
+                with contextlib.closing(SqliteStore(Path(beside))) as new:
+                    new.commit(content)
+                if Path(f"{new.path}-wal").exists():
+                    # Closing reports no error if the log could not be merged into the database.
+                    raise StoreError(f"{self.path} cannot be written completely.")
+                kept = _set_aside(self.path)
+                os.rename(new.path, self.path)
+            sync_directory(directory)
+        except OSError as e:
+            raise StoreError(f"{self.path} cannot be written: {e.strerror}.") from e
+        # SQLite sees that its file has moved, and leaves alone what is at the path now.
+        self._database.close()
+        self._broken = "it could not be opened after it was rewritten"
+        self._open()
+        self._broken = None
+        return kept
+
+    # ------------------------------------------------------------------------------- writing
+
+    def commit(self, batch: WriteBatch) -> None:
+        if self._broken is not None:
+            raise StoreError(f"The raft store {self.path} takes nothing any more: {self._broken}.")
+        ask = self._database.execute
+        self._was_disturbed = not self.is_in_place()
+        try:
+            ask("begin immediate")
+            if batch.snapshot is not None:
+                content = _encode(batch.snapshot)
+                ask(
+                    "insert or replace into snapshot values (1, ?, ?)",
+                    (content, zlib.crc32(content)),
+                )
+            ask("delete from log where position >= ?", (batch.rewrite_from,))
+            oldest = self._forget(batch.first)
+            self._database.executemany(
+                "insert into log values (?, ?, ?, ?)",
+                (
+                    (index, term, command, _entry_digest(index, term, command))
+                    for command, index, term in batch.entries
+                ),
+            )
+            self._database.executemany(
+                "insert into runs values (?, ?)", ((run, _digest(run)) for run in batch.runs)
+            )
+            self._database.executemany(
+                "insert or replace into accepted values (?, ?, ?, ?)",
+                ((one, *run, _digest(one, *run)) for one, run in batch.accepted.items()),
+            )
+            incarnation = batch.incarnation or self._incarnation
+            if batch.hard_state is not None:
+                self._write_hard_state(incarnation, batch.hard_state)
+            ask("commit")
+            self._incarnation, self._oldest = incarnation, oldest
+            self._runs.update(batch.runs)
+            self._accepted.update(batch.accepted)
+            self._note_own_write()
+        except sqlite3.Error as e:
+            self._broken = str(e)
+            with contextlib.suppress(sqlite3.Error):
+                ask("rollback")
+            raise StoreError(
+                f"The raft store {self.path} cannot be written: {e}; what was asked for is not in "
+                "force. Make room, or give the disk back, then start again."
+            ) from e
+
+    def _note_own_write(self) -> None:
+        """Remember the new stamps. Files that were removed during the write stay noticed."""
+        before, self._stamps = self._stamps, self._read_stamps()
+        self._was_disturbed |= any(
+            old is not None and (new is None or new.inode != old.inode)
+            for old, new in zip(before, self._stamps, strict=True)
+        )
+
+    def _forget(self, first: int) -> int:
+        """Deletes a limited number of entries before ``first``, the oldest ones: deleting a long
+        log at once would delay heartbeats. The rest is harmless and goes with later commits.
+        Returns the oldest position that is left."""
+        if self._oldest >= first:
+            return self._oldest
+        ask = self._database.execute
+        size, end = 0, first
+        oldest = "select position, length(command) from log where position < ? order by position"
+        for position, length in ask(f"{oldest} limit {FORGET_ENTRIES_MAX}", (first,)).fetchall():
+            size, end = size + length, position + 1
+            if size >= FORGET_BYTES_MAX:
+                break
+        ask("delete from log where position < ?", (end,))
+        return end
+
+    def _write_hard_state(self, incarnation: str, hard_state: HardState) -> None:
+        content = _encode(_Content(incarnation, hard_state))
+        self._database.execute(
+            "insert or replace into facts values (1, ?, ?)", (content, zlib.crc32(content))
+        )
+
+
+def why_no_store(directory: Path) -> str | None:
+    """Why the directory holds no member's store, found out without changing it. None if it holds
+    one, or if only opening it can tell."""
+    path = directory / DATABASE_NAME
+    if not path.is_file():
+        return f"{directory} is not the directory of a raft member: there is no {DATABASE_NAME}."
+    try:
+        database = sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", timeout=0, uri=True)
+        with contextlib.closing(database):
+            [application] = database.execute("pragma application_id").fetchone()
+    except sqlite3.Error:
+        return None
+    if application == APPLICATION_ID:
+        return None
+    return f"{path} was not written by dnslb, or its first start never ended."
+
+
+def copy_store(directory: Path, to: Path) -> None:
+    """Copies what a member has stored, which may be running, to look at it; no member may ever run
+    on the copy. Copies nothing where nothing is stored yet. Raises `StoreError`."""
+    paths = [directory / f"{DATABASE_NAME}{end}" for end in ("", "-wal")]
+    try:
+        for _ in range(COPIES_MAX):
+            before = _versions(paths)
+            for path in before:
+                shutil.copyfile(path, to / path.name)
+            if _versions(paths) == before:
+                return
+    except OSError as e:
+        raise StoreError(f"The raft store {paths[0]} cannot be copied: {e.strerror}.") from e
+    raise StoreError(f"The raft store {paths[0]} changes all the time; try again.")
+
+
+def _versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
+    """Of those that exist."""
+    found = {}
+    for path in paths:
+        with contextlib.suppress(FileNotFoundError):
+            status = path.stat()
+            found[path] = (status.st_ino, status.st_size, status.st_mtime_ns)
+    return found
+
+
+def _set_aside(path: Path) -> Path | None:
+    """Rename the database at ``path`` with its log, and return the new name if there was one.
+
+    The database goes first: without its log it would pass for an older state of the member."""
+    kept = path.with_name(path.name + REPLACED_SUFFIX)
+    if exists := path.exists():
+        Path(f"{kept}-wal").unlink(missing_ok=True)
+        os.rename(path, kept)
+        with contextlib.suppress(FileNotFoundError):
+            os.rename(f"{path}-wal", f"{kept}-wal")
+    Path(f"{path}-wal").unlink(missing_ok=True)
+    return kept if exists else None
+
+
+def _make_file(path: Path) -> None:
+    """Creates the file, readable by its owner only, and makes its directory entry durable."""
+    try:
+        os.close(open_for_owner(path, os.O_RDWR | os.O_CREAT))
+        sync_directory(path.parent)
+    except OSError as e:
+        raise StoreError(f"The raft store {path} cannot be made: {e.strerror}.") from e
+
+
+def _entry_digest(index: int, term: int, command: bytes) -> int:
+    return zlib.crc32(command, zlib.crc32(struct.pack("<QQ", index, term)))
+
+
+def _digest(*texts: str) -> int:
+    return zlib.crc32(" ".join(texts).encode())
+
+
+def _incoherence(stored: StoredMember) -> str | None:
+    """Why no member can have written this; None if one can."""
+    entries, hard_state, snapshot = stored.entries, stored.hard_state, stored.snapshot
+    if not entries:
+        empty = snapshot is None and hard_state == HardState()
+        return None if empty else "its log is missing"
+    for before, after in pairwise(entries):
+        if after.position != before.position + 1 or after.term < before.term:
+            return f"entry {after.position} of term {after.term} follows {before.position}"
+    first, last = entries[0], entries[-1]
+    if snapshot is None and first.position != 1:
+        return f"its log begins at {first.position}, with no snapshot before it"
+    if snapshot is not None:
+        if not first.position <= snapshot.index <= last.position:
+            return f"its snapshot ends at {snapshot.index}, its log begins at {first.position}"
+        if entries[snapshot.index - first.position].term != snapshot.term:
+            return f"its snapshot does not fit entry {snapshot.index}"
+        if hard_state.commit < snapshot.index:
+            return f"its snapshot at {snapshot.index} is not committed"
+    if hard_state.commit > last.position:
+        return f"entries up to {hard_state.commit} are committed, its log ends at {last.position}"
+    if hard_state.term < last.term:
+        return f"its term {hard_state.term} is older than its log's {last.term}"
+    return None
+
+
+def _advice() -> str:
+    return (
+        "dnslb does not start over by itself, since this member may have voted, and acknowledged "
+        "decisions that only it still remembers. While the others have a leader: 'dnslbctl raft "
+        "remove_server NAME' at one of them, move this directory away, and start again; dnslbctl "
+        "status then shows how to add it. Else put a copy of the whole directory from before in "
+        "its place only if this member was not run since."
+    )

@@ -1,0 +1,225 @@
+"""A decision as its difference to the one before, split into steps of bounded size.
+
+The guard's memory of a large installation takes megabytes, of which one decision changes little.
+Ages are kept as of one instant, the *anchor*, so that growing older is no change; what happened
+after the anchor has a negative age there. Pure.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from itertools import islice
+from statistics import median_low
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace as with_
+
+from dnslb.model.records import RRsetKey
+from dnslb.model.stored_state import (
+    Checkpoint,
+    Flaps,
+    GuardMemory,
+    Held,
+    Member,
+    Owned,
+    RecordDecisions,
+    Window,
+)
+from dnslb.model.zone_holder import PLACE_OF_ALL
+
+AGE_S_OFF_MAX = 0.5
+"""Ages that differ by less are the same: some time passes between a decision and its record."""
+ROWS_MAX = 2000
+"""Rows per step: some 20 ms of work for each member."""
+_OTHERS = ""
+"""Stands in the base of a window for all load balancers that lost no address."""
+_SAMPLE = 200
+
+
+class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """After each step the state must be one that a new leader can continue from. That holds because
+    DNS is written only after the last step, and because owned records are forgotten before the
+    place where they were owned (`safety.md` 3.8).
+
+    ``since_wall``: identifies the record that this one changes. ``anchor_age_s``: how old the
+    anchor is now. All ages are as of now; None: removed. ``anew``: this is another window than
+    before, and ``published`` the number of addresses in DNS when it opened. ``flaps``: fields in
+    the order of `Flaps`. ``kept_out``: False: not any more."""
+
+    since_wall: float
+    anchor_age_s: float
+    episodes: int
+    window_age_s: float | None = None
+    anew: bool = False
+    published: int = 0
+    base: dict[str, int] = {}
+    withdrawn: dict[Member, None] = {}
+    held: dict[RRsetKey, Held | None] = {}
+    flaps: dict[Member, tuple[int, float | None, float] | None] = {}
+    lost: dict[Member, float | None] = {}
+    owned: dict[RRsetKey, Owned | None] = {}
+    places: dict[str, str] = {}
+    kept_out: dict[Member, bool] = {}
+
+    def apply(self, checkpoint: Checkpoint) -> Checkpoint:
+        """``checkpoint``: with ages as of the anchor."""
+        old, past_s = checkpoint.guard, self.anchor_age_s
+        held = {
+            key: one and replace(one, age_s=one.age_s - past_s) for key, one in self.held.items()
+        }
+        flaps = {
+            member: one
+            and Flaps(one[0], None if one[1] is None else one[1] - past_s, one[2] - past_s)
+            for member, one in self.flaps.items()
+        }
+        kept_out = old.kept_out.difference(self.kept_out).union(
+            member for member, is_kept in self.kept_out.items() if is_kept
+        )
+        lost = {m: None if age_s is None else age_s - past_s for m, age_s in self.lost.items()}
+        guard = GuardMemory(
+            self._window(old.window),
+            _merged(old.held, held),
+            _merged(old.flaps, flaps),
+            self.episodes,
+            _merged(old.lost, lost),
+            kept_out,
+        )
+        return RecordDecisions(self.owned, guard, self.places).apply(checkpoint)
+
+    def _window(self, old: Window | None) -> Window | None:
+        if self.window_age_s is None:
+            return None
+        if old is None or self.anew:
+            old = Window(self.window_age_s - self.anchor_age_s, {})
+        base = {**old.base, **self.base}
+        base.pop(_OTHERS, None)
+        others = self.published - sum(base.values())
+        if others > 0:
+            base[_OTHERS] = others
+        return Window(old.age_s, base, old.withdrawn | self.withdrawn.keys())
+
+    def in_steps(self, wall: float) -> Iterator[DecisionStep]:
+        """Splits the change into steps of at most `ROWS_MAX` rows, all recorded at ``wall``."""
+        rest = {name: iter(getattr(self, name).items()) for name in _ROWS}
+        count = sum(len(getattr(self, name)) for name in _ROWS)
+        step = self
+        for _ in range(0, max(1, count), ROWS_MAX):
+            room, rows = ROWS_MAX, {}
+            for name, left in rest.items():
+                rows[name] = dict(islice(left, room))
+                room -= len(rows[name])
+            yield with_(step, **rows)
+            step = with_(self, since_wall=wall, anew=False)
+
+
+_ROWS = ("base", "withdrawn", "held", "flaps", "lost", "owned", "places", "kept_out")
+
+
+def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: float) -> DecisionStep:
+    """``old``: with ages as of the anchor."""
+    new, window = record.guard, record.guard.window
+    past_s = _anchor_age_s(old, new)
+    named = {lb: n for lb, n in window.base.items() if lb != _OTHERS} if window else {}
+    before = old.window
+    anew = (
+        before is None
+        or window is None
+        or not _is_older(before.age_s, window.age_s, past_s)
+        or not before.withdrawn <= window.withdrawn
+        or not before.base.keys() - {_OTHERS} <= named.keys()
+    )
+    known, gone = (before.base, before.withdrawn) if before and not anew else ({}, frozenset())
+    return DecisionStep(
+        since_wall,
+        past_s,
+        new.episodes,
+        window.age_s if window else None,
+        anew,
+        sum(window.base.values()) if window else 0,
+        {lb: n for lb, n in named.items() if known.get(lb) != n},
+        dict.fromkeys(window.withdrawn - gone if window else ()),
+        _removed(old.held, new.held)
+        | {
+            key: one
+            for key, one in new.held.items()
+            if (was := old.held.get(key)) is None
+            or (was.episode, was.addresses) != (one.episode, one.addresses)
+            or not _is_older(was.age_s, one.age_s, past_s)
+        },
+        _removed(old.flaps, new.flaps)
+        | {
+            member: (one.count, one.returned_age_s, one.changed_age_s)
+            for member, one in new.flaps.items()
+            if (known_flaps := old.flaps.get(member)) is None
+            or known_flaps.count != one.count
+            or not _is_older(known_flaps.changed_age_s, one.changed_age_s, past_s)
+            or not _is_older(known_flaps.returned_age_s, one.returned_age_s, past_s)
+        },
+        _removed(old.lost, new.lost)
+        | {
+            member: age_s
+            for member, age_s in new.lost.items()
+            if not _is_older(old.lost.get(member), age_s, past_s)
+        },
+        dict(record.owned),
+        _in_safe_place_order(record.places),
+        dict.fromkeys(old.kept_out - new.kept_out, False)
+        | dict.fromkeys(new.kept_out - old.kept_out, True),
+    )
+
+
+def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
+    """By how much most ages grew. Clocks would be less exact: records wait differently long before
+    they are proposed. If nothing of the old memory is left, the anchor is now."""
+    grew = [
+        new.lost[member] - age_s
+        for member, age_s in islice(old.lost.items(), _SAMPLE)
+        if member in new.lost
+    ]
+    grew += [
+        new.flaps[member].changed_age_s - one.changed_age_s
+        for member, one in islice(old.flaps.items(), _SAMPLE)
+        if member in new.flaps
+    ]
+    grew += [
+        new.held[key].age_s - one.age_s
+        for key, one in islice(old.held.items(), _SAMPLE)
+        if key in new.held
+    ]
+    if old.window and new.window:
+        grew.append(new.window.age_s - old.window.age_s)
+    return median_low(grew) if grew else 0.0
+
+
+def _in_safe_place_order(places: Mapping[str, str]) -> dict[str, str]:
+    """Zones with a place of their own come first, then the place of all others, then zones that
+    join the others. In between, a zone may seem to be elsewhere, which leads to a question, but
+    never to be here."""
+
+    def turn(item: tuple[str, str]) -> int:
+        zone, place = item
+        return 1 if zone == PLACE_OF_ALL else 0 if place else 2
+
+    return dict(sorted(places.items(), key=turn))
+
+
+def _is_older(before_s: float | None, after_s: float | None, by_s: float) -> bool:
+    if before_s is None or after_s is None:
+        return before_s is after_s
+    return -AGE_S_OFF_MAX <= before_s + by_s - after_s <= AGE_S_OFF_MAX
+
+
+def _removed(old: Mapping[Any, object], new: Mapping[Any, object]) -> dict[Any, None]:
+    return dict.fromkeys(key for key in old if key not in new)
+
+
+def _merged(old: Mapping[Any, Any], changes: Mapping[Any, Any]) -> Mapping[Any, Any]:
+    if not changes:
+        return old
+    merged = {**old, **changes}
+    for key, value in changes.items():
+        if value is None:
+            del merged[key]
+    return merged

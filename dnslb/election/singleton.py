@@ -1,0 +1,424 @@
+"""The lease and the state of an instance that runs alone. It holds the lease from the start.
+
+The lock of the state directory keeps a second daemon from using the same state. Only the marker,
+where the provider can have one, keeps another installation out of the zones. Each run leaves its
+nonce in the directory, so that the marker tells an earlier run from a copy of the directory
+(`safety.md` 2.2).
+
+The state is one value in one file: two slots, overwritten in turn.
+
+    dnslb-slot 1 <capacity> <sequence> <length> <digest>\\n <value> ...   | the same again
+
+Overwriting changes no name, no size and no block of the file, so one small sync makes it durable;
+a file beside it and a rename need three (`docs/internals/decisions.md`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import re
+import secrets
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import NamedTuple
+
+import trio
+
+from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.election.state_directory import (
+    REPLACED_SUFFIX,
+    FileStamp,
+    StateDirectory,
+    open_for_owner,
+    stamp_at,
+)
+from dnslb.errors import StoreError
+from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Lease, next_epoch, next_run
+from dnslb.model.stored_state import StateChange, StoredState
+from dnslb.net.clock import Clock
+from dnslb.net.file_access import sync_directory
+from dnslb.ports import PublishLease, PublishState
+
+VALUE_BYTES_MAX = 64 * 1024 * 1024
+_BLOCK = 4096
+_SPARE = 1.5
+_HEADER = re.compile(rb"dnslb-slot 1 (\d{10}) (\d{19}) (\d{10}) ([0-9a-f]{32})\n")
+_HEADER_BYTES = 88
+
+
+class Slot(NamedTuple):
+    """A valid one. ``place``: 0 or 1; the greater ``sequence`` is the newer value."""
+
+    sequence: int
+    place: int
+    value: bytes
+
+
+def slot_bytes(capacity: int, sequence: int, value: bytes) -> bytes:
+    """A slot, without what was in it before and is not overwritten."""
+    numbers = b"%010d %019d %010d" % (capacity, sequence, len(value))
+    digest = hashlib.blake2b(numbers + value, digest_size=16).hexdigest()
+    return b"dnslb-slot 1 %b %b\n%b" % (numbers, digest.encode(), value)
+
+
+def newest_slot(data: bytes) -> Slot | None:
+    """Of a whole file; None when neither slot is as it was written."""
+    capacity, odd = divmod(len(data), 2)
+    slots = [_read_slot(data, capacity, place) for place in (0, 1)] if not odd else []
+    return max(filter(None, slots), default=None)
+
+
+def _read_slot(data: bytes, capacity: int, place: int) -> Slot | None:
+    header = _HEADER.match(data, place * capacity)
+    if header is None:
+        return None
+    sequence, length = int(header[2]), int(header[3])
+    value = data[header.end() : header.end() + length]
+    written = slot_bytes(capacity, sequence, value)
+    same = data.startswith(written, place * capacity) and len(value) == length
+    return Slot(sequence, place, value) if same and len(written) <= capacity else None
+
+
+class SlotFile:
+    """``path``: in a directory that this process alone uses. Every call blocks; one at a time.
+
+    After `write` returned, the new value is durable. If it raises, or the machine stops during it,
+    the file holds the value before or the new one. A slot is overwritten only while the other one
+    holds the value that counts. A file that was replaced, or has a hard link or another size, is
+    never overwritten, but replaced as a whole."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._now = Slot(0, 0, b"")
+        self._exists = False
+        self._mirrored = True
+        self._capacity = 0
+        self._ours: FileStamp | None = None
+
+    def read(self) -> bytes | None:
+        """The value, or the whole file if it has no valid slot (it may be of an older release), or
+        None without a file. Raises OSError."""
+        try:
+            with open(self._path, "rb") as file:
+                data = file.read(4 * VALUE_BYTES_MAX)
+                status = os.fstat(file.fileno())
+        except FileNotFoundError:
+            return None
+        self._exists = True
+        slot = newest_slot(data)
+        if slot is None:
+            self._now = Slot(0, 0, data)
+            return data
+        self._now, self._mirrored = slot, False
+        self._capacity, self._ours = len(data) // 2, FileStamp.of(status)
+        return slot.value
+
+    def write(self, value: bytes) -> None:
+        """Raises OSError; then the value before is in force, and the next call starts afresh."""
+        if len(value) > VALUE_BYTES_MAX:
+            raise OSError(f"more than {VALUE_BYTES_MAX} bytes are never read back")
+        slot = Slot(self._now.sequence + 1, 1 - self._now.place, value)
+        fits = _HEADER_BYTES + len(value) <= self._capacity
+        descriptor = self._open_ours() if fits else None
+        if descriptor is None:
+            self._replace(slot)
+            return
+        try:
+            self._overwrite(descriptor, slot)
+        except OSError:
+            # It may or may not outlive a power cut: so that the value before counts, it goes.
+            with contextlib.suppress(OSError):
+                self._overwrite(descriptor, self._now._replace(place=slot.place))
+            self._ours = None
+            raise
+        finally:
+            os.close(descriptor)
+        self._now, self._mirrored = slot, False
+
+    def mirror(self) -> None:
+        """Puts the value into the other slot, too, so that neither's decay is a loss. Raises
+        OSError, which harms no value."""
+        if self._mirrored or (descriptor := self._open_ours()) is None:
+            return
+        try:
+            self._overwrite(descriptor, self._now._replace(place=1 - self._now.place))
+            self._mirrored = True
+        except OSError:
+            self._ours = None
+            raise
+        finally:
+            os.close(descriptor)
+
+    def is_in_place(self) -> bool:
+        """Return whether the file at the path still has the value last read or written."""
+        if not self._exists or (self._ours is not None and stamp_at(self._path) == self._ours):
+            return True
+        try:
+            return SlotFile(self._path).read() == self._now.value
+        except OSError:
+            return False
+
+    def rewrite(self) -> Path | None:
+        """Write the value again, as a new file. Raises OSError.
+
+        Returns where the file that was at the path is kept, if there was one."""
+        kept: Path | None = self._path.with_name(self._path.name + REPLACED_SUFFIX)
+        try:
+            with open(self._path, "rb") as file:
+                found = file.read(4 * VALUE_BYTES_MAX)
+        except FileNotFoundError:
+            kept = None
+        if kept is not None:
+            _write_synced(kept, found)
+        self._replace(self._now._replace(sequence=self._now.sequence + 1))
+        return kept
+
+    # -------------------------------------------------------------------------------- in place
+
+    def _open_ours(self) -> int | None:
+        """The file, if it is still the one that was read or made here."""
+        if self._ours is None:
+            return None
+        try:
+            descriptor = os.open(self._path, os.O_WRONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
+        except OSError:
+            return None
+        status = os.fstat(descriptor)
+        if FileStamp.of(status) == self._ours and status.st_nlink == 1:
+            return descriptor
+        os.close(descriptor)
+        return None
+
+    def _overwrite(self, descriptor: int, slot: Slot) -> None:
+        data = slot_bytes(self._capacity, slot.sequence, slot.value)
+        _write_at(descriptor, data, slot.place * self._capacity)
+        os.fdatasync(descriptor)
+        self._ours = FileStamp.of(os.fstat(descriptor))
+
+    # ------------------------------------------------------------------------------- as a whole
+
+    def _replace(self, slot: Slot) -> None:
+        needed = _HEADER_BYTES + len(slot.value)
+        capacity = self._capacity
+        if needed > capacity:
+            capacity = -(-int(needed * _SPARE) // _BLOCK) * _BLOCK
+        half = slot_bytes(capacity, slot.sequence, slot.value).ljust(capacity, b"\0")
+        status = self._put(half + half)
+        self._now, self._mirrored, self._exists = slot, True, True
+        self._capacity, self._ours = capacity, FileStamp.of(status)
+
+    def _put(self, data: bytes) -> os.stat_result:
+        beside = self._path.with_name(self._path.name + ".new")
+        try:
+            status = _write_synced(beside, data)
+            os.rename(beside, self._path)
+        except OSError:
+            with contextlib.suppress(OSError):
+                os.unlink(beside)
+            raise
+        try:
+            sync_directory(self._path.parent)
+        except OSError:
+            # As above: what may or may not outlive a power cut goes.
+            with contextlib.suppress(OSError):
+                self._put_back(beside)
+            raise
+        return status
+
+    def _put_back(self, beside: Path) -> None:
+        if not self._exists:
+            os.unlink(self._path)
+            return
+        _write_synced(beside, self._now.value)
+        os.rename(beside, self._path)
+
+
+def _write_at(descriptor: int, data: bytes, offset: int) -> None:
+    left = memoryview(data)
+    while left:
+        written = os.pwrite(descriptor, left, offset)
+        left, offset = left[written:], offset + written
+
+
+def _write_synced(path: Path, data: bytes) -> os.stat_result:
+    descriptor = open_for_owner(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
+    try:
+        _write_at(descriptor, data, 0)
+        os.fsync(descriptor)
+        return os.fstat(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+STATE_NAME = "state.json"
+RUNS_MAX = 64
+"""Remembered; a copy of the directory that is used for longer than that many runs passes for an
+earlier run."""
+MIRROR_AFTER_S = 0.1
+"""After a change, when the next one would not wait for it: the second copy in the file."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunStart:
+    """The epoch of the state directory, whether the last run stopped cleanly, and the nonces of
+    the newest runs, the newest last."""
+
+    epoch: int
+    clean_start: bool
+    runs: tuple[str, ...] = ()
+
+
+class StateFileStore:
+    """Stores the state in one file.
+
+    A proposal is in force when it is durable. A file that cannot be trusted stops the start; a
+    missing one is a first start. The mark of a clean stop is removed before anything is written.
+
+    ``directory``: that of ``path``; nothing is written once this process has lost its lock. Also
+    implements `dnslb.election.store_watch.StateFiles`."""
+
+    def __init__(self, path: Path, clock: Clock, directory: StateDirectory | None = None) -> None:
+        self._path = path
+        self._directory = directory
+        self._file = SlotFile(path)
+        self._clock = clock
+        self._saved: Saved | None = None
+        self._turn = trio.Lock()
+        self._written = trio.Event()
+
+    async def run(self, publish_state: PublishState) -> None:
+        async with self._turn:
+            saved = await self._load()
+            publish_state(saved.state, saved.guard_age_s(self._clock.now().wall))
+        while True:
+            await self._written.wait()
+            self._written = trio.Event()
+            await trio.sleep(MIRROR_AFTER_S)
+            await self._mirror()
+
+    async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
+        async with self._turn:
+            saved = (await self._load()).changed(changes, self._clock.now().wall)
+            await self._store(replace(saved, clean_stop=False))
+            return saved.state
+
+    async def begin_run(self, random_text: str = "") -> RunStart:
+        """Takes the mark of a clean stop away, durably, and mints an epoch where there is none.
+        ``random_text``: for the nonce of this run, which is remembered. To be called once, before
+        anything is written anywhere."""
+        async with self._turn:
+            saved = await self._load()
+            epoch = saved.epoch or next_epoch(self._clock.now().wall, NOBODYS_EPOCH)
+            runs = saved.runs
+            if random_text:
+                runs = (*runs, next_run(runs, random_text))[-RUNS_MAX:]
+            await self._store(replace(saved, epoch=epoch, clean_stop=False, runs=runs))
+            return RunStart(epoch, saved.clean_stop, runs)
+
+    async def record_clean_stop(self) -> None:
+        """Sets the mark. No write may be under way, or begin later."""
+        async with self._turn:
+            await self._store(replace(await self._load(), clean_stop=True))
+        await self._mirror()
+
+    async def is_in_place(self) -> bool:
+        async with self._turn:
+            # A mount that hangs must not keep the process from stopping.
+            return await trio.to_thread.run_sync(
+                lambda: self._is_locked() and self._file.is_in_place(), abandon_on_cancel=True
+            )
+
+    async def is_replaced(self) -> bool:
+        async with self._turn:
+            return await trio.to_thread.run_sync(
+                lambda: stamp_at(self._path) is not None and not self._file.is_in_place()
+            )
+
+    async def rewrite(self) -> Path | None:
+        async with self._turn:
+            try:
+                return await trio.to_thread.run_sync(
+                    lambda: None if self._file.is_in_place() else self._file.rewrite()
+                )
+            except OSError as e:
+                raise StoreError(f"{self._path} cannot be written: {e.strerror or e}.") from e
+
+    def _is_locked(self) -> bool:
+        return self._directory is None or self._directory.is_locked()
+
+    async def _mirror(self) -> None:
+        async with self._turn:
+            # The state is durable without; the next change meets the same disk, and says so.
+            with contextlib.suppress(OSError):
+                await trio.to_thread.run_sync(self._file.mirror)
+
+    async def _load(self) -> Saved:
+        if self._saved is None:
+            self._saved = await trio.to_thread.run_sync(self._read)
+        return self._saved
+
+    async def _store(self, saved: Saved) -> None:
+        saved = replace(saved, saved_wall=self._clock.now().wall)
+        await trio.to_thread.run_sync(self._write, saved)
+        self._saved = saved
+        self._written.set()
+
+    def _read(self) -> Saved:
+        try:
+            data = self._file.read()
+        except OSError as e:
+            raise StoreError(f"The state file {self._path} cannot be read: {e.strerror}.") from e
+        if data is None:
+            return Saved()
+        if len(data) > VALUE_BYTES_MAX:
+            limit = f"larger than {VALUE_BYTES_MAX} bytes"
+            raise StoreError(f"The state file {self._path} is {limit}.")
+        return from_bytes(data, f"The state file {self._path}")
+
+    def _write(self, saved: Saved) -> None:
+        if not self._is_locked():
+            raise StoreError(f"The state directory {self._path.parent} was removed or replaced.")
+        data = to_bytes(saved)
+        try:
+            self._file.write(data)
+        except OSError as e:
+            raise StoreError(
+                f"The state file {self._path} cannot be written: {e.strerror or e}; what was asked "
+                "for is not in force."
+            ) from e
+
+
+class SingletonElector:
+    """``owner_id``: as configured; without one the instance id stands for it."""
+
+    def __init__(self, store: StateFileStore, *, instance_id: str, owner_id: str = "") -> None:
+        self._store = store
+        self._instance_id = instance_id
+        self._owner_id = owner_id or instance_id
+        self._publish: PublishLease | None = None
+        self._resigned = False
+        self.lease: Lease | None = None
+
+    async def run(self, publish_lease: PublishLease) -> None:
+        """Raises `StoreError` when the state cannot be trusted or written."""
+        start = await self._store.begin_run(secrets.token_hex(6))
+        if self._resigned:
+            publish_lease(None)
+        else:
+            token = FencingToken(self._owner_id, start.epoch, 0, start.runs[-1])
+            runs = frozenset(start.runs)
+            clean = start.clean_start
+            self.lease = Lease(self._instance_id, token, clean_start=clean, runs=runs)
+            publish_lease(self.lease)
+            self._publish = publish_lease
+        await trio.sleep_forever()
+
+    async def resign(self, reason: str) -> None:
+        """For good: nobody else could take over, so only a new start ends it."""
+        await trio.lowlevel.checkpoint()
+        self._resigned, self.lease = True, None
+        publish, self._publish = self._publish, None
+        if publish is not None:
+            publish(None)

@@ -1,0 +1,108 @@
+"""The changes of DNS that a journal tells of."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dnslb.decide.events import Committed, StateLoaded
+from dnslb.decide.peer_changes import changes_between
+from dnslb.journal.input_codec import EventReader, has_members
+from dnslb.journal.line_format import AnyLine, Began, Changed, Configured, Logged, Stored
+from dnslb.journal.output_codec import OPEN
+from dnslb.journal.reader import JournalFile, records
+from dnslb.model.records import Plan, RRsetKey
+from dnslb.model.status import ChangeView
+from dnslb.model.stored_state import Checkpoint
+
+
+class Changes:
+    """Gets the files in their order. Other instances store what they write, but not why."""
+
+    def __init__(self) -> None:
+        self._found: dict[tuple[str, float], ChangeView] = {}
+        self._stored: Checkpoint | None = None
+        self._wall = 0.0
+        self._leader = ""
+        self._is_behind = self._has_members = False
+        self._newest: dict[RRsetKey, tuple[str, ...]] = {}
+        self._under_way: dict[RRsetKey, ChangeView] = {}
+
+    @property
+    def newest_first(self) -> list[ChangeView]:
+        return [*reversed(self._found.values())]
+
+    def add_file(self, file: JournalFile) -> None:
+        reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
+        for line in records(file.path, ("began", "settings", "change", "state", "log")):
+            self._add(line, reader)
+
+    def _add(self, line: AnyLine, reader: EventReader) -> None:
+        if isinstance(line, Logged):
+            self._wall = line.wall
+        match line:
+            case Began(first=True):
+                self._leader, self._is_behind = "", True
+                self._end_open()
+            case Logged(kind="election", fields={"leader": str(leader)}):
+                self._leader, self._is_behind = leader, False
+            case Configured(settings=settings):
+                self._has_members = has_members(settings)
+            case Changed(change=change):
+                self._put(change)
+                self._note_write(change)
+            case Stored(at=now):
+                self._wall = now.wall
+                event = reader.known_event(line)
+                if isinstance(event, StateLoaded | Committed):
+                    stored = event.state.checkpoint
+                    # A member of a cluster starts with what it had stored, which can be older than
+                    # what it knew. It hears the rest from the leader.
+                    if self._stored is None or not (self._is_behind and self._has_members):
+                        self._add_stored(stored, now.wall, isinstance(event, StateLoaded))
+
+    def _add_stored(self, stored: Checkpoint, wall: float, by_others: bool) -> None:
+        if by_others and self._stored is not None:
+            why = "the journal has no reason for it"
+            if self._leader:
+                why = f"{self._leader} wrote this, and its journal has the reason"
+            for change in changes_between(self._stored, stored, wall, why):
+                if sorted(change.after) != sorted(self._newest.get(change.key, change.before)):
+                    self._put(change)
+        self._stored = stored
+        self._end_writes(stored)
+
+    def _put(self, change: ChangeView) -> None:
+        if change.applied_wall is not None:
+            self._newest[change.key] = change.after
+        self._found.pop((change.id, change.created_wall), None)
+        self._found[change.id, change.created_wall] = change
+
+    def _end_open(self) -> None:
+        """What the process before still wanted, the new one wants by itself, or not at all."""
+        for key, change in self._found.items():
+            if change.state in OPEN:
+                self._found[key] = replace(change, state="superseded")
+
+    def _note_write(self, change: ChangeView) -> None:
+        """A write that failed may have been done all the same, so it stays under way. It counts
+        from its failure."""
+        sent = self._under_way.pop(change.key, None)
+        if change.applied_wall is not None:
+            return
+        now_wall = max(change.created_wall, self._wall)
+        if change.state == "applying":
+            self._under_way[change.key] = replace(change, applied_wall=now_wall)
+        elif sent is not None and change.attempts > sent.attempts:
+            if change.state == "pending":
+                sent = replace(sent, applied_wall=now_wall)
+            self._under_way[change.key] = sent
+
+    def _end_writes(self, stored: Checkpoint) -> None:
+        """Of writes during which dnslb was killed, or lost the lease before it knew their outcome:
+        if the records stood afterwards, the write was done."""
+        for key, change in [*self._under_way.items()]:
+            owned = stored.owned.get(key)
+            if owned is None or owned.intended is None:
+                del self._under_way[key]
+                if sorted(change.after) == sorted(owned.values if owned else ()):
+                    self._put(replace(change, state="applied"))

@@ -1,0 +1,553 @@
+"""Events of the controller as lines of a journal, and back.
+
+Both directions remember what earlier lines said, so that what stays the same is not repeated. What
+a provider remembers for itself (``basis``) is left out: no decision depends on it.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import logging
+import math
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from typing import Any, TypeVar
+from weakref import WeakValueDictionary
+
+import msgspec
+
+from dnslb.decide.events import (
+    CommandGiven,
+    CommitFailed,
+    Committed,
+    EndpointsFound,
+    Event,
+    FenceTaken,
+    LeaseChanged,
+    LoopStalled,
+    MarkerRead,
+    MembersCompared,
+    PublicationChecked,
+    ReportArrived,
+    SettingsChanged,
+    StateLoaded,
+    Woke as WokeEvent,
+    WriteEnded,
+    ZoneAnswer,
+    ZoneFound,
+    ZoneRead,
+    ZonesAnswered,
+    ZonesTouched,
+)
+from dnslb.election.state_codec import Saved, from_bytes, to_bytes
+from dnslb.journal.line_format import (
+    AnyLine,
+    Configured,
+    Line,
+    Monitors,
+    Reported,
+    Stored,
+    Together,
+    Told,
+    Unreadable,
+    Woke,
+)
+from dnslb.journal.redaction import monitors_without, settings_without
+from dnslb.model.decision_settings import Settings
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report
+from dnslb.model.instant import Now
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.readiness import Blocker
+from dnslb.model.records import (
+    Expected,
+    Failure,
+    Lag,
+    Plan,
+    ReadOutcome,
+    Receipt,
+    RRset,
+    RRsetKey,
+    Seen,
+    Sighting,
+    WriteOutcome,
+    ZoneReading,
+)
+from dnslb.model.stored_state import Precedent, StoredState
+from dnslb.model.wildcards import Wildcard
+
+log = logging.getLogger("dnslb.journal.inputs")  # JSON logs show this name
+
+_TO_LETTERS = bytes.maketrans(bytes((UNKNOWN, UP, DOWN)), b"?ud")
+_FROM_LETTERS = bytes.maketrans(b"?ud", bytes((UNKNOWN, UP, DOWN)))
+_DIFFERENT = re.compile(rb"[^\0]")
+_TURNED_SHARE_MAX = 0.1
+_LISTS_MAX = 200
+
+T = TypeVar("T")
+Rows = list[tuple[str, str, int, tuple[str, ...]]]
+
+
+class _Read(msgspec.Struct, omit_defaults=True):
+    zone: str
+    names: list[str] = []
+    rrsets: Rows = []
+    cnames: dict[str, str] = {}
+    hidden: list[str] = []
+    shows_marker: bool = False
+    marker: FencingToken | None = None
+    serial_fell: bool = False
+    failure: Failure | None = None
+    blockers: list[tuple[Blocker, list[RRsetKey]]] = []
+    proxied: list[str] = []
+    wildcards: dict[str, Wildcard] = {}
+    calls: int = 1
+
+
+class _Written(msgspec.Struct, omit_defaults=True):
+    """``plan``: the id of a plan that the controller made."""
+
+    zone: str
+    plan: str
+    took_s: float
+    rrsets: Rows = []
+    notices: tuple[str, ...] = ()
+    failure: Failure | None = None
+
+
+class _Seen(msgspec.Struct, omit_defaults=True):
+    key: RRsetKey
+    plan: str | None
+    applied_mono: float
+    applied_wall: float
+    took_s: float
+    rrsets: Rows = []
+
+
+class _Sighted(msgspec.Struct, omit_defaults=True):
+    zone: str
+    seen: list[_Seen] = []
+    lagging: tuple[Lag, ...] = ()
+    unverified: str | None = None
+    unasked: tuple[str, ...] = ()
+    answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
+    silent: bool = False
+
+
+_PLAIN: Mapping[str, type[Any]] = {
+    "answered": ZoneFound,
+    "command": CommandGiven,
+    "commit-failed": CommitFailed,
+    "compared": MembersCompared,
+    "fence": FenceTaken,
+    "found": EndpointsFound,
+    "lease": LeaseChanged,
+    "marker": MarkerRead,
+    "stalled": LoopStalled,
+    "touched": ZonesTouched,
+}
+"""Events that are stored as they are."""
+_NAMES = {kind: name for name, kind in _PLAIN.items()}
+
+FindPlan = Callable[[str, str], Plan]
+"""The plan of a zone with this id, as the controller made it."""
+
+
+def _rows(rrsets: tuple[RRset, ...]) -> Rows:
+    return [(*r.key, r.ttl, r.values) for r in rrsets]
+
+
+def _rrsets(rows: Rows) -> tuple[RRset, ...]:
+    return tuple(RRset(RRsetKey(name, rtype), ttl, values) for name, rtype, ttl, values in rows)
+
+
+def _grouped(blockers: Mapping[RRsetKey, Blocker]) -> list[tuple[Blocker, list[RRsetKey]]]:
+    """Group RRsets by blocker, since thousands of them may share one."""
+    groups: dict[Blocker, list[RRsetKey]] = {}
+    for key in sorted(blockers):
+        groups.setdefault(blockers[key], []).append(key)
+    return list(groups.items())
+
+
+def _told(event: Event) -> tuple[str, object]:
+    match event:
+        case ZoneRead(ReadOutcome(zone, Failure() as failure)):
+            return "read", _Read(zone, failure=failure)
+        case ZoneRead(ReadOutcome(zone, ZoneReading() as reading)):
+            return "read", _Read(
+                zone,
+                sorted(reading.names),
+                _rows(tuple(reading.rrsets.values())),
+                dict(reading.cnames),
+                sorted(reading.hidden),
+                reading.shows_marker,
+                reading.marker,
+                reading.serial_fell,
+                blockers=_grouped(reading.blockers),
+                proxied=sorted(reading.proxied),
+                wildcards=dict(reading.wildcards),
+                calls=reading.calls,
+            )
+        case WriteEnded(WriteOutcome(plan, Failure() as failure, took_s)):
+            return "written", _Written(plan.zone, plan.id, took_s, failure=failure)
+        case WriteEnded(WriteOutcome(plan, Receipt() as receipt, took_s)):
+            rows = _rows(receipt.rrsets)
+            return "written", _Written(plan.zone, plan.id, took_s, rows, receipt.notices)
+        case PublicationChecked(sighting):
+            seen = [
+                _Seen(
+                    e.key,
+                    e.plan_id,
+                    e.applied_mono,
+                    e.applied_wall,
+                    took_s,
+                    _rows((e.rrset,)) if e.rrset else [],
+                )
+                for e, took_s in sighting.seen
+            ]
+            return "sighted", _Sighted(
+                sighting.zone,
+                seen,
+                sighting.lagging,
+                sighting.unverified,
+                sighting.unasked,
+                sighting.answered,
+                sighting.silent,
+            )
+        case LeaseChanged(Lease() as lease):
+            # The controller is never told how long it lasts, and JSON has no infinity.
+            return "lease", LeaseChanged(replace(lease, good_until_boot=0.0))
+        case _:
+            return _NAMES[type(event)], event
+
+
+def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Event:
+    if name == "read":
+        read = msgspec.json.decode(raw, type=_Read)
+        if read.failure is not None:
+            return ZoneRead(ReadOutcome(read.zone, read.failure))
+        reading = ZoneReading(
+            read.zone,
+            frozenset(read.names),
+            {one.key: one for one in _rrsets(read.rrsets)},
+            read.cnames,
+            hidden=frozenset(read.hidden),
+            proxied=frozenset(read.proxied),
+            shows_marker=read.shows_marker,
+            marker=read.marker,
+            serial_fell=read.serial_fell,
+            blockers={key: blocker for blocker, keys in read.blockers for key in keys},
+            wildcards=read.wildcards,
+            calls=read.calls,
+        )
+        return ZoneRead(ReadOutcome(read.zone, reading))
+    if name == "written":
+        written = msgspec.json.decode(raw, type=_Written)
+        result = written.failure or Receipt(_rrsets(written.rrsets), None, written.notices)
+        plan = find_plan(written.zone, written.plan)
+        return WriteEnded(WriteOutcome(plan, result, written.took_s))
+    if name == "sighted":
+        sighted = msgspec.json.decode(raw, type=_Sighted)
+        seen = tuple(
+            Seen(
+                Expected(
+                    one.key,
+                    next(iter(_rrsets(one.rrsets)), None),
+                    one.plan,
+                    one.applied_mono,
+                    one.applied_wall,
+                ),
+                one.took_s,
+            )
+            for one in sighted.seen
+        )
+        return PublicationChecked(
+            Sighting(
+                sighted.zone,
+                seen,
+                sighted.lagging,
+                sighted.unverified,
+                sighted.unasked,
+                sighted.answered,
+                sighted.silent,
+            )
+        )
+    if (kind := _PLAIN.get(name)) is None:
+        raise Unreadable(f"the journal has an event {name!r}, which this release does not know")
+    event: Event = msgspec.json.decode(raw, type=kind)
+    if isinstance(event, LeaseChanged) and event.lease is not None:
+        return LeaseChanged(replace(event.lease, good_until_boot=math.inf))
+    return event
+
+
+def _raw(value: object) -> msgspec.Raw:
+    return msgspec.Raw(msgspec.json.encode(value))
+
+
+_in_use: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
+
+
+def _decoded(raw: msgspec.Raw, kind: type[T]) -> T:
+    """Each file repeats the configuration. It is not decoded again while it is in use."""
+    digest = hashlib.blake2b(memoryview(raw)).digest()
+    value: T | None = _in_use.get(digest)
+    if value is None:
+        value = _in_use[digest] = msgspec.json.decode(raw, type=kind)
+    return value
+
+
+class _Digest(msgspec.Struct):
+    digest: object = ""
+
+
+def has_members(settings: msgspec.Raw) -> bool:
+    """Whether these are the settings of a member of a cluster; quicker than decoding them."""
+    try:
+        return bool(msgspec.json.decode(settings, type=_Digest).digest)
+    except msgspec.ValidationError as error:
+        log.debug("settings in the journal cannot be used: %s", error)
+        return False
+
+
+class EventWriter:
+    """Turns events into lines, in their order."""
+
+    def __init__(self) -> None:
+        self._lists: list[MonitorList] = []
+        self._reports: dict[str, Report] = {}
+        self._state = StoredState()
+        self._has_precedent = False
+        self._newest: dict[str, tuple[Event, Now]] = {}
+
+    def newest(self) -> Iterator[tuple[Event, Now]]:
+        """What still counts of all events so far: settings, lease, stored state, reports, and what
+        name servers answer that differs from what was written."""
+        yield from self._newest.values()
+
+    def remember(self, event: Event, now: Now) -> None:
+        """For `newest`, without a line."""
+        match event:
+            case SettingsChanged():
+                self._newest["settings"] = event, now
+            case LeaseChanged(lease):
+                self._newest["lease"] = event, now
+                if lease is None:
+                    self._forget_sightings()
+            case StateLoaded():
+                self._newest["state"] = event, now
+            case Committed(_, state):
+                self._newest["state"] = StateLoaded(state, self._guard_age_s(state, now)), now
+            case ReportArrived(report):
+                self._newest[f"report {report.agent}"] = event, now
+            case PublicationChecked(sighting):
+                self._newest.pop(f"sighted {sighting.zone}", None)
+                if sighting.answered:
+                    self._newest[f"sighted {sighting.zone}"] = event, now
+            case ZonesAnswered(answers):
+                for answer in answers:
+                    if isinstance(answer, PublicationChecked):
+                        self.remember(answer, now)
+
+    def _forget_sightings(self) -> None:
+        for known in [one for one in self._newest if one.startswith("sighted ")]:
+            del self._newest[known]
+
+    def _guard_age_s(self, state: StoredState, now: Now) -> float:
+        """How long ago the guard's memory was composed; a command leaves it as it is."""
+        match self._newest.get("state"):
+            case (StateLoaded(before, age_s), then) if before.checkpoint.guard is (
+                state.checkpoint.guard
+            ):
+                return age_s + now.mono - then.mono
+        return 0.0
+
+    def lines(self, event: Event, now: Now) -> Iterator[Line]:
+        """Remembers the event, too."""
+        self.remember(event, now)
+        match event:
+            case WokeEvent():
+                yield Woke(now)
+            case ReportArrived(report):
+                yield from self._report(report, now)
+            case SettingsChanged(settings):
+                yield Configured(now, _raw(settings_without(settings)))
+            case StateLoaded(state, guard_age_s):
+                yield self._stored(state, now, guard_age_s=guard_age_s)
+            case Committed(ticket, state):
+                yield self._stored(state, now, ticket=ticket)
+            case ZonesAnswered(answers):
+                told = [_told(answer) for answer in answers]
+                yield Together(now, [(name, _raw(value)) for name, value in told])
+            case _:
+                name, value = _told(event)
+                yield Told(now, name, _raw(value))
+
+    def _report(self, report: Report, now: Now) -> Iterator[Line]:
+        number = next((i for i, one in enumerate(self._lists) if one is report.monitors), None)
+        if number is None:
+            if len(self._lists) >= _LISTS_MAX:
+                self._lists, self._reports = [], {}
+            number = len(self._lists)
+            self._lists.append(report.monitors)
+            yield Monitors(number, _raw(monitors_without(report.monitors)))
+        last = self._reports.get(report.agent)
+        self._reports[report.agent] = report
+        votes, turned, known = "", dict[int, str](), dict[int, str]()
+        if last is None or last.monitors is not report.monitors:
+            votes = _letters(report.votes)
+        else:
+            known = dict(last.messages)
+            turned = {i: _letters(report.votes[i : i + 1]) for i in _turned(last, report)}
+            if len(turned) > _TURNED_SHARE_MAX * len(report.votes):
+                votes, turned = _letters(report.votes), {}
+        messages: dict[int, str] = {}
+        if known != report.messages:
+            messages = {i: text for i, text in report.messages.items() if known.get(i) != text}
+            messages.update(dict.fromkeys(known.keys() - report.messages.keys(), ""))
+        yield Reported(
+            now,
+            report.agent,
+            number,
+            (report.arrived_mono, report.arrived_wall),
+            votes,
+            turned,
+            messages,
+            report.complete,
+            report.age_s,
+            report.sent_wall,
+            report.stored,
+            report.via,
+            dict(report.expiring),
+            report.cut_off,
+        )
+
+    def _stored(
+        self, state: StoredState, now: Now, ticket: int | None = None, guard_age_s: float = 0.0
+    ) -> Stored:
+        before, after = self._state.checkpoint, state.checkpoint
+        self._state = state
+        known = before.owned
+        owned = {k: one for k, one in after.owned.items() if known.get(k) is not one}
+        gone = [] if known is after.owned else sorted(known.keys() - after.owned.keys())
+        news = replace(after, owned=owned)
+        if same := self._has_precedent and after.precedent is before.precedent:
+            news = replace(news, precedent=Precedent())
+        self._has_precedent = True
+        raw = msgspec.Raw(to_bytes(Saved(replace(state, checkpoint=news)), was_stored=True).strip())
+        return Stored(now, raw, gone, not same, ticket, guard_age_s)
+
+
+class EventReader:
+    """Turns lines back into events. ``find_plan`` gives plans for the results of writes."""
+
+    def __init__(self, find_plan: FindPlan) -> None:
+        self._find_plan = find_plan
+        self._lists: dict[int, MonitorList] = {}
+        self._reports: dict[str, tuple[int, Report]] = {}
+        self._settings = Settings()
+        self.state = StoredState()
+
+    def known_event(self, line: AnyLine) -> Event | None:
+        """As `event`; None also for one that needs a line which is missing."""
+        try:
+            return self.event(line)
+        except Unreadable as error:
+            log.debug("%s", error)
+            return None
+
+    def event(self, line: AnyLine) -> Event | None:
+        """None for lines that are no event. Raises `Unreadable`."""
+        try:
+            return self._event(line)
+        except (msgspec.MsgspecError, ValueError, LookupError) as error:
+            raise Unreadable(f"a line of the journal cannot be used: {error}") from error
+
+    def _event(self, line: AnyLine) -> Event | None:
+        match line:
+            case Woke():
+                return WokeEvent()
+            case Monitors(number, monitors):
+                # The controller compares lists, which is quick for the same object only.
+                own = self._settings.monitors
+                is_own = monitors == _raw(own)
+                self._lists[number] = own if is_own else _decoded(monitors, MonitorList)
+            case Reported():
+                return ReportArrived(self._report(line))
+            case Configured(settings=settings):
+                self._settings = _decoded(settings, Settings)
+                return SettingsChanged(self._settings)
+            case Stored():
+                self._store(line)
+                if line.ticket is None:
+                    return StateLoaded(self.state, line.guard_age_s)
+                return Committed(line.ticket, self.state)
+            case Told(name=name, value=value):
+                return _event(name, value, self._find_plan)
+            case Together(events=events):
+                answers = [_event(name, value, self._find_plan) for name, value in events]
+                return ZonesAnswered(tuple(answers))  # type: ignore[arg-type]
+        return None
+
+    def _report(self, line: Reported) -> Report:
+        monitors = self._lists[line.monitors]
+        number, last = self._reports.get(line.agent, (None, None))
+        votes = b""
+        messages: Mapping[int, str] = {}
+        if last is not None and number == line.monitors:
+            votes, messages = last.votes, last.messages
+        elif len(line.votes) != len(monitors):
+            raise Unreadable(f"the earlier report of {line.agent} is missing")
+        if line.votes:
+            votes = _votes(line.votes)
+        if line.turned:
+            changed = bytearray(votes)
+            for index, letter in line.turned.items():
+                changed[index : index + 1] = _votes(letter)
+            votes = bytes(changed)
+        if line.messages:
+            merged = {**messages, **line.messages}
+            messages = {index: text for index, text in merged.items() if text}
+        report = Report(
+            line.agent,
+            monitors,
+            votes,
+            *line.arrived,
+            messages,
+            line.complete,
+            line.age_s,
+            line.sent_wall,
+            line.stored,
+            line.via,
+            line.expiring,
+            line.cut_off,
+        )
+        self._reports[line.agent] = line.monitors, report
+        return report
+
+    def _store(self, line: Stored) -> None:
+        state = from_bytes(bytes(line.state), "a line of the journal").state
+        before, news = self.state.checkpoint, state.checkpoint
+        owned = dict(before.owned)
+        for key in (*line.gone, *news.owned):
+            owned.pop(key, None)
+        owned.update(news.owned)
+        precedent = news.precedent if line.in_force else before.precedent
+        checkpoint = replace(news, owned=owned, precedent=precedent)
+        self.state = replace(state, checkpoint=checkpoint)
+
+
+def _turned(before: Report, after: Report) -> Iterator[int]:
+    """Indexes of the votes that differ; quick for thousands that do not."""
+    if before.votes != after.votes:
+        both = int.from_bytes(before.votes, "big") ^ int.from_bytes(after.votes, "big")
+        for found in _DIFFERENT.finditer(both.to_bytes(len(after.votes), "big")):
+            yield found.start()
+
+
+def _letters(votes: bytes) -> str:
+    return votes.translate(_TO_LETTERS).decode("ascii")
+
+
+def _votes(letters: str) -> bytes:
+    return letters.encode("ascii").translate(_FROM_LETTERS)

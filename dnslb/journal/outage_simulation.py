@@ -1,0 +1,122 @@
+"""What would happen if something went down now."""
+
+from __future__ import annotations
+
+from collections.abc import Container, Sequence
+from dataclasses import dataclass, replace
+from typing import NamedTuple
+
+from dnslb.decide.events import ReportArrived
+from dnslb.errors import InvalidValue
+from dnslb.journal.failover_time import Noticing, noticing
+from dnslb.journal.reconstruct import Picture
+from dnslb.journal.simulated_controller import Made, Simulation, heard_at
+from dnslb.model.health import DOWN, Report
+from dnslb.model.loadbalancer import Monitor
+from dnslb.model.normalize import read_called
+from dnslb.model.sites import site_in
+from dnslb.model.status import Attention, ChangeView
+
+SETTLE_S = 120.0
+"""A simulation begins as a daemon does, and needs some time until all is as it was."""
+LOOK_S = 600.0
+REPEAT_S = 10.0
+_AGENT = "agent:"
+_MESSAGE = "simulated"
+
+
+@dataclass(frozen=True, slots=True)
+class Outage:
+    """``changes``: of DNS, with their time; ``held``: what waits for a person; ``alerts``: new ones
+    that are no mere information. ``began_wall``: when all agents say that it is down.
+    ``noticing``: how long that takes; None if only agents fall silent."""
+
+    began_wall: float
+    noticing: Noticing | None
+    changes: list[Made]
+    held: list[ChangeView]
+    alerts: list[Attention]
+
+    @property
+    def decided_s(self) -> list[float]:
+        """How long each change waits for its decision, once the outage is noticed."""
+        return [one.wall - self.began_wall for one in self.changes]
+
+
+def imagine(picture: Picture, wall: float, subjects: Sequence[str]) -> Outage:
+    """``subjects``: endpoints, sites (``site:fra``) or agents (``agent:a1``, which fall silent).
+    Raises `InvalidValue`."""
+    gone = _gone(picture, subjects)
+    reports = list(picture.heard)
+    simulation = Simulation(picture.settings, picture)
+    _go_on(simulation, reports, SETTLE_S)
+    began_wall = simulation.now.wall
+    status, known = simulation.status, len(simulation.made)
+    before = {row[:3] for row in status.attention}
+    held = {change.id for change in status.changes if change.state == "held"}
+    reports = [_with_dead(one, gone.monitors) for one in reports if one.agent not in gone.agents]
+    _go_on(simulation, reports, LOOK_S)
+    status = simulation.status
+    return Outage(
+        began_wall,
+        noticing(gone.monitors.values()) if gone.monitors else None,
+        simulation.made[known:],
+        [c for c in status.changes if c.state == "held" and c.id not in held],
+        [
+            row
+            for row in status.attention
+            if row.severity != "info" and row.part_of is None and row[:3] not in before
+        ],
+    )
+
+
+def _go_on(simulation: Simulation, reports: Sequence[Report], seconds: float) -> None:
+    """Agents that have nothing new repeat their reports."""
+    ends = simulation.now.later(seconds)
+    while simulation.now.mono < ends.mono:
+        for report in reports:
+            simulation.tell(ReportArrived(heard_at(report, simulation.now)))
+        simulation.run_until(min(simulation.now.later(REPEAT_S), ends))
+
+
+class _Gone(NamedTuple):
+    """``monitors``: those that fail, by their ids."""
+
+    agents: set[str]
+    monitors: dict[str, Monitor]
+
+
+def _gone(picture: Picture, subjects: Sequence[str]) -> _Gone:
+    stored = picture.state.checkpoint
+    settings = picture.settings.with_found(stored.found, stored.ways)
+    endpoints = [one for lb in settings.loadbalancers for one in lb.endpoints]
+    gone = _Gone(set(), {})
+    for subject in subjects:
+        if subject.startswith(_AGENT):
+            agent = subject.removeprefix(_AGENT)
+            if agent not in settings.agents:
+                raise InvalidValue(f"{agent} is no agent; {_there_are(settings.agents)}")
+            gone.agents.add(agent)
+            continue
+        called = read_called(subject)
+        found = {one.monitor.id: one.monitor for one in endpoints if one.is_called(called)}
+        if not found and (site := site_in(called)) is not None:
+            sites = sorted({one.site for one in endpoints if one.site})
+            raise InvalidValue(f"{site} is no site; {_there_are(sites)}")
+        if not found:
+            raise InvalidValue(f"no endpoint is called {subject}: dnslbctl endpoints lists them")
+        gone.monitors.update(found)
+    return gone
+
+
+def _there_are(names: Sequence[str]) -> str:
+    return f"there are {', '.join(names)}" if names else "none is configured"
+
+
+def _with_dead(report: Report, dead: Container[str]) -> Report:
+    votes = bytearray(report.votes)
+    messages = dict(report.messages)
+    for index, monitor in enumerate(report.monitors.monitors):
+        if monitor.id in dead:
+            votes[index], messages[index] = DOWN, _MESSAGE
+    return replace(report, votes=bytes(votes), messages=messages)

@@ -1,0 +1,135 @@
+"""What the controller decided and showed as lines of a journal, and back to a `Status`.
+
+Only what changed since the last step is written.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+
+from dnslb.decide.events import Action, Apply, Log, PublishStatus
+from dnslb.journal.line_format import (
+    Agent,
+    Changed,
+    EndpointLine,
+    Heard,
+    Line,
+    Listed,
+    Logged,
+    Planned,
+    Shown,
+    Unlisted,
+)
+from dnslb.model.status import (
+    AgentView,
+    Attention,
+    ChangeView,
+    LoadBalancerView,
+    LogEntry,
+    Status,
+    renewed,
+)
+
+OPEN = ("pending", "held", "applying")
+
+
+def logged(entry: LogEntry, *, controller: bool) -> Logged:
+    return Logged(entry.at_wall, entry.kind, entry.message, dict(entry.fields), controller)
+
+
+class OutputWriter:
+    """Turns the actions of each step into lines, in their order."""
+
+    def __init__(self) -> None:
+        self._views: Mapping[str, LoadBalancerView] = {}
+        self._rows: dict[str, dict[str, EndpointLine]] = {}
+        self._changes: tuple[ChangeView, ...] = ()
+        self._told: dict[str, ChangeView] = {}
+        self._agents: list[Agent] = []
+        self._attention: tuple[Attention, ...] = ()
+        self._gate: str | None = None
+
+    def lines(self, actions: Iterable[Action]) -> Iterator[Line]:
+        for action in actions:
+            match action:
+                case Log(entry):
+                    yield logged(entry, controller=True)
+                case Apply(plan):
+                    yield Planned(plan.zone, plan.id, plan.term)
+                case PublishStatus(status):
+                    yield from self.status(status)
+
+    def status(self, status: Status) -> Iterator[Line]:
+        yield from self._loadbalancers(status.loadbalancers, status.at.wall)
+        if status.changes is not self._changes:
+            self._changes = status.changes
+            yield from self._new_changes(status.changes)
+        agents = [_agent(view) for view in status.agents]
+        if agents != self._agents:
+            self._agents = agents
+            yield Heard(agents)
+        if status.attention is not self._attention or status.gate != self._gate:
+            self._attention, self._gate = status.attention, status.gate
+            yield Listed(list(status.attention), status.gate)
+
+    def _loadbalancers(self, views: Mapping[str, LoadBalancerView], wall: float) -> Iterator[Line]:
+        before, self._views = self._views, views
+        if views is before:
+            return
+        changed = renewed(views, before)
+        stayed = len(views) - sum(view.name not in before for view in changed)
+        for name in before.keys() - views.keys() if stayed < len(before) else ():
+            del self._rows[name]
+            yield Unlisted(wall, name)
+        for view in changed:
+            yield self._loadbalancer(view, wall)
+
+    def _loadbalancer(self, view: LoadBalancerView, wall: float) -> Shown:
+        known = self._rows.get(view.name, {})
+        rows = {
+            one.endpoint.id: EndpointLine(
+                one.endpoint.id,
+                *one.verdict,
+                one.counts_as,
+                one.since_wall,
+                one.published,
+                one.flaps,
+                one.reason,
+                one.override,
+            )
+            for one in view.endpoints
+        }
+        self._rows[view.name] = rows
+        return Shown(
+            wall,
+            view.name,
+            view.zone,
+            view.state,
+            view.living,
+            list(view.desired),
+            None if view.published is None else list(view.published),
+            view.rule,
+            view.sentence,
+            view.frozen,
+            view.total,
+            [row for id_, row in rows.items() if known.get(id_) != row],
+            [id_ for id_ in known if id_ not in rows],
+        )
+
+    def _new_changes(self, changes: tuple[ChangeView, ...]) -> Iterator[Line]:
+        """The newest row of each change counts; older ones with its id are finished."""
+        told: dict[str, ChangeView] = {}
+        for change in reversed(changes):
+            told[change.id] = change
+        for id_, change in self._told.items():
+            if id_ not in told and change.state in OPEN:
+                yield Changed(replace(change, state="superseded"))
+        for id_, change in told.items():
+            if self._told.get(id_) != change:
+                yield Changed(change)
+        self._told = told
+
+
+def _agent(view: AgentView) -> Agent:
+    return Agent(view.name, view.fresh, view.suspect, view.healthy, view.sentence)

@@ -1,0 +1,151 @@
+"""Answers questions about the past from the journal. Blocks while it reads files.
+
+A time that the journal does not have is told as `NotKept`, never answered by what came before or
+after.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from itertools import pairwise
+from pathlib import Path
+
+from dnslb.api.codec import to_time
+from dnslb.errors import NotKept
+from dnslb.journal.availability import TimelineReader
+from dnslb.journal.dns_changes import Changes
+from dnslb.journal.line_format import Damage, Logged, Shown, Step
+from dnslb.journal.reader import JournalFile, all_files, files_since, records
+from dnslb.journal.reconstruct import Picture
+from dnslb.model.availability import Timelines
+from dnslb.model.instant import Now
+from dnslb.model.status import ChangeView, LogEntry, Status
+
+_PAUSE_S = 1.0
+"""If nothing was written for this long before another run began, dnslb did not run."""
+
+
+class Past:
+    """``directory``: of the journal. ``unwritten_since_wall``: nothing was written since then,
+    though something happened."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.unwritten_since_wall: float | None = None
+
+    def status_at(self, wall: float) -> tuple[Status, Now]:
+        """What the status was, and the instant on all clocks. Raises `NotKept`."""
+        return self.picture_at(wall).status(wall)
+
+    def picture_at(self, wall: float) -> Picture:
+        """All that was known then. Raises `NotKept`."""
+        since_wall = self.unwritten_since_wall
+        if since_wall is not None and wall > since_wall:
+            raise NotKept(f"the journal cannot be written since {to_time(since_wall)}")
+        files = all_files(self.directory)
+        earlier = [file for file in files if file.began.wall <= wall]
+        if not earlier:
+            since = f"it begins at {to_time(files[0].began.wall)}" if files else "it is empty"
+            raise NotKept(f"the journal does not go back to {to_time(wall)}: {since}")
+        picture = Picture()
+        for line in records(earlier[-1].path):
+            if isinstance(line, Step) and line.at.wall > wall:
+                break
+            if isinstance(line, Damage) and wall > picture.now.wall:
+                then = to_time(picture.now.wall or earlier[-1].began.wall)
+                raise NotKept(f"the journal is damaged after {then}: {line.why}")
+            picture.add(line)
+        else:
+            if earlier[-1].is_last_known and wall > picture.now.wall + _PAUSE_S:
+                then = to_time(picture.now.wall)
+                raise NotKept(f"the file of the journal after {then} cannot be read")
+            if earlier[-1] is not files[-1]:
+                self._check_running(picture, wall, files[len(earlier)])
+        return picture
+
+    def _check_running(self, picture: Picture, wall: float, following: JournalFile) -> None:
+        """Whether dnslb ran at that time, though nothing more was written into the file."""
+        last = picture.now.wall
+        if wall <= last + _PAUSE_S:
+            return
+        if following.began.gap:
+            raise NotKept(
+                f"the journal could not be written from {to_time(last)} until "
+                f"{to_time(following.began.wall)}"
+            )
+        if following.began.run != picture.run:
+            raise NotKept(
+                f"the journal has nothing of {to_time(wall)}: dnslb last wrote to it at "
+                f"{to_time(last)}, and started again at {to_time(following.began.wall)}"
+            )
+
+    def begins(self) -> float:
+        """The earliest instant of which enough is known to go on from it: what is in DNS, too.
+        Raises `NotKept`."""
+        picture, known = Picture(), set[str]()
+        for file in all_files(self.directory):
+            for line in records(file.path):
+                picture.add(line)
+                if isinstance(line, Shown) and picture.published_of(line) is not None:
+                    known.add(line.name)
+                names = picture.settings.by_name.keys()
+                if names and len(known) >= len(names) and names <= known and not picture.repeats:
+                    return picture.now.wall
+        raise NotKept("the journal has no time yet of which it knows what was in DNS")
+
+    def kept_since(self) -> float:
+        """When the journal begins; infinite if there is none."""
+        return min((file.began.wall for file in all_files(self.directory)), default=math.inf)
+
+    def timelines(self, since_wall: float, *, ended: bool = False) -> Timelines:
+        """Names in their order. ``ended``: dnslb does not run, so what was last is not said to go
+        on."""
+        reader = TimelineReader(since_wall)
+        for file in files_since(self.directory, since_wall):
+            reader.add_file(file)
+        if ended or self.unwritten_since_wall is not None:
+            reader.end()
+        return reader.timelines
+
+    def term_at(self, wall: float) -> int | None:
+        """That of the newest leader that this process knew then; None: it knew none."""
+        files = [file for file in all_files(self.directory) if file.began.wall <= wall]
+        for file in reversed(files):
+            terms = [
+                line.fields.get("term")
+                for line in records(file.path, ("log",))
+                if isinstance(line, Logged) and line.kind == "election" and line.wall <= wall
+            ]
+            if terms and isinstance(terms[-1], int):
+                return terms[-1]
+            if file.began.first:
+                break
+        return None
+
+    def runs(self, since_wall: float) -> list[tuple[float, float | None]]:
+        """From when until when dnslb ran, oldest first; None: until now."""
+        files = files_since(self.directory, since_wall)
+        runs: list[tuple[float, float | None]] = []
+        began_wall = files[0].began.wall if files else 0.0
+        for file, following in pairwise(files):
+            if file.began.run != following.began.run:
+                steps = records(file.path, ("began",), and_last_step=True)
+                ended = (line.at.wall for line in steps if isinstance(line, Step))
+                runs.append((began_wall, max(ended, default=began_wall)))
+                began_wall = following.began.wall
+        return [*runs, (began_wall, None)] if files else []
+
+    def events(self, since_wall: float) -> Iterator[LogEntry]:
+        """Oldest first."""
+        for file in files_since(self.directory, since_wall):
+            for line in records(file.path, ("log",)):
+                if isinstance(line, Logged) and line.wall >= since_wall:
+                    yield LogEntry(line.wall, line.kind, line.message, line.fields)
+
+    def changes(self, since_wall: float) -> list[ChangeView]:
+        """Those that were decided or ended since then, in their last state, newest first."""
+        changes = Changes()
+        for file in files_since(self.directory, since_wall):
+            changes.add_file(file)
+        return [one for one in changes.newest_first if one.ended_wall >= since_wall]

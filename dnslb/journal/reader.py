@@ -1,0 +1,93 @@
+"""Finds the files of a journal by time, and reads their lines. Blocks."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import NamedTuple
+
+from dnslb.errors import NotKept
+from dnslb.journal.files import files_in, lines_in
+from dnslb.journal.line_format import AnyLine, Began, Damage, Damaged, Unreadable, from_bytes
+
+log = logging.getLogger("dnslb.journal.reading")  # JSON logs show this name
+
+
+_START, _END = b'{"is":"', b"}\n"
+
+
+class JournalFile(NamedTuple):
+    """``is_last_known``: the file after it cannot be read."""
+
+    path: Path
+    began: Began
+    is_last_known: bool = False
+
+
+@contextmanager
+def explained() -> Iterator[None]:
+    """Raises `NotKept` if the disk refuses."""
+    try:
+        yield
+    except OSError as error:
+        why = f"{error.filename}: {error.strerror}" if error.strerror else error
+        raise NotKept(f"the journal cannot be read: {why}") from error
+
+
+def all_files(directory: Path) -> list[JournalFile]:
+    """Files without a readable beginning are left out."""
+    found: list[JournalFile] = []
+    for path in files_in(directory):
+        try:
+            first = next(lines_in(path), None)
+            began = from_bytes(first) if first else None
+        except Unreadable:
+            if found:
+                found[-1] = found[-1]._replace(is_last_known=True)
+            continue
+        if isinstance(began, Began):
+            found.append(JournalFile(path, began))
+    return found
+
+
+def files_since(directory: Path, wall: float) -> list[JournalFile]:
+    """The file that was written at that time, and all later ones."""
+    files = all_files(directory)
+    before = sum(file.began.wall <= wall for file in files)
+    return files[max(before - 1, 0) :]
+
+
+def records(
+    path: Path, only: tuple[str, ...] = (), *, and_last_step: bool = False
+) -> Iterator[AnyLine]:
+    """The lines of a file; `Damage` in place of the rest that cannot be read. ``only``: of these
+    kinds. ``and_last_step``: at the end also the last event, of any kind, whose time is the last
+    that the file knows of."""
+    starts = tuple(f'{{"is":"{kind}"'.encode() for kind in only)
+    last, damage = b"", None
+    try:
+        for data in lines_in(path):
+            is_wanted = not only or data.startswith(starts)
+            if and_last_step and data.find(b',"at":[', 0, 30) > 0:
+                last = b"" if is_wanted else data
+            if is_wanted or not data.startswith(_START) or not data.endswith(_END):
+                yield from _known(data)
+    except Damaged as error:
+        log.warning("%s is damaged, so the rest of it is not read: %s", path, error)
+        damage = Damage(str(error))
+    if last:
+        yield from _known(last)
+    if damage is not None:
+        yield damage
+
+
+def _known(data: bytes) -> Iterator[AnyLine]:
+    """Nothing for a line of a later release. Raises `Damaged`."""
+    try:
+        yield from_bytes(data)
+    except Damaged:
+        raise
+    except Unreadable as error:
+        log.debug("a line of the journal is left out: %s", error)

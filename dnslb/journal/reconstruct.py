@@ -1,0 +1,265 @@
+"""Puts the status of an earlier instant together again, from the lines of a journal before it."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator
+from dataclasses import replace
+
+from dnslb.decide.events import (
+    Committed,
+    LeaseChanged,
+    PublicationChecked,
+    ReportArrived,
+    SettingsChanged,
+    StateLoaded,
+    ZonesAnswered,
+)
+from dnslb.decide.peer_changes import changes_between
+from dnslb.journal.input_codec import EventReader
+from dnslb.journal.line_format import (
+    Agent,
+    AnyLine,
+    Based,
+    Began,
+    Changed,
+    Configured,
+    EndpointLine,
+    Heard,
+    Listed,
+    Logged,
+    Monitors,
+    Reported,
+    Shown,
+    Step,
+    Stored,
+    Together,
+    Told,
+    Unlisted,
+)
+from dnslb.model.decision_settings import Settings
+from dnslb.model.health import Report, Verdict
+from dnslb.model.instant import Now
+from dnslb.model.lease import Lease
+from dnslb.model.loadbalancer import LoadBalancer, MonitorList
+from dnslb.model.records import Plan, RRsetKey, Sighting
+from dnslb.model.status import (
+    AgentView,
+    Attention,
+    ChangeView,
+    Decision,
+    EndpointView,
+    LoadBalancerView,
+    Status,
+    ZoneView,
+)
+from dnslb.model.stored_state import StoredState
+
+DECISIONS_MAX = 20
+CHANGES_MAX = 1000
+
+
+class Picture:
+    """What was known and shown, line by line. ``now``: of the last event; ``run``: the process;
+    ``repeats``: the lines that come now tell what was known before; ``guard_wall``: when the
+    guard's memory in the stored state was composed."""
+
+    def __init__(self) -> None:
+        self.now = Now(0.0, 0.0, 0.0)
+        self.run = ""
+        self.repeats = False
+        self.guard_wall = 0.0
+        self._reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
+        self.settings = Settings()
+        self._lease: Lease | None = None
+        self._sighted: dict[str, Sighting] = {}
+        self.reports: dict[str, Report] = {}
+        self._loadbalancers: dict[str, Shown] = {}
+        self._endpoints: dict[str, dict[str, EndpointLine]] = {}
+        self._decisions: dict[str, deque[Decision]] = {}
+        self._changes: dict[str, ChangeView] = {}
+        self._agents: list[Agent] = []
+        self._attention: tuple[Attention, ...] = ()
+        self._gate: str | None = None
+        self._leader = ""
+
+    def add(self, line: AnyLine) -> None:
+        if isinstance(line, Step):
+            self.now = line.at
+        match line:
+            case Began():
+                self.run, self.repeats = line.run, not line.first
+            case Based():
+                self.repeats = False
+            case Configured() | Stored() | Reported() | Monitors() | Told(name="lease" | "sighted"):
+                self._add_event(line)
+            case Together(events=events) if any(name == "sighted" for name, _ in events):
+                self._add_event(line)
+            case Shown():
+                self._add_loadbalancer(line)
+            case Unlisted(name=name):
+                for known in (self._loadbalancers, self._endpoints, self._decisions):
+                    known.pop(name, None)
+            case Changed(change=change):
+                self._add_change(change)
+            case Logged(kind="election", fields={"leader": str(leader)}):
+                self._leader = leader
+            case Heard(agents=agents):
+                self._agents = agents
+            case Listed(rows=rows, gate=gate):
+                self._attention, self._gate = tuple(rows), gate
+
+    def _add_change(self, change: ChangeView) -> None:
+        self._changes.pop(change.id, None)
+        self._changes[change.id] = change
+        if len(self._changes) > CHANGES_MAX:
+            del self._changes[next(iter(self._changes))]
+
+    def _add_event(self, line: AnyLine) -> None:
+        before = self.state.checkpoint
+        match self._reader.known_event(line):
+            case SettingsChanged(settings):
+                self.settings = settings
+            case LeaseChanged(lease):
+                self._lease = lease
+                if lease is None:
+                    self._sighted.clear()
+            case PublicationChecked(sighting):
+                self._sighted[sighting.zone] = sighting
+            case ZonesAnswered(answers):
+                seen = (one.sighting for one in answers if isinstance(one, PublicationChecked))
+                self._sighted.update((sighting.zone, sighting) for sighting in seen)
+            case ReportArrived(report):
+                self.reports[report.agent] = report
+            case StateLoaded(state, guard_age_s):
+                self.guard_wall = self.now.wall - guard_age_s
+                if self._leader and not self.repeats:
+                    why = f"{self._leader} wrote this"
+                    for change in changes_between(before, state.checkpoint, self.now.wall, why):
+                        self._add_change(change)
+            case Committed(_, state) if state.checkpoint.guard != before.guard:
+                self.guard_wall = self.now.wall
+
+    def _add_loadbalancer(self, line: Shown) -> None:
+        self._loadbalancers[line.name] = line
+        rows = self._endpoints.setdefault(line.name, {})
+        rows.update((row.id, row) for row in line.endpoints)
+        decided = Decision(line.wall, tuple(line.desired), line.rule, line.sentence)
+        past = self._decisions.setdefault(line.name, deque(maxlen=DECISIONS_MAX))
+        if not past or replace(past[-1], at_wall=decided.at_wall) != decided:
+            past.append(decided)
+
+    @property
+    def state(self) -> StoredState:
+        return self._reader.state
+
+    @property
+    def heard(self) -> Iterator[Report]:
+        """The newest report of each agent that counts."""
+        for agent in self._agents:
+            if agent.fresh and (report := self.reports.get(agent.name)) is not None:
+                yield report
+
+    @property
+    def zones(self) -> dict[str, str | None]:
+        """By name; None where no zone was found."""
+        return {line.name: line.zone for line in self._loadbalancers.values()}
+
+    @property
+    def published(self) -> dict[str, tuple[str, ...]]:
+        """Addresses in DNS, for the names of which that is known."""
+        found = {line.name: self.published_of(line) for line in self._loadbalancers.values()}
+        return {name: addresses for name, addresses in found.items() if addresses is not None}
+
+    def status(self, wall: float) -> tuple[Status, Now]:
+        """As it was then; nothing more was written until ``wall``."""
+        now = self.now.later(max(0.0, wall - self.now.wall))
+        settings = self.settings.with_found(self.state.checkpoint.found, self.state.checkpoint.ways)
+        views = {
+            name: self._view(line, settings.by_name[name], settings.monitors)
+            for name, line in self._loadbalancers.items()
+            if name in settings.by_name
+        }
+        status = Status(
+            revision=0,
+            at=now,
+            monitors=settings.monitors,
+            loadbalancers=views,
+            agents=tuple(map(self._agent, self._agents)),
+            zones={name: _zone(sighting) for name, sighting in self._sighted.items()},
+            changes=tuple(reversed(self._changes.values())),
+            lease=self._lease,
+            gate=self._gate,
+            operator=self._reader.state.operator,
+            released=(),
+            attention=self._attention,
+            dry_run=settings.dry_run,
+            counters={},
+        )
+        return status, now
+
+    def _agent(self, agent: Agent) -> AgentView:
+        report = self.reports.get(agent.name)
+        return AgentView(
+            agent.name,
+            agent.fresh,
+            agent.suspect,
+            None if report is None else report.seen_mono,
+            report,
+            agent.healthy,
+            None,
+            agent.sentence,
+        )
+
+    def _view(self, line: Shown, lb: LoadBalancer, monitors: MonitorList) -> LoadBalancerView:
+        rows, index_of = self._endpoints[line.name], monitors.index_of
+
+        def draw() -> tuple[EndpointView, ...]:
+            return tuple(
+                EndpointView(
+                    endpoint,
+                    Verdict(row.state, row.ups, row.downs, row.unknowns),
+                    row.counts_as,
+                    row.since_wall,
+                    row.override,
+                    row.published,
+                    row.flaps,
+                    row.reason,
+                    index_of.get(endpoint.monitor),
+                )
+                for endpoint in lb.endpoints
+                if (row := rows.get(endpoint.id)) is not None
+            )
+
+        return LoadBalancerView(
+            name=line.name,
+            zone=line.zone,
+            state=line.state,
+            living=line.living,
+            total=line.count,
+            disputed=(),
+            desired=tuple(line.desired),
+            published=self.published_of(line),
+            rule=line.rule,
+            sentence=line.sentence,
+            frozen=line.frozen,
+            history=tuple(self._decisions[line.name]),
+            ttl=lb.policy.ttl,
+            min_published=lb.least,
+            draw=draw,
+        )
+
+    def published_of(self, line: Shown) -> tuple[str, ...] | None:
+        """Members that do not lead read no zones, but know what the leader wrote, or was about to:
+        that it is done is stored with the next decision."""
+        owned = self.state.checkpoint.owned
+        ours = [owned.get(RRsetKey(line.name, rtype)) for rtype in ("A", "AAAA")]
+        if self._lease is not None or ours == [None, None]:
+            return None if line.published is None else tuple(line.published)
+        return tuple(value for one in ours if one is not None for value in one.newest)
+
+
+def _zone(sighting: Sighting) -> ZoneView:
+    """Only what name servers answered in it is known."""
+    answered = dict(sighting.answered)
+    return ZoneView(sighting.zone, None, None, False, 0, None, None, answered=answered)

@@ -1,0 +1,55 @@
+"""Takes secrets out of a configuration, for files that are kept and passed on."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from dnslb.model.decision_settings import Settings
+from dnslb.model.http_options import Sourced
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorList, Visits
+
+
+def settings_without(settings: Settings) -> Settings:
+    """The same object if there are none."""
+    lbs = settings.loadbalancers
+    if all(one.monitor.http is None for lb in lbs for one in (*lb.endpoints, *lb.configured)):
+        return settings
+    return replace(settings, loadbalancers=tuple(map(_loadbalancer, lbs)))
+
+
+def monitors_without(monitors: MonitorList) -> MonitorList:
+    """The same object if there are none."""
+    if all(monitor.http is None for monitor in monitors.monitors):
+        return monitors
+    return replace(monitors, monitors=tuple(map(_monitor, monitors.monitors)))
+
+
+def _loadbalancer(lb: LoadBalancer) -> LoadBalancer:
+    sources = tuple(replace(one, patterns=_endpoints(one.patterns)) for one in lb.sources)
+    visits = Visits(
+        _endpoints(lb.visits.servers),
+        _endpoints(lb.visits.checks),
+        _endpoints(lb.visits.asked),
+        lb.visits.unseen,
+    )
+    return replace(
+        lb,
+        endpoints=_endpoints(lb.endpoints),
+        found=_endpoints(lb.found),
+        sources=sources,
+        visits=visits,
+    )
+
+
+def _endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
+    return tuple(replace(one, monitor=_monitor(one.monitor)) for one in endpoints)
+
+
+def _monitor(monitor: Monitor) -> Monitor:
+    """Its id stays the same."""
+    http = monitor.http
+    if http is None:
+        return monitor
+    headers = tuple((name, Sourced(value.source, "")) for name, value in http.headers)
+    ca = None if http.ca is None else Sourced(http.ca.source, "")
+    return replace(monitor, http=replace(http, headers=headers, ca=ca))

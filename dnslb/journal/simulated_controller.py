@@ -1,0 +1,281 @@
+"""What a controller would do: a new one, beside a DNS and a store in memory that do at once what
+it wants.
+
+It starts from what the journal knows of an instant. Nothing is read or written elsewhere.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from typing import NamedTuple
+
+from dnslb.decide.controller import Controller
+from dnslb.decide.events import (
+    Action,
+    Apply,
+    CommandGiven,
+    Commit,
+    Committed,
+    Event,
+    FenceTaken,
+    FindZones,
+    LeaseChanged,
+    MarkerRead,
+    ReadMarker,
+    ReadZone,
+    SettingsChanged,
+    StateLoaded,
+    TakeFence,
+    Woke,
+    WriteEnded,
+    ZoneAnswer,
+    ZoneFound,
+    ZoneRead,
+    ZonesAnswered,
+)
+from dnslb.journal.failed_writes import FailedWrites
+from dnslb.journal.reconstruct import Picture
+from dnslb.model.decision_settings import ProviderSettings, Settings
+from dnslb.model.health import Report
+from dnslb.model.instant import Now
+from dnslb.model.lease import FencingToken, Lease
+from dnslb.model.loadbalancer import rtype_of
+from dnslb.model.names import of_closest_zone
+from dnslb.model.operator_commands import Command
+from dnslb.model.records import (
+    Change,
+    Plan,
+    ReadOutcome,
+    Receipt,
+    RRset,
+    RRsetKey,
+    WriteOutcome,
+    ZoneReading,
+)
+from dnslb.model.status import ChangeView, Status
+from dnslb.model.stored_state import Owned, RecordDecisions, StoredState
+
+_STEPS_MAX = 10_000
+_STEP_S_MIN = 0.001
+
+
+class Made(NamedTuple):
+    """A change that would have been made at ``wall``."""
+
+    wall: float
+    change: Change
+
+
+def heard_at(report: Report, now: Now) -> Report:
+    """As if it arrived at that instant."""
+    return replace(
+        report,
+        arrived_mono=now.mono,
+        arrived_wall=now.wall,
+        age_s=0.0,
+        sent_wall=None,
+        stored=False,
+    )
+
+
+class Simulation:
+    """``settings``: those to try; what they leave to the cluster, and where DNS is written, is
+    taken from the real ones. None: the real ones. ``leads``: it may write. ``failed``: when DNS
+    cannot be written."""
+
+    def __init__(
+        self, settings: Settings | None, start: Picture, failed: FailedWrites | None = None
+    ) -> None:
+        self.made: list[Made] = []
+        self._failed = failed or FailedWrites(())
+        self._term = 0
+        self._tried = settings
+        self._real = start.settings
+        self._state = start.state
+        self._guard_wall = start.guard_wall
+        self._zones = {name: zone for name, zone in start.zones.items() if zone is not None}
+        self._known_zones = {zone: zone for zone in self._zones.values()}
+        self._records = dict(_records(start))
+        self.begin(start.now)
+
+    def begin(self, now: Now) -> None:
+        """A new process starts. It has heard no agent yet, and writes when enough have reported."""
+        self.now = now
+        self._controller = Controller()
+        self.leads = False
+        self._configure()
+        self._load()
+
+    def configure(self, real: Settings) -> None:
+        self._real, before = real, self._settings
+        if self._combined() != before:
+            self._configure()
+
+    def _combined(self) -> Settings:
+        real = self._real
+        tried = real if self._tried is None else self._tried
+        return replace(
+            tried,
+            providers=tuple(map(_simulated, real.providers)) or (ProviderSettings("simulated"),),
+            owner_id=real.owner_id,
+            agents=tried.agents or real.agents,
+            local_agent=None,
+            download_interval_s=math.inf,  # Only `edit` changes DNS behind its back.
+            dry_run=False,
+            keeps_monitor_list=False,
+            digest="",
+        )
+
+    def _configure(self) -> None:
+        self._settings = self._combined()
+        self.tell(SettingsChanged(self._settings))
+
+    def _load(self) -> None:
+        self.tell(StateLoaded(self._state, max(0.0, self.now.wall - self._guard_wall)))
+
+    def follow(self, real: StoredState, others: Mapping[RRsetKey, Owned | None]) -> None:
+        """Orders of operators and endpoints that were found are the real ones. ``others``: RRsets
+        that another instance changed; they count only until this one may write itself."""
+        known = self._state.checkpoint
+        owned = known.owned
+        if others and not self.leads:
+            owned = {key: one for key, one in {**owned, **others}.items() if one is not None}
+            for key, one in others.items():
+                self._set_record(key, None if one is None else RRset(key, one.ttl, one.newest))
+        elif (real.operator, real.checkpoint.found) == (self._state.operator, known.found):
+            return
+        checkpoint = replace(known, owned=owned, found=real.checkpoint.found)
+        self._state = replace(self._state, operator=real.operator, checkpoint=checkpoint)
+        self._load()
+
+    @property
+    def status(self) -> Status:
+        status = self._controller.status
+        assert status is not None
+        return status
+
+    def run_until(self, now: Now) -> None:
+        """Time passes. ``now.wall`` may show that somebody set the clock."""
+        while (due_mono := self._controller.deadline() or math.inf) <= now.mono:
+            # The wall clock has no smaller steps, and would stand still.
+            wait_s = max(due_mono - self.now.mono, _STEP_S_MIN)
+            if self.now.mono + wait_s > now.mono:
+                break
+            self.now = self.now.later(wait_s)
+            self.tell(Woke())
+        if now.mono > self.now.mono:
+            self.now = now
+
+    def tell(self, event: Event) -> None:
+        """Until nothing more follows from it."""
+        self._work_on(event)
+        if not self.leads and self.status.gate is None:
+            self.take_over()
+
+    def take_over(self) -> None:
+        """As a new leader, which continues with what is stored."""
+        self.leads = True
+        self._term += 1
+        token = FencingToken(self._real.owner_id, 1, self._term, "simulated")
+        self._work_on(LeaseChanged(None))
+        self._work_on(LeaseChanged(Lease("simulated", token, clean_start=True)))
+
+    def _work_on(self, event: Event) -> None:
+        waiting = deque([event])
+        for _ in range(_STEPS_MAX):
+            if not waiting:
+                due_mono = self._controller.deadline()
+                if due_mono is None or due_mono > self.now.mono:
+                    return
+                waiting.append(Woke())
+            for action in self._controller.step(_take(waiting), self.now):
+                waiting.extend(self._carry_out(action))
+        raise RuntimeError("the simulation does not come to rest: this is a defect")
+
+    def _carry_out(self, action: Action) -> Iterator[Event]:
+        match action:
+            case FindZones(names):
+                yield from (ZoneFound(name, self._zone_of(name)) for name in names)
+            case TakeFence(zone, token):
+                yield FenceTaken(zone, token)
+            case ReadMarker(zone):
+                yield MarkerRead(zone, None)
+            case ReadZone(zone, names):
+                keys = [RRsetKey(name, rtype) for name in sorted(names) for rtype in ("A", "AAAA")]
+                read = {key: self._records[key] for key in keys if key in self._records}
+                yield ZoneRead(ReadOutcome(zone, ZoneReading(zone, names, read)))
+            case Commit(ticket, changes):
+                for change in changes:
+                    self._state = self._state.apply(change)
+                    if isinstance(change, RecordDecisions):
+                        self._guard_wall = self.now.wall
+                yield Committed(ticket, self._state)
+            case Apply(plan):
+                yield self._write(plan)
+
+    def _zone_of(self, name: str) -> str:
+        """For a name that is new, one that is known, else the domain above it."""
+        known = self._zones.get(name) or of_closest_zone(name, self._known_zones)
+        return known or name.partition(".")[2] or name
+
+    def edit(self, restored: ChangeView) -> None:
+        """Somebody else changes what ``restored`` put right, and it is seen at once."""
+        # The journal has no foreign TTL. If only that was changed, any other one stands for it.
+        ttl = restored.ttl + (set(restored.before) == set(restored.after))
+        self._set_record(restored.key, RRset(restored.key, ttl, restored.before))
+        self.retry(restored.zone)
+
+    def retry(self, zone: str) -> None:
+        """What could not be written there is tried again at once."""
+        self.tell(CommandGiven(0, Command("sync", (zone,), "simulated")))
+
+    def _write(self, plan: Plan) -> WriteEnded:
+        failure, made_wall = self._failed.answer(plan, self.now.wall)
+        if made_wall is not None:
+            for change in plan.changes:
+                self.made.append(Made(made_wall, change))
+                self._set_record(change.key, change.after)
+        return WriteEnded(WriteOutcome(plan, failure or Receipt()))
+
+    def _set_record(self, key: RRsetKey, rrset: RRset | None) -> None:
+        if rrset is None or not rrset.values:
+            self._records.pop(key, None)
+        else:
+            self._records[key] = rrset
+
+
+def _take(waiting: deque[Event]) -> Event:
+    """Answers about zones that follow one another come together, as in the daemon."""
+    answers: list[ZoneAnswer] = []
+    while waiting and isinstance(first := waiting[0], ZoneAnswer):
+        answers.append(first)
+        waiting.popleft()
+    return ZonesAnswered(tuple(answers)) if answers else waiting.popleft()
+
+
+def _simulated(provider: ProviderSettings) -> ProviderSettings:
+    able = replace(
+        provider.capabilities,
+        fenced=False,
+        marked=False,
+        calls_per_s=None,
+        verifiable=False,
+        call_limits=None,
+    )
+    return replace(provider, capabilities=able)
+
+
+def _records(start: Picture) -> Iterator[tuple[RRsetKey, RRset]]:
+    """What was in DNS."""
+    for name, addresses in start.published.items():
+        for rtype in ("A", "AAAA"):
+            key = RRsetKey(name, rtype)
+            values = tuple(sorted(a for a in addresses if rtype_of(a) == rtype))
+            if values:
+                owned = start.state.checkpoint.owned.get(key)
+                lb = start.settings.by_name.get(name)
+                ttl = owned.ttl if owned else lb.policy.ttl if lb else 60
+                yield key, RRset(key, ttl, values)

@@ -1,0 +1,95 @@
+"""Endpoints and addresses as people write them, turned into the one spelling that is compared."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+
+from dnslb.errors import InvalidValue
+from dnslb.model.exec_check import EXEC
+from dnslb.model.loadbalancer import HTTP_PORTS, PROTOCOLS, Endpoint, Monitor, to_address
+from dnslb.model.sites import site_in, to_subject
+
+TCP_PORTS = {
+    "amqp": 5672,
+    "amqps": 5671,
+    "ftp": 21,
+    "imap": 143,
+    "imaps": 993,
+    "ldap": 389,
+    "ldaps": 636,
+    "mongodb": 27017,
+    "mqtt": 1883,
+    "mqtts": 8883,
+    "mysql": 3306,
+    "pop3": 110,
+    "pop3s": 995,
+    "postgres": 5432,
+    "postgresql": 5432,
+    "rdp": 3389,
+    "redis": 6379,
+    "sip": 5060,
+    "sips": 5061,
+    "smtp": 25,
+    "smtps": 465,
+    "ssh": 22,
+    "submission": 587,
+    "xmpp": 5222,
+}
+"""Protocols that are checked by tcp, with their usual ports."""
+_URL = re.compile(r"(\w+)://(\[[^\]]*\]|[^/:@\[\]]+)(:\d+)?(/.*)?")
+
+
+def read_address(text: str) -> str:
+    """The canonical address; blanks or brackets may stand around it. Raises `InvalidValue`."""
+    text = text.strip()
+    return to_address(text[1:-1] if text[:1] + text[-1:] == "[]" else text)
+
+
+def read_url(text: str) -> str:
+    """The URL of an endpoint for `Monitor.from_url`, which judges the rest. Raises `InvalidValue`
+    where a port is missing that the protocol does not have."""
+    text = text.strip()
+    found = _URL.fullmatch(text)
+    if found is None:
+        return text
+    protocol, port = found[1].lower(), found[3]
+    if protocol in TCP_PORTS:
+        protocol, port = "tcp", port or f":{TCP_PORTS[protocol]}"
+    if protocol not in PROTOCOLS:
+        return text
+    if protocol == EXEC:
+        port = port or ""
+    elif port is None:
+        if protocol not in HTTP_PORTS:
+            raise InvalidValue(f"{text!r} has no port: write {protocol}://{found[2]}:PORT")
+        port = f":{HTTP_PORTS[protocol]}"
+    return f"{protocol}://{found[2]}{port}{found[4] or ''}"
+
+
+def read_called(text: str) -> str:
+    """What an operator calls an endpoint, for `Endpoint.is_called`; other text as it is."""
+    text = text.strip()
+    for read in (_read_site, read_address, _read_id, _read_label, _read_host_port):
+        with contextlib.suppress(InvalidValue):
+            return read(text)
+    return text
+
+
+def _read_site(text: str) -> str:
+    if (site := site_in(text)) is None:
+        raise InvalidValue("this is no site")
+    return to_subject(site)
+
+
+def _read_id(text: str) -> str:
+    label, _, address = text.rpartition("=")
+    return Endpoint(Monitor.from_url(read_url(label)), read_address(address)).id
+
+
+def _read_label(text: str) -> str:
+    return Monitor.from_url(read_url(text)).url
+
+
+def _read_host_port(text: str) -> str:
+    return Monitor.from_url(f"tcp://{text}").host_port

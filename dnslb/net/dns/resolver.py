@@ -1,0 +1,271 @@
+"""Asks the resolvers of this machine for addresses, SRV and NS records.
+
+"There is no such record" is an answer. Whatever else is no record is a `LookupFailed`.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import random
+import secrets
+from collections.abc import Awaitable, Callable, Iterable
+from typing import NamedTuple, TypeVar
+
+import dns.rcode
+import trio
+
+from dnslb.net.dns.client import ask_by_tcp, ask_by_udp
+from dnslb.net.dns.cooperative_parsing import wait_turn
+from dnslb.net.dns.lookup import Answer, LookupFailed, Service
+from dnslb.net.dns.resolv_conf import ResolvConf, read_hosts, read_resolv_conf
+from dnslb.net.dns.wire import (
+    CNAME,
+    RTYPES,
+    TRUNCATED,
+    BadMessage,
+    Request,
+    Response,
+    name_text,
+    name_wire,
+    query,
+)
+
+T = TypeVar("T")
+_Address = ipaddress.IPv4Address | ipaddress.IPv6Address
+_TCP, _EDNS, _PLAIN = "tcp", "edns", "plain"
+ALIASES_MAX = 16
+"""In a row."""
+PAUSE_S, PAUSE_S_MAX = 0.1, 2.0
+"""Between two rounds of questions to servers that do not answer; it doubles each time."""
+TURN_MAX = 500
+"""Addresses that become text in one turn of the event loop: one of IPv6 takes 10 µs."""
+
+
+class _Found(NamedTuple):
+    """``owner``: where the aliases have led to, in lower case as on the wire."""
+
+    owner: bytes
+    ttl: int
+    rdatas: tuple[bytes, ...]
+
+
+class _Silence(LookupFailed):
+    """No server has answered in time."""
+
+
+class SystemResolver:
+    """Follows one name. Reads ``/etc/resolv.conf`` for each question, since this machine may be in
+    another network now. ``conf``, ``port``: used instead."""
+
+    def __init__(self, conf: ResolvConf | None = None, port: int = 53) -> None:
+        self._given = conf
+        self._port = port
+        self._meant = ""
+        """Which of the names that the followed one may stand for had records last."""
+
+    async def find_addresses(self, name: str) -> Answer[str]:
+        """The A and AAAA records; if there are none, the addresses in ``/etc/hosts``. Also raises
+        `LookupFailed` for an address that nobody can reach: some resolvers answer like this for
+        names that they block."""
+        conf = self._given or read_resolv_conf()
+
+        async def find(candidate: str) -> Answer[str]:
+            return await self._find_addresses(conf, candidate)
+
+        # Not before DNS, as the C library has it: many machines list their neighbours there with
+        # addresses that only they can reach, and what is found is published.
+        listed = tuple(
+            one
+            for one in read_hosts(name.removesuffix("."))
+            if not _is_unusable(ipaddress.ip_address(one))
+        )
+        try:
+            answer = await self._search(conf, name, find)
+        except LookupFailed as error:
+            raise LookupFailed(str(error), listed) from error
+        return answer if answer.records else Answer(listed)
+
+    async def _find_addresses(self, conf: ResolvConf, name: str) -> Answer[str]:
+        found: list[bytes] = []
+        ttls: list[float] = []
+        errors: dict[str, LookupFailed] = {}
+
+        async def ask(rtype: str) -> None:
+            try:
+                answer = await self._ask(conf, name, rtype, (_EDNS, _PLAIN))
+            except LookupFailed as error:
+                errors[rtype] = error
+                return
+            if answer is not None:
+                found.extend(answer.rdatas)
+                ttls.append(answer.ttl)
+
+        async with trio.open_nursery() as nursery:
+            for rtype in ("A", "AAAA"):
+                nursery.start_soon(ask, rtype)
+        if errors and not found:
+            raise errors[min(errors)]
+        records = tuple(sorted(await _to_texts(found)))
+        return Answer(records, min(ttls), "".join(errors)) if records else Answer(())
+
+    async def find_services(self, name: str) -> Answer[Service]:
+        conf = self._given or read_resolv_conf()
+
+        async def find(candidate: str) -> Answer[Service]:
+            # By TCP first: these records are long, and Consul leaves out by UDP what has no room,
+            # without saying so.
+            answer = await self._ask(conf, candidate, "SRV", (_TCP, _EDNS, _PLAIN))
+            if answer is None:
+                return Answer(())
+            services = [_to_service(rdata) for rdata in answer.rdatas]
+            # A single dot says that the service is not available there (RFC 2782).
+            records = tuple(sorted(one for one in services if one.host not in ("", ".")))
+            return Answer(records, answer.ttl)
+
+        return await self._search(conf, name, find)
+
+    async def find_name_servers(self, zone: str) -> tuple[str, ...]:
+        """The hosts of its NS records; none if there is no such zone. Raises `LookupFailed`."""
+        conf = self._given or read_resolv_conf()
+        answer = await self._ask(conf, zone, "NS", (_EDNS, _PLAIN))
+        return () if answer is None else tuple(map(name_text, answer.rdatas))
+
+    async def find_zone(self, name: str) -> tuple[str, tuple[str, ...]]:
+        """The closest zone that ``name`` lies in, and the hosts of its NS records. Where a CNAME
+        leads does not matter. Raises `LookupFailed`."""
+        conf = self._given or read_resolv_conf()
+        zone = name
+        while zone:
+            answer = await self._ask(conf, zone, "NS", (_EDNS, _PLAIN))
+            if answer is not None and answer.owner == name_wire(zone.lower()):
+                return zone, tuple(name_text(rdata).lower() for rdata in answer.rdatas)
+            zone = zone.partition(".")[2]
+        return "", ()
+
+    async def _search(
+        self, conf: ResolvConf, name: str, find: Callable[[str], Awaitable[Answer[T]]]
+    ) -> Answer[T]:
+        """The records of the first of the names that ``name`` may stand for which has any."""
+        failure: LookupFailed | None = None
+        answer = Answer[T](())
+        for candidate in conf.candidates(name):
+            if isinstance(failure, _Silence) and candidate != name:
+                continue
+            try:
+                found = await find(candidate)
+            except LookupFailed as error:
+                if candidate == self._meant:
+                    raise  # the next one may belong to somebody else
+                failure = error
+                continue
+            if found.records:
+                self._meant = candidate
+                return found
+            answer = found
+        if failure is not None:
+            raise failure
+        return answer
+
+    async def _ask(
+        self, conf: ResolvConf, name: str, rtype: str, ways: Iterable[str]
+    ) -> _Found | None:
+        """None if there is no such record. Each of the ``ways`` is tried until one has an answer:
+        some home routers drop questions with EDNS, and some networks drop TCP."""
+        what = f"cannot be looked up ({rtype})"
+        try:
+            name_wire(name)
+        except ValueError as error:
+            raise LookupFailed(f"{what}: {error}") from error
+        failure = LookupFailed(what)
+        for way in ways:
+            try:
+                return await self._ask_servers(conf, name, rtype, way)
+            except LookupFailed as error:
+                failure = type(error)(f"{what}: {error}")
+        raise failure
+
+    async def _ask_servers(
+        self, conf: ResolvConf, name: str, rtype: str, way: str
+    ) -> _Found | None:
+        """Asks them in turn, again and again, but for those whose answer is of no use."""
+        servers = random.sample(conf.servers, len(conf.servers)) if conf.rotate else [*conf.servers]
+        rounds = max(conf.attempts - 1, 1) if way == _PLAIN else 1
+        by_tcp = conf.uses_tcp or way == _TCP
+        pause_s, why = PAUSE_S, ""
+        with trio.move_on_after(conf.timeout_s * len(servers) * rounds):
+            while servers:
+                for server in tuple(servers):
+                    # Some, such as Consul, answer with a part of the records without EDNS.
+                    wire = query(
+                        name, rtype, secrets.randbits(16), recursion=True, edns=way == _EDNS
+                    )
+                    with trio.move_on_after(conf.timeout_s):
+                        try:
+                            response = await self._ask_server(server, Request(wire), by_tcp)
+                            if response is not None:
+                                return _followed(response, name, rtype)
+                        except _Unusable as error:
+                            why = f"{server} answers {error}"
+                            servers.remove(server)
+                        except (OSError, trio.BrokenResourceError, BadMessage) as error:
+                            why = f"{server} gives no answer: {str(error) or 'it broke off'}"
+                            servers.remove(server)
+                if servers:
+                    await trio.sleep(pause_s)
+                    pause_s = min(2 * pause_s, PAUSE_S_MAX)
+            raise LookupFailed(why)
+        raise _Silence(f"no answer in time from {', '.join(conf.servers)}")
+
+    async def _ask_server(self, server: str, request: Request, by_tcp: bool) -> Response | None:
+        """None while nobody listens there: the resolver of this machine may just be starting."""
+        if not by_tcp:
+            try:
+                response = await ask_by_udp(server, self._port, request)
+            except ConnectionRefusedError:
+                return None
+            if not response.flags & TRUNCATED:
+                return response
+        return await ask_by_tcp(server, self._port, request)
+
+
+class _Unusable(Exception):
+    """An answer that does not say whether there are records; ``str()`` is its rcode."""
+
+
+def _followed(response: Response, name: str, rtype: str) -> _Found | None:
+    """The records at the end of the aliases; None if there are none. Raises `_Unusable`."""
+    if response.rcode == dns.rcode.NXDOMAIN:
+        return None
+    if response.rcode != dns.rcode.NOERROR:
+        raise _Unusable(dns.rcode.to_text(response.rcode))
+    owner, ttls = name_wire(name.lower()), list[int]()
+    for _ in range(ALIASES_MAX):
+        if (found := response.find_at(owner, RTYPES[rtype])) is not None:
+            return _Found(owner, min([*ttls, found.ttl]), found.rdatas)
+        if (alias := response.find_at(owner, CNAME)) is None:
+            return None
+        ttls.append(alias.ttl)
+        owner = alias.rdatas[0].lower()
+    raise _Unusable("with a circle of aliases")
+
+
+async def _to_texts(rdatas: list[bytes]) -> list[str]:
+    """Of A and AAAA records. Raises `LookupFailed` for an address that nobody can reach."""
+    texts: list[str] = []
+    for first in range(0, len(rdatas), TURN_MAX):
+        await wait_turn(len(rdatas))
+        for ip in map(ipaddress.ip_address, rdatas[first : first + TURN_MAX]):
+            if _is_unusable(ip):
+                raise LookupFailed(f"has the address {ip}, which nobody can reach")
+            texts.append(str(ip))
+    return texts
+
+
+def _to_service(rdata: bytes) -> Service:
+    """RFC 2782: priority, weight, port and target."""
+    priority, port = (int.from_bytes(rdata[at : at + 2], "big") for at in (0, 4))
+    return Service(name_text(rdata[6:]).lower(), port, priority)
+
+
+def _is_unusable(ip: _Address) -> bool:
+    return ip.is_unspecified or ip.is_loopback or ip.is_multicast or ip.is_link_local

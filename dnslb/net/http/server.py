@@ -1,0 +1,200 @@
+"""An HTTP/1.1 server on trio, with a limit for everything that a client can make grow or last.
+
+If all connections are in use, the longest idle one of the client that has the most is closed, so
+that no client crowds out another. After `HttpServer.shutdown` no connection lasts longer than the
+grace period.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import (
+    Callable,
+    Hashable,
+    Sequence,
+)
+
+import trio
+
+from dnslb.net.clock import mono_s
+from dnslb.net.http.messages import Handler
+from dnslb.net.http.server_connection import (
+    ClientState,
+    Connection,
+    HttpStats,
+    Limits,
+    OnRefused,
+    Refusal,
+    ServerState,
+    Throttle,
+)
+from dnslb.net.listeners import Peer, read_peer
+from dnslb.net.tls import handshake_sentence
+
+_GONE = (trio.BrokenResourceError, trio.ClosedResourceError)
+_BUSY = b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-length: 0\r\n\r\n"
+
+
+class HttpServer:
+    """One handler with its limits and counts. It serves once, in one trio run.
+
+    ``on_error`` gets exceptions of handlers and streams, with a note of what was being answered.
+    ``on_refused`` gets each refusal, for the log. ``throttle`` may delay a peer's requests by 429.
+    """
+
+    def __init__(
+        self,
+        handler: Handler,
+        *,
+        limits: Limits = Limits(),
+        on_error: Callable[[Exception], None],
+        on_refused: OnRefused = lambda kind, peer, sentence: None,
+        throttle: Throttle | None = None,
+    ) -> None:
+        self._service = ServerState(handler, limits, on_error, on_refused, throttle)
+        # Per account, in the order of arrival.
+        self._clients: dict[Hashable, dict[ClientState, None]] = {}
+
+    @property
+    def stats(self) -> HttpStats:
+        """The live counts; copy what must not change."""
+        return self._service.stats
+
+    async def serve(
+        self,
+        listeners: Sequence[trio.abc.Listener[trio.abc.Stream]],
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Serves until `shutdown`, then closes the listeners and waits for the grace period to
+        end."""
+        async with trio.open_nursery() as clients, trio.open_nursery() as accepting:
+            accepting.start_soon(self._accept, listeners, clients)
+            task_status.started()
+            await self._service.closing.wait()
+            accepting.cancel_scope.cancel()
+
+    async def _accept(
+        self, listeners: Sequence[trio.abc.Listener[trio.abc.Stream]], clients: trio.Nursery
+    ) -> None:
+        await trio.serve_listeners(self.serve_stream, list(listeners), handler_nursery=clients)
+
+    def shutdown(self) -> None:
+        """Accepts no more clients, and closes idle connections. Running requests get the grace
+        period.
+
+        Streams learn of it by ``closing`` of their request. Calling it again changes nothing.
+        """
+        if self._service.closing.is_set():
+            return
+        self._service.closing.set()
+        deadline = mono_s() + self._service.limits.grace_s
+        for clients in self._clients.values():
+            for client in clients:
+                client.end_idle()
+                client.whole.deadline = deadline
+
+    async def serve_stream(
+        self, stream: trio.abc.Stream, *, received: bytes = b"", peer: Peer | None = None
+    ) -> None:
+        """Serves one client and closes the stream; for `serve`, and for callers that accept
+        connections themselves.
+
+        ``received``: bytes that were already read from the stream. ``peer``: replaces what the
+        stream says of its other end. Exceptions that a client or a handler caused are not raised.
+        """
+        service = self._service
+        try:
+            peer_at_first = peer or read_peer(stream)
+        except OSError:
+            return await trio.aclose_forcefully(stream)  # gone before it was looked at
+        client = ClientState(service, peer_at_first)
+        refusal = self._make_room(client)
+        if refusal is not None:
+            client.refused(refusal, "all places are taken, and none of them is idle")
+            return await _turn_away(stream)
+        self._enter(client)
+        try:
+            with client.whole:
+                if await self._shake_hands(client, stream, peer):
+                    await Connection(client, stream, received).run()
+                    await _close(stream, service.limits.linger_s)
+            if client.whole.cancelled_caught:
+                client.refused(Refusal.GRACE_ENDED, "cut off by the shutdown")
+        except* Exception as group:  # noqa: BLE001  # one connection's fault ends one connection
+            client.failed(Refusal.STREAM_FAILED, group, "serving a connection")
+        finally:
+            self._leave(client)
+            await trio.aclose_forcefully(stream)
+        return None
+
+    async def _shake_hands(
+        self, client: ClientState, stream: trio.abc.Stream, peer: Peer | None
+    ) -> bool:
+        """Completes the TLS handshake, if there is one, and reads the names in the certificate."""
+        if not isinstance(stream, trio.SSLStream):
+            return True
+        done = False
+        try:
+            with client.idling(self._service.limits.handshake_s) as waiting:
+                await stream.do_handshake()
+                client.peer = peer or read_peer(stream)
+                done = True
+        except (*_GONE, OSError) as error:
+            client.refused(Refusal.HANDSHAKE_FAILED, handshake_sentence(error))
+            return False
+        if not done and mono_s() >= waiting.deadline:
+            client.refused(Refusal.HANDSHAKE_TIMEOUT, "the TLS handshake took too long")
+        return done
+
+    # ---------------------------------------------------------------------------- the places
+
+    def _enter(self, client: ClientState) -> None:
+        self._clients.setdefault(client.account, {})[client] = None
+        self._service.stats.open += 1
+        self._service.stats.accepted += 1
+        if self._service.closing.is_set():
+            client.whole.deadline = mono_s() + self._service.limits.grace_s
+
+    def _leave(self, client: ClientState) -> None:
+        del self._clients[client.account][client]
+        if not self._clients[client.account]:
+            del self._clients[client.account]
+        self._service.stats.open -= 1
+
+    def _make_room(self, client: ClientState) -> Refusal | None:
+        """Closes an idle connection if that is needed. Returns the reason if there is none."""
+        limits = self._service.limits
+        mine = self._clients.get(client.account, {})
+        if len(mine) >= limits.connections_per_peer_max:
+            return None if _evict_one(mine) else Refusal.PEER_CONNECTIONS
+        if self._service.stats.open >= limits.connections_max:
+            by_size = sorted(self._clients.values(), key=len, reverse=True)
+            return None if any(map(_evict_one, by_size)) else Refusal.CONNECTIONS
+        return None
+
+
+def _evict_one(clients: dict[ClientState, None]) -> bool:
+    """Ends the client that has been idle for longest; False when none is idle."""
+    idle = [client for client in clients if client.idle_since is not None]
+    if not idle:
+        return False
+    longest = min(idle, key=lambda client: client.idle_since or 0.0)
+    longest.end_idle()
+    longest.refused(Refusal.EVICTED, "idle, and its place was needed")
+    return True
+
+
+async def _turn_away(stream: trio.abc.Stream) -> None:
+    """Sends a short answer if that costs nothing, and closes the stream. A TLS client gets no
+    answer."""
+    if not isinstance(stream, trio.SSLStream):
+        with trio.move_on_after(1), contextlib.suppress(*_GONE):
+            await stream.send_all(_BUSY)
+    await trio.aclose_forcefully(stream)
+
+
+async def _close(stream: trio.abc.Stream, limit_s: float) -> None:
+    """Closes TLS properly, so that the client knows that nothing was cut off."""
+    with trio.move_on_after(limit_s), contextlib.suppress(*_GONE):
+        await stream.aclose()

@@ -1,0 +1,575 @@
+"""One client's connection to an HTTP/1.1 server, with limits for all sizes and times."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+from math import ceil
+from types import MappingProxyType
+
+import h11
+import trio
+
+from dnslb.net.clock import mono_s
+from dnslb.net.http.messages import (
+    TEXT,
+    Handler,
+    HttpError,
+    Request,
+    Response,
+    reason_phrase,
+    split_target,
+)
+from dnslb.net.listeners import Peer
+
+
+@dataclass(frozen=True, slots=True)
+class Limits:
+    """Sizes in bytes, durations in seconds; 0 bytes of body means that none is accepted.
+
+    ``idle_s`` must be well above the interval at which clients post, or each post meets a
+    connection that was just closed.
+    """
+
+    header_bytes_max: int = 16 * 1024
+    body_bytes_max: int = 1024 * 1024
+    bodies_bytes_max: int = 64 * 1024 * 1024
+    """All bodies being read or handled together: beyond it, 503."""
+    connections_max: int = 1024
+    connections_per_peer_max: int = 256
+    """Per address, or per user of this machine; many agents may stand behind one address."""
+
+    handshake_s: float = 5.0
+    header_s: float = 10.0
+    """From the first byte of a request to the end of its head, and, on a new connection, until
+    that first byte."""
+    body_s: float = 30.0
+    handler_s: float = 60.0
+    """For a handler to make its answer; not for streaming it."""
+    idle_s: float = 300.0
+    send_s: float = 30.0
+    """For one write; frees us from readers that stall."""
+    linger_s: float = 2.0
+    linger_bytes_max: int = 8 * 1024 * 1024
+    """What is read and dropped after a refusal, so that the answer is not lost to a reset."""
+    grace_s: float = 5.0
+    """For requests under way at shutdown."""
+
+    def __post_init__(self) -> None:
+        for name in self.__slots__:
+            value = getattr(self, name)
+            if value < 0 or (value == 0 and name != "body_bytes_max"):
+                raise ValueError(f"{name} must be above 0, not {value}")
+
+
+class Refusal(StrEnum):
+    """Why a client was not served, or not completely. The value is a metric's label."""
+
+    CONNECTIONS = "connections"
+    PEER_CONNECTIONS = "peer_connections"
+    EVICTED = "evicted"  # idle, and its place was needed
+    HANDSHAKE_TIMEOUT = "handshake_timeout"
+    HANDSHAKE_FAILED = "handshake_failed"
+    HEADER_TIMEOUT = "header_timeout"
+    HEADER_SIZE = "header_size"
+    BODY_TIMEOUT = "body_timeout"
+    BODY_SIZE = "body_size"
+    BODIES_SIZE = "bodies_size"
+    MALFORMED = "malformed"
+    UNSUPPORTED = "unsupported"
+    THROTTLED = "throttled"
+    HANDLER_TIMEOUT = "handler_timeout"
+    HANDLER_FAILED = "handler_failed"
+    STREAM_FAILED = "stream_failed"
+    SEND_TIMEOUT = "send_timeout"
+    DISCONNECTED = "disconnected"  # the client left in the middle of a request or an answer
+    GRACE_ENDED = "grace_ended"  # cut off at shutdown
+
+
+class Refused(HttpError):
+    """The server itself refuses a request. The connection ends after the answer."""
+
+    def __init__(
+        self,
+        kind: Refusal,
+        status: int,
+        sentence: str,
+        headers: tuple[tuple[str, str], ...] = (),
+    ) -> None:
+        super().__init__(status, sentence, headers)
+        self.kind = kind
+
+
+@dataclass(slots=True)
+class HttpStats:
+    """Counts since the server was made; ``open`` and ``bodies_bytes`` are of this moment."""
+
+    open: int = 0
+    bodies_bytes: int = 0
+    accepted: int = 0
+    requests: int = 0
+    answers: Counter[int] = field(default_factory=Counter)
+    """By status, the server's own refusals included."""
+    refused: Counter[Refusal] = field(default_factory=Counter)
+
+
+Throttle = Callable[[Peer], float]
+"""In how many seconds the peer may ask again; 0: it may now, and that is counted."""
+
+OnRefused = Callable[[Refusal, Peer, str], None]
+"""Gets each refusal, with a sentence for the log. It has to limit the rate of the log itself."""
+
+
+@dataclass(slots=True)
+class ServerState:
+    """What all connections to one server share."""
+
+    handler: Handler
+    limits: Limits
+    on_error: Callable[[Exception], None]
+    on_refused: OnRefused
+    throttle: Throttle | None
+    stats: HttpStats = field(default_factory=HttpStats)
+    closing: trio.Event = field(default_factory=trio.Event)
+
+
+class ClientState:
+    """What the server knows of one connection: the client, whether it is idle, and its limits."""
+
+    def __init__(self, service: ServerState, peer: Peer) -> None:
+        self.service = service
+        self.peer = peer
+        self.account = peer.account
+        self.whole = trio.CancelScope()
+        """Cancelling it ends the connection in any case. It gets a deadline at shutdown."""
+        self.idle_since: float | None = None
+        self._idle: trio.CancelScope | None = None
+
+    @contextlib.contextmanager
+    def idling(self, limit_s: float) -> Iterator[trio.CancelScope]:
+        """A context in which the connection can be ended without a loss: `end_idle` cancels it."""
+        now = mono_s()
+        with trio.CancelScope(deadline=now + limit_s) as scope:
+            self._idle, self.idle_since = scope, now
+            if self.service.closing.is_set():
+                scope.cancel()
+            try:
+                yield scope
+            finally:
+                self._idle = self.idle_since = None
+
+    def end_idle(self) -> None:
+        """Ends the connection if it is idle. It does not count as idle any more."""
+        if self._idle is not None:
+            self._idle.cancel()
+            self._idle = self.idle_since = None
+
+    def refused(self, kind: Refusal, sentence: str) -> None:
+        """Counts and reports a refusal."""
+        self.service.stats.refused[kind] += 1
+        self.service.on_refused(kind, self.peer, sentence)
+
+    def failed(self, kind: Refusal, error: Exception, doing: str) -> None:
+        """Counts and reports an exception, with a note of what was being answered."""
+        error.add_note(f"while {doing} for {self.peer}")
+        self.service.stats.refused[kind] += 1
+        self.service.on_error(error)
+
+
+Send = Callable[[bytes], Awaitable[None]]
+
+
+class _Sender:
+    """Sends one item at a time, and knows when it sent the last."""
+
+    def __init__(self, send: Send) -> None:
+        self._send = send
+        self._lock = trio.Lock()
+        self.last_at = mono_s()
+
+    async def send(self, data: bytes) -> None:
+        async with self._lock:
+            await self._send(data)
+            self.last_at = mono_s()
+
+
+async def send_stream(
+    body: AsyncIterator[bytes],
+    send: Send,
+    wait_left: Callable[[], Awaitable[None]],
+    *,
+    heartbeat: bytes = b"",
+    heartbeat_s: float = 0.0,
+) -> bool:
+    """Sends ``body`` item by item, with heartbeats. Returns True when all of it was sent, False
+    when the reader left before (``wait_left``).
+
+    Leaves no task behind, and raises what ``send`` or ``body`` raise as itself, not as an exception
+    group. ``body`` is not closed: see `close_stream`.
+    """
+    sender = _Sender(send)
+    failures: list[Exception] = []
+    complete = False
+
+    async def beat() -> None:
+        while True:
+            due_at = sender.last_at + heartbeat_s
+            if mono_s() < due_at:
+                await trio.sleep_until(due_at)
+            else:
+                await sender.send(heartbeat)
+
+    async def until_left() -> None:
+        # Without this, a stream without data would never notice that its reader is gone.
+        await wait_left()
+        nursery.cancel_scope.cancel()
+
+    async def beat_until_failure() -> None:
+        try:
+            await beat()
+        except Exception as error:  # noqa: BLE001  # raised again below, out of the nursery
+            failures.append(error)
+            nursery.cancel_scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(until_left)
+        if heartbeat:
+            nursery.start_soon(beat_until_failure)
+        try:
+            async for item in body:
+                if item:  # h11 takes an empty piece for nothing, chunked coding for the end
+                    await sender.send(item)
+            complete = True
+        except Exception as error:  # noqa: BLE001  # raised again below, out of the nursery
+            failures.append(error)
+        nursery.cancel_scope.cancel()
+    if failures:
+        raise failures[0]
+    return complete
+
+
+async def close_stream(body: AsyncIterator[bytes], limit_s: float) -> None:
+    """Lets a generator clean up, for ``limit_s`` at most, even when we are being cancelled."""
+    aclose = getattr(body, "aclose", None)
+    if aclose is not None:
+        with trio.move_on_after(limit_s, shield=True):
+            await aclose()
+
+
+READ_BYTES = 64 * 1024
+
+
+class Disconnected(Exception):
+    """The client is gone or too slow, so no answer can be sent. Without a message it is not
+    counted, or was counted already."""
+
+
+class Connection:
+    """Speaks HTTP/1.1 with one client until either side ends it. h11 parses it.
+
+    A request is handled only when it has been read completely, within the limits, and its framing
+    is unambiguous (RFC 9112 6.3 and 11.2). The connection is closed after any refusal. Exceptions
+    of handlers and streams are counted and given to ``on_error``. Upgrades are ignored, which RFC
+    9110 7.8 allows, and there is no Date header (6.6.1).
+
+    ``received``: bytes that were read from the stream before it was known to be HTTP.
+    """
+
+    def __init__(self, visit: ClientState, stream: trio.abc.Stream, received: bytes = b"") -> None:
+        self._visit = visit
+        self._service = visit.service
+        self._limits = visit.service.limits
+        self._stats = visit.service.stats
+        self._stream = stream
+        self._h11 = h11.Connection(
+            h11.SERVER, max_incomplete_event_size=self._limits.header_bytes_max
+        )
+        self._body_bytes = 0
+        self._first = True
+        self._refused = False
+        if received:
+            self._h11.receive_data(received)
+
+    async def run(self) -> None:
+        """Returns when the connection may be closed. Raises nothing but cancellation."""
+        try:
+            while await self._exchange():
+                self._h11.start_next_cycle()
+            if self._refused or self._h11.trailing_data[0]:
+                await self._linger()
+        except Disconnected as error:
+            if error.args:
+                self._visit.refused(Refusal.DISCONNECTED, str(error))
+
+    # ---------------------------------------------------------------- one request, one answer
+
+    async def _exchange(self) -> bool:
+        """One request and its answer. Returns whether another may follow on this connection."""
+        try:
+            if not await self._wait_first_byte():
+                return False
+            request = await self._read_request()
+            self._stats.requests += 1
+            response = await self._handle(request)
+            await self._respond(request.method, response)
+        except Refused as refusal:
+            await self._refuse(refusal)
+            return False
+        except h11.RemoteProtocolError as error:
+            await self._refuse(_malformed(error))
+            return False
+        finally:
+            self._release_body()
+        return self._h11.our_state is h11.DONE and self._h11.their_state is h11.DONE
+
+    async def _wait_first_byte(self) -> bool:
+        """Returns False if the connection ended before another request."""
+        if self._h11.trailing_data[0]:
+            self._first = False
+            return not self._service.closing.is_set()
+        first, self._first = self._first, False
+        limit_s = self._limits.header_s if first else self._limits.idle_s
+        asked = False
+        try:
+            with self._visit.idling(limit_s) as idle:
+                await self._fill()
+                asked = True
+        except Disconnected:
+            return False
+        if first and not asked and mono_s() >= idle.deadline:
+            self._visit.refused(Refusal.HEADER_TIMEOUT, "the client connected and said nothing")
+        return asked
+
+    async def _fill(self) -> None:
+        """Reads once into h11; raises `Disconnected` at end of file."""
+        try:
+            data = await self._stream.receive_some(READ_BYTES)
+        except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            raise Disconnected("the connection broke") from error
+        if not data:
+            raise Disconnected("the client hung up in the middle of a request")
+        self._h11.receive_data(bytes(data))
+
+    async def _next_event(self) -> h11.Event:
+        # A checkpoint for each event, so that many tiny chunks do not stall the event loop.
+        await trio.lowlevel.checkpoint()
+        while not isinstance(event := self._h11.next_event(), h11.Event):
+            await self._fill()
+        return event
+
+    # ----------------------------------------------------------------------------- the request
+
+    async def _read_request(self) -> Request:
+        with trio.move_on_after(self._limits.header_s) as in_time:
+            head = await self._next_event()
+        if in_time.cancelled_caught:
+            raise Refused(Refusal.HEADER_TIMEOUT, 408, "The request's head took too long.")
+        if not isinstance(head, h11.Request):
+            raise Disconnected("the client left before it asked for anything")
+        headers = self._check_head(head)
+        try:
+            path, query = split_target(head.target)
+        except ValueError as error:
+            raise Refused(Refusal.MALFORMED, 400, str(error)) from error
+        if self._h11.they_are_waiting_for_100_continue:
+            await self._send(h11.InformationalResponse(status_code=100, headers=[]))
+        body = await self._read_body()
+        return Request(
+            method=head.method.decode("ascii"),
+            path=path,
+            query=query,
+            headers=headers,
+            body=body,
+            peer=self._visit.peer,
+            closing=self._service.closing,
+        )
+
+    def _check_head(self, head: h11.Request) -> Mapping[str, str]:
+        """Refuses a request before its body is read, if it must not be handled. Returns its
+        headers."""
+        raw = head.headers.raw_items()
+        # h11 bounds only an unfinished head; one that came in a single read is measured here.
+        size = len(head.target) + sum(len(name) + len(value) + 4 for name, value in raw)
+        if size > self._limits.header_bytes_max:
+            raise Refused(Refusal.HEADER_SIZE, 431, "The request's head is too large.")
+        if head.http_version not in {b"1.1", b"1.0"}:
+            raise Refused(Refusal.UNSUPPORTED, 505, "Only HTTP/1.0 and HTTP/1.1 are spoken.")
+        if head.method == b"CONNECT":
+            raise Refused(Refusal.UNSUPPORTED, 501, "This is no proxy.")
+        headers: dict[str, str] = {}
+        for name_bytes, value_bytes in head.headers:
+            name, value = name_bytes.decode("latin-1"), value_bytes.decode("latin-1")
+            headers[name] = f"{headers[name]}, {value}" if name in headers else value
+        if "transfer-encoding" in headers and (
+            "content-length" in headers or head.http_version == b"1.0"
+        ):
+            # RFC 9112 6.1: a proxy may have seen another end of this request.
+            raise Refused(Refusal.MALFORMED, 400, "The length of the body is ambiguous.")
+        if headers.get("expect", "100-continue").lower() != "100-continue":
+            raise Refused(Refusal.UNSUPPORTED, 417, "That expectation is not met here.")
+        wait_s = self._service.throttle(self._visit.peer) if self._service.throttle else 0.0
+        if wait_s > 0:
+            retry = (("retry-after", str(ceil(wait_s))),)
+            raise Refused(Refusal.THROTTLED, 429, "Too many requests; try again later.", retry)
+        self._check_size(int(headers.get("content-length", 0)))
+        return MappingProxyType(headers)
+
+    def _check_size(self, body_bytes: int) -> None:
+        if body_bytes > self._limits.body_bytes_max:
+            sentence = f"A body may have at most {self._limits.body_bytes_max} bytes."
+            raise Refused(Refusal.BODY_SIZE, 413, sentence)
+
+    async def _read_body(self) -> bytes:
+        body = bytearray()
+        with trio.move_on_after(self._limits.body_s) as in_time:
+            while isinstance(event := await self._next_event(), h11.Data):
+                self._check_size(len(body) + len(event.data))
+                body += event.data
+                self._body_bytes += len(event.data)
+                self._stats.bodies_bytes += len(event.data)
+                if self._stats.bodies_bytes > self._limits.bodies_bytes_max:
+                    raise Refused(
+                        Refusal.BODIES_SIZE,
+                        503,
+                        "Too much is being received at once; try again.",
+                        (("retry-after", "1"),),
+                    )
+        if in_time.cancelled_caught:
+            raise Refused(Refusal.BODY_TIMEOUT, 408, "The request's body took too long.")
+        return bytes(body)
+
+    def _release_body(self) -> None:
+        self._stats.bodies_bytes -= self._body_bytes
+        self._body_bytes = 0
+
+    # ------------------------------------------------------------------------------ the answer
+
+    async def _handle(self, request: Request) -> Response:
+        """The handler's answer, or one that reports its failure."""
+        doing = f"answering {request.method} {request.path}"
+        try:
+            with trio.move_on_after(self._limits.handler_s):
+                return await self._service.handler(request)
+        except HttpError as error:
+            return Response.text(error.status, str(error), error.headers)
+        except Exception as error:  # noqa: BLE001  # a handler's fault is not the daemon's end
+            self._visit.failed(Refusal.HANDLER_FAILED, error, doing)
+            return Response.text(500, "Something went wrong here; the daemon's log says what.")
+        sentence = f"No answer within {self._limits.handler_s:g} s; it may or may not be done."
+        self._visit.refused(Refusal.HANDLER_TIMEOUT, f"{doing}: {sentence}")
+        return Response.text(503, sentence)
+
+    async def _respond(self, method: str, response: Response) -> None:
+        self._stats.answers[response.status] += 1
+        body = response.body
+        if isinstance(body, bytes):
+            content = b"" if method == "HEAD" else body
+            head = self._head(response, len(body), last=self._service.closing.is_set())
+            await self._send(head, h11.Data(data=content), h11.EndOfMessage())
+            return
+        self._release_body()
+        try:
+            await self._respond_stream(method, response, body)
+        except Disconnected:
+            raise
+        except Exception as error:  # noqa: BLE001  # nor is a stream's; its reader sees it cut
+            self._visit.failed(Refusal.STREAM_FAILED, error, "streaming an answer")
+
+    async def _respond_stream(
+        self, method: str, response: Response, body: AsyncIterator[bytes]
+    ) -> None:
+        try:
+            head = self._head(response, None, last=True)
+            if method == "HEAD":
+                await self._send(head, h11.EndOfMessage())
+                return
+            await self._send(head)
+            complete = await send_stream(
+                body,
+                self._send_data,
+                self._wait_left,
+                heartbeat=response.heartbeat,
+                heartbeat_s=response.heartbeat_s,
+            )
+            if complete:
+                await self._send(h11.EndOfMessage())
+        finally:
+            await close_stream(body, self._limits.linger_s)
+
+    def _head(self, response: Response, length: int | None, *, last: bool) -> h11.Response:
+        """``length`` None: a stream. ``last``: nothing may follow on this connection."""
+        headers = [("content-type", response.content_type), *response.headers]
+        if length is None:
+            headers.append(("cache-control", "no-store"))
+        elif response.status not in {204, 304}:
+            headers.append(("content-length", str(length)))
+        if last:
+            headers.append(("connection", "close"))
+        return h11.Response(
+            status_code=response.status,
+            reason=reason_phrase(response.status).encode("ascii"),
+            headers=[(name.encode("ascii"), value.encode("latin-1")) for name, value in headers],
+        )
+
+    async def _send_data(self, data: bytes) -> None:
+        await self._send(h11.Data(data=data))
+
+    async def _wait_left(self) -> None:
+        """Returns when the client has left."""
+        try:
+            while await self._stream.receive_some(READ_BYTES):
+                pass
+        except (trio.BrokenResourceError, trio.ClosedResourceError):
+            pass
+
+    async def _send(self, *events: h11.Event) -> None:
+        data = b"".join([part for event in events if (part := self._h11.send(event))])
+        with trio.move_on_after(self._limits.send_s) as in_time:
+            try:
+                await self._stream.send_all(data)
+            except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+                raise Disconnected("the client hung up before its answer was sent") from error
+        if in_time.cancelled_caught:
+            sentence = f"the client read nothing for {self._limits.send_s:g} s"
+            self._visit.refused(Refusal.SEND_TIMEOUT, sentence)
+            raise Disconnected
+
+    # -------------------------------------------------------------------------------- the end
+
+    async def _refuse(self, refusal: Refused) -> None:
+        """Sends the reason, if the client can still receive it, and waits until it has arrived."""
+        self._visit.refused(refusal.kind, str(refusal))
+        self._release_body()
+        self._refused = True
+        if self._h11.our_state not in {h11.IDLE, h11.SEND_RESPONSE}:
+            return
+        text = f"{refusal}\n".encode()
+        response = Response(refusal.status, text, TEXT, refusal.headers)
+        self._stats.answers[refusal.status] += 1
+        head = self._head(response, len(text), last=True)
+        await self._send(head, h11.Data(data=text), h11.EndOfMessage())
+
+    async def _linger(self) -> None:
+        """Reads on for a while after the last answer: closing with unread bytes would reset
+        the connection and the answer would be lost with it (RFC 9112 9.6)."""
+        with self._visit.idling(self._limits.linger_s):
+            try:
+                # A TLS stream cannot close one direction; its clients know the length.
+                if isinstance(self._stream, trio.abc.HalfCloseableStream):
+                    await self._stream.send_eof()
+                left = self._limits.linger_bytes_max
+                while left > 0 and (data := await self._stream.receive_some(READ_BYTES)):
+                    left -= len(data)
+            except (trio.BrokenResourceError, trio.ClosedResourceError):
+                pass
+
+
+def _malformed(error: h11.RemoteProtocolError) -> Refused:
+    """h11 says 431 for a head that is too large, 501 for an unknown transfer coding."""
+    status = error.error_status_hint
+    kinds = {431: Refusal.HEADER_SIZE, 501: Refusal.UNSUPPORTED}
+    sentence = f"The request cannot be read: {error}."
+    return Refused(kinds.get(status, Refusal.MALFORMED), status, sentence)

@@ -1,0 +1,165 @@
+"""Shows problems of the account at AutoDNS: rejected credentials, and a password that expires.
+
+They prevent no change. A check that failed does not count as good news.
+"""
+
+from __future__ import annotations
+
+import logging
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+import trio
+
+from dnslb.errors import ProviderError, ProviderTemporary
+from dnslb.model.status import Severity
+from dnslb.net.clock import Clock
+from dnslb.net.file_access import dated
+from dnslb.ports import Alerts
+from dnslb.providers.autodns.http import CONTEXT_HEADER, SESSION_HEADER, AutoDnsHttp, Call
+from dnslb.providers.autodns.rate_limit import Urgency
+from dnslb.providers.autodns.responses import Answer
+
+log = logging.getLogger("dnslb.providers.autodns.account")  # JSON logs show this name
+
+WARN_DAYS, CRITICAL_DAYS = 30, 7
+_DAY_S = 86_400.0
+
+
+@dataclass(frozen=True, slots=True)
+class PasswordExpiry:
+    """``expires_wall``: None if AutoDNS gives no date. ``expired``: it is over already."""
+
+    expires_wall: float | None
+    expired: bool = False
+
+    def severity(self, wall: float) -> Severity | None:
+        """The severity of the alert now; None while there is enough time."""
+        days = self._days(wall)
+        if days is None or days > WARN_DAYS:
+            return None
+        return "critical" if days <= CRITICAL_DAYS else "warning"
+
+    def sentence(self, wall: float) -> str:
+        days = self._days(wall)
+        if days is None:
+            return "When the AutoDNS password expires is not known."
+        if days <= 0:
+            return "The AutoDNS password has expired: AutoDNS may refuse every change."
+        whole = int(days)
+        when = "in less than a day" if not whole else f"in {whole} day{'s' if whole > 1 else ''}"
+        return f"The AutoDNS password expires {when}; after that AutoDNS refuses every change."
+
+    def _days(self, wall: float) -> float | None:
+        """The days until it expires."""
+        if self.expired:
+            return 0.0
+        return None if self.expires_wall is None else (self.expires_wall - wall) / _DAY_S
+
+
+async def look_at_password(http: AutoDnsHttp) -> PasswordExpiry:
+    """When the password expires, which only a login shows. AutoDNS requires a new one at least
+    every twelve months. Two calls, since the session is ended at once. Raises `ProviderError`,
+    which says nothing of other calls: a login may need a second factor, and they do not."""
+    body = {"user": http.username, "password": http.password(), "context": http.context}
+    login = Call("POST", "/login", "looking at the password", body, aside=True, headers={})
+    async with http.connection() as connection:
+        answer = await connection.ask(login, Urgency.ROUTINE)
+        if session_id := answer.headers.get(SESSION_HEADER.lower()):
+            headers = {SESSION_HEADER: session_id, CONTEXT_HEADER: str(http.context)}
+            end = Call("DELETE", "/logout", "ending the session", aside=True, headers=headers)
+            try:
+                await connection.ask(end, Urgency.ROUTINE)
+            except ProviderError as error:
+                # It ends by itself after ten minutes.
+                log.info("the session that looked at the password was not ended: %s", error)
+    return _expiry(answer)
+
+
+def _expiry(answer: Answer) -> PasswordExpiry:
+    user = answer.data[0] if answer.data and isinstance(answer.data[0], dict) else {}
+    text = user.get("passwordExpires")
+    wall = None
+    if isinstance(text, str):
+        try:
+            at = datetime.fromisoformat(text)
+        except ValueError:
+            log.warning("AutoDNS says that the password expires at %.40r, which is no date", text)
+        else:
+            wall = (at if at.tzinfo else at.replace(tzinfo=UTC)).timestamp()
+    return PasswordExpiry(wall, user.get("passwordExpired") is True)
+
+
+REJECTED, PASSWORD, SUBJECT = "credentials-rejected", "password-expiry", "autodns"
+FIRST_LOOK_S = 60.0
+LOOK_EVERY_S = 86_400.0
+LOOK_AGAIN_S = 3600.0
+"""After a look that failed for a while only."""
+
+
+class AccountWatch:
+    """Checks the password once a day, for the first time some minutes after the start, so that
+    restarts in a loop and short-lived processes make no sessions."""
+
+    def __init__(self, http: AutoDnsHttp, alerts: Alerts, clock: Clock) -> None:
+        self._http = http
+        self._alerts = alerts
+        self._clock = clock
+
+    async def run(self) -> None:
+        """Watches until cancelled."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._tell_rejections)
+            nursery.start_soon(self._look_daily)
+
+    async def _tell_rejections(self) -> None:
+        rejected = self._http.rejected
+        while True:
+            revision = rejected.revision
+            if rejected.value is None:
+                self._alerts.clear(REJECTED)
+            else:
+                step = await self._next_step()
+                self._alerts.put("critical", REJECTED, SUBJECT, str(rejected.value), step)
+            await rejected.wait_changed(revision)
+
+    async def _next_step(self) -> str:
+        step = (
+            "put right what is wrong, then reload (SIGHUP); a new user or context takes a restart"
+        )
+        if self._http.password_file is None:
+            return step
+        file = await trio.to_thread.run_sync(dated, self._http.password_file.path)
+        return f"{step}; a new password in {file} is used by itself"
+
+    async def _look_daily(self) -> None:
+        while True:
+            await trio.sleep(FIRST_LOOK_S)
+            revision = self._http.reloads.revision
+            wait_s = await self._look()
+            with trio.move_on_after(wait_s):
+                await self._http.reloads.wait_changed(revision)
+
+    async def _look(self) -> float:
+        """Shows the result, and returns the seconds until the next check."""
+        try:
+            expiry = await look_at_password(self._http)
+        except ProviderError as error:
+            log.warning("when the AutoDNS password expires is not known: %s", error)
+            return LOOK_AGAIN_S if isinstance(error, ProviderTemporary) else LOOK_EVERY_S
+        self._tell(expiry)
+        return LOOK_EVERY_S
+
+    def _tell(self, expiry: PasswordExpiry) -> None:
+        wall = self._clock.now().wall
+        severity = expiry.severity(wall)
+        if severity is None:
+            self._alerts.clear(PASSWORD)
+            return
+        self._alerts.put(
+            severity,
+            PASSWORD,
+            SUBJECT,
+            expiry.sentence(wall),
+            "set a new password at AutoDNS and in -autodns-password, then reload (SIGHUP)",
+        )

@@ -1,0 +1,589 @@
+"""Reads a zone from its primary, by queries or a transfer, and has the primary confirm the result.
+
+Answers are not yet the zone: a wildcard answers for names that do not exist, and an inline-signed
+zone answers from a copy that lags behind the one that updates are compared with. What cannot be
+understood is an error, never "nothing there".
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from itertools import islice
+from typing import TypeVar
+
+import dns.rcode
+import trio
+
+from dnslb.errors import ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.model.names import is_within
+from dnslb.net.dns.wire import (
+    AAAA,
+    ANSWER,
+    AUTHORITATIVE,
+    CNAME,
+    DNAME,
+    NS,
+    RTYPES,
+    SOA,
+    A,
+    BadMessage,
+    Reader,
+    Request,
+    Response,
+    RRs,
+    Signatures,
+    name_text,
+    name_wire,
+    query,
+    to_rcode,
+)
+from dnslb.providers.bind.connections import (
+    ANSWER_S_MAX,
+    AT_ONCE,
+    QUERIES_MAX,
+    BrokenOff,
+    Connection,
+    ServerLink,
+)
+from dnslb.providers.bind.server import (
+    UNMET,
+    Server,
+    delegated,
+    key_refused,
+    query_error,
+    transfer_error,
+    update_error,
+)
+from dnslb.providers.bind.update_messages import MessageTooLarge, Prerequisite, Update
+
+ADDRESS_TYPES = ("A", "AAAA")
+_ROOT = b"\0"
+
+
+@dataclass(frozen=True, slots=True)
+class Records:
+    """An RRset as it is on the wire; no rdatas: it is positively absent."""
+
+    ttl: int = 0
+    rdatas: tuple[bytes, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class Found:
+    """What an answer says. ``alias``: the CNAME at the name, ``target`` as text. ``renamed``: the
+    alias was made up from a DNAME above, and stands nowhere itself. ``elsewhere``: the sentence
+    that says that this one name belongs to another zone, so nothing in this one counts there."""
+
+    records: Records = Records()
+    alias: Records = Records()
+    target: str = ""
+    renamed: bool = False
+    elsewhere: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Zone:
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class Elsewhere:
+    """Not authoritative; ``cut``: the name that is delegated, if the server knows."""
+
+    cut: str | None
+
+
+class Alias:
+    """At the name there is a CNAME or a DNAME, so that it is no zone itself."""
+
+
+def found_at(server: Server, zone: str, name: str, rtype: str, answer: Response) -> Found:
+    """What stands at ``name``. Raises `ProviderError` when the answer does not say.
+
+    Data counts only with the AA bit, an absence only with the zone's SOA beside it (RFC 2308 2).
+    What concerns this name alone is a value and no error, so that the others can still be read.
+    """
+    rcode = answer.rcode
+    if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
+        raise query_error(server, zone, rcode)
+    owner, wanted = name_wire(name), RTYPES[rtype]
+    if not answer.flags & AUTHORITATIVE:
+        cut = _cut(answer, owner)
+        if cut is not None and is_within(cut, zone) and cut != zone:
+            return Found(elsewhere=str(delegated(server, name, cut, zone)))
+        raise ProviderRefusal(
+            f"The server {server} does not answer for {name} with authority, so {zone} is not "
+            "there: look whether it is the primary, or into which view the key leads."
+        )
+    renamed = _is_renamed(answer, owner)
+    for rrset in answer.answer:
+        if rrset.owner == owner and rrset.rtype == wanted:
+            return Found(records=Records(rrset.ttl, rrset.rdatas))
+        if rrset.owner == owner and rrset.rtype == CNAME:
+            alias = Records(rrset.ttl, rrset.rdatas)
+            return Found(alias=alias, target=_target(rrset.rdatas[0]), renamed=renamed)
+    soa = _soa(answer.authority)
+    if soa is None:
+        raise ProviderTemporary(
+            f"The server {server} answered for {name} {rtype} with neither records nor the SOA "
+            "that would say that there are none."
+        )
+    if soa != name_wire(zone):
+        return Found(elsewhere=moved(name, zone, name_text(soa)))
+    return Found()
+
+
+def zone_in(server: Server, name: str, answer: Response) -> Zone | Elsewhere | Alias:
+    """What the answer to a query for the SOA of ``name`` says of its zone. Not for REFUSED."""
+    rcode = answer.rcode
+    if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
+        raise query_error(server, name, rcode)
+    owner = name_wire(name)
+    if not answer.flags & AUTHORITATIVE:
+        return Elsewhere(_cut(answer, owner))
+    if _is_renamed(answer, owner) or any(
+        rrset.owner == owner and rrset.rtype == CNAME for rrset in answer.answer
+    ):
+        return Alias()
+    apex = _soa(answer.answer) or _soa(answer.authority)
+    if apex is None or not _is_in(owner, apex):
+        raise ProviderTemporary(
+            f"The server {server} answered for {name} SOA without the SOA of its zone."
+        )
+    return Elsewhere(None) if apex == _ROOT else Zone(name_text(apex))
+
+
+def moved(name: str, zone: str, actual: str | None) -> str:
+    """The sentence for a name that is in ``actual`` now. Raises `ProviderRefusal` when that is
+    no part of ``zone``: then the whole zone is gone."""
+    where = f"in the zone {actual}" if actual else "elsewhere"
+    sentence = (
+        f"{name} is no longer in {zone} but {where}: nothing was written there, and its zone is "
+        "looked for again."
+    )
+    if actual is None or not is_within(actual, zone):
+        raise ProviderRefusal(sentence)
+    return sentence
+
+
+def _cut(answer: Response, owner: bytes) -> str | None:
+    """The name at or above ``owner`` that a referral says is delegated."""
+    cuts = (
+        rrset.owner
+        for rrset in answer.authority
+        if rrset.rtype == NS and _is_in(owner, rrset.owner)
+    )
+    cut = next(cuts, _ROOT)
+    return None if cut == _ROOT else name_text(cut)
+
+
+def _is_renamed(answer: Response, owner: bytes) -> bool:
+    return any(
+        rrset.rtype == DNAME and rrset.owner != owner and _is_in(owner, rrset.owner)
+        for rrset in answer.answer
+    )
+
+
+def _soa(section: tuple[RRs, ...]) -> bytes | None:
+    return next((r.owner for r in section if r.rtype == SOA), None)
+
+
+def _target(rdata: bytes) -> str:
+    return name_text(rdata).lower()
+
+
+def _is_in(name: bytes, above: bytes) -> bool:
+    """Whether ``name`` is ``above`` or below it, label by label."""
+    while len(name) > len(above):
+        name = name[name[0] + 1 :]
+    return name == above
+
+
+NAMES_AT_ONCE = 150
+"""Whose prerequisites go into one message: more would hold the event loop and `named` too long."""
+ITEMS_A_TURN = 500
+"""Of what takes some microseconds each."""
+PAUSES_S = (0.0, 0.02, 0.1, 0.5, 1.0)
+"""Before each new look at what was not confirmed. An inline-signed zone lags by milliseconds."""
+T = TypeVar("T")
+_SILENT = (dns.rcode.REFUSED, dns.rcode.NOTIMP, dns.rcode.NOTAUTH)
+
+
+Rtypes = Mapping[str, tuple[str, ...]]
+"""The types that are asked for at each name."""
+
+
+@dataclass(slots=True)
+class Observed:
+    """What stands at the names asked for; types without records are absent."""
+
+    rtypes: Rtypes
+    found: dict[tuple[str, str], Found] = field(default_factory=dict)
+
+    def elsewhere(self, name: str) -> str:
+        """Why nothing counts that stands at ``name`` in this zone; empty when it does."""
+        for rtype in self.rtypes[name]:
+            if why := self.found[name, rtype].elsewhere:
+                return why
+        return ""
+
+    def records(self, name: str, rtype: str) -> Records:
+        hidden = self.alias(name) or self.elsewhere(name)
+        return Records() if hidden else self.found[name, rtype].records
+
+    def alias(self, name: str) -> Found | None:
+        """The CNAME that stands at ``name``, if one does."""
+        if self.elsewhere(name):
+            return None
+        for rtype in self.rtypes[name]:
+            if (found := self.found[name, rtype]).alias.rdatas:
+                return found
+        return None
+
+    def prerequisites(self, names: Iterable[str]) -> list[Prerequisite]:
+        """What the zone holds if all this is true."""
+        return [
+            c for name in names if not self.elsewhere(name) for c in self._prerequisites_of(name)
+        ]
+
+    def _prerequisites_of(self, name: str) -> Iterator[Prerequisite]:
+        alias = self.alias(name)
+        if alias is None:
+            all_rdatas = {rtype: self.records(name, rtype).rdatas for rtype in self.rtypes[name]}
+            for rtype, rdatas in all_rdatas.items():
+                yield Prerequisite(name, rtype, rdatas)
+            if not any(all_rdatas.values()):  # beside records there can be no CNAME
+                yield Prerequisite(name, "CNAME")
+        elif not alias.renamed:
+            yield Prerequisite(name, "CNAME", alias.alias.rdatas)
+
+    def put(self, name: str, rtype: str, found: Found) -> None:
+        """Corrects what was answered, for all types where it was about a CNAME."""
+        for key in [(name, t) for t in self.rtypes[name] if rtype in (t, "CNAME")]:
+            self.found[key] = found
+
+
+class ZoneReader:
+    """Asks the one server of ``link``, without recursion.
+
+    All that was read is sent back to the primary as the prerequisites of an update that changes
+    nothing. Where they do not hold, the name is read again. So an absence is confirmed, unless the
+    server refuses to confirm anything to us; then it will not let us write either.
+    """
+
+    def __init__(self, link: ServerLink) -> None:
+        self._link = link
+
+    async def find_zone(self, name: str) -> str | None:
+        """The zone that ``name`` lies in, by asking for its SOA; None when none is here."""
+        server, at = self._link.server, name
+        while at:
+            answer = await self._link.ask(partial(query, at, "SOA"))
+            if answer.rcode == dns.rcode.REFUSED:
+                await self._refuse_if_served(at)
+                return None
+            match zone_in(server, at, answer):
+                case Alias():
+                    at = _parent(at)
+                case Elsewhere(cut):
+                    await self._refuse_if_cut(name, cut)
+                    return None
+                case Zone(zone):
+                    return zone
+        return None
+
+    async def observe(self, zone: str, rtypes: Rtypes) -> Observed:
+        """What stands at each name, of the types asked for, and CNAMEs."""
+        observed = Observed(rtypes)
+        await self._ask_all(zone, observed, rtypes)
+        await self.confirm(zone, observed)
+        return observed
+
+    async def confirm(self, zone: str, observed: Observed) -> None:
+        """Corrects what the zone that updates go to does not confirm. Raises `ProviderTemporary`
+        when that does not come to an end."""
+        suspects: Collection[str] = observed.rtypes
+        for pause_s in PAUSES_S:
+            false = await self._all_unmet(zone, observed, suspects)
+            if not false:
+                return
+            again = [c.name for c in false if not await self._drop_if_made_up(zone, c, observed)]
+            if again:
+                await trio.sleep(pause_s)
+                await self._ask_all(zone, observed, again)
+            suspects = dict.fromkeys(prerequisite.name for prerequisite in false)
+        raise ProviderTemporary(
+            f"What the server {self._link.server} answers for {', '.join(list(suspects)[:3])} and "
+            f"what stands in {zone} keep differing: somebody changes it all the time, or the "
+            "signed version of the zone lags behind."
+        )
+
+    async def holds(self, zone: str, prerequisites: list[Prerequisite]) -> bool | None:
+        """Whether all of them are true of the zone that updates go to; None when the server
+        does not tell. Changes nothing. Raises `MessageTooLarge` too."""
+        update = Update(zone)
+        update.require(*prerequisites)
+        answer = await self._link.ask(update.to_rehearsal)
+        rcode = answer.rcode
+        if rcode in UNMET:
+            return False
+        if rcode in _SILENT:
+            return None
+        if rcode != dns.rcode.NOERROR:
+            raise update_error(self._link.server, zone, rcode, marked=False)
+        return True
+
+    async def _ask_all(self, zone: str, observed: Observed, names: Iterable[str]) -> None:
+        keys = [(name, rtype) for name in names for rtype in observed.rtypes[name]]
+        if len(keys) <= AT_ONCE:
+            await self._ask(zone, observed, keys)
+            return
+        waiting, failed = iter(keys), list[ProviderError]()
+
+        async def work(nursery: trio.Nursery) -> None:
+            while part := list(islice(waiting, AT_ONCE)):
+                try:
+                    await self._ask(zone, observed, part)
+                except ProviderError as e:
+                    failed.append(e)
+                    nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(min(QUERIES_MAX, len(keys))):
+                nursery.start_soon(work, nursery)
+        if failed:
+            raise failed[0]
+
+    async def _ask(self, zone: str, observed: Observed, keys: list[tuple[str, str]]) -> None:
+        if keys:
+            answers = await self._link.ask_all([partial(query, *key) for key in keys])
+            for (name, rtype), answer in zip(keys, answers, strict=True):
+                found = found_at(self._link.server, zone, name, rtype, answer)
+                observed.found[name, rtype] = found
+
+    async def _all_unmet(
+        self, zone: str, observed: Observed, names: Iterable[str]
+    ) -> list[Prerequisite]:
+        waiting, false = iter(names), list[Prerequisite]()
+        while part := list(islice(waiting, NAMES_AT_ONCE)):
+            false += await self._unmet(zone, observed.prerequisites(part))
+        return false
+
+    async def _unmet(self, zone: str, prerequisites: list[Prerequisite]) -> list[Prerequisite]:
+        """Those that the server does not confirm, found by halving."""
+        try:
+            if not prerequisites or await self.holds(zone, prerequisites) is not False:
+                return []
+        except MessageTooLarge:
+            pass
+        if len(prerequisites) == 1:
+            return prerequisites
+        half = len(prerequisites) // 2
+        first = await self._unmet(zone, prerequisites[:half])
+        return first + await self._unmet(zone, prerequisites[half:])
+
+    async def _drop_if_made_up(
+        self, zone: str, prerequisite: Prerequisite, observed: Observed
+    ) -> bool:
+        """Whether what was answered stands nowhere in the zone: a wildcard's or another zone's
+        doing. Then it is dropped."""
+        if not prerequisite.rdatas or not await self.holds(
+            zone, [Prerequisite(prerequisite.name, prerequisite.rtype)]
+        ):
+            return False
+        actual = await self.find_zone(prerequisite.name)
+        found = (
+            Found() if actual == zone else Found(elsewhere=moved(prerequisite.name, zone, actual))
+        )
+        observed.put(prerequisite.name, prerequisite.rtype, found)
+        return True
+
+    async def _refuse_if_served(self, name: str) -> None:
+        """A refused query says "no such zone here" and "not for you" alike; an update tells the
+        two apart, even one that is refused in its turn."""
+        zone = name
+        while zone:
+            answer = await self._link.ask(Update(zone).to_rehearsal)
+            if answer.rcode != dns.rcode.NOTAUTH:
+                raise query_error(self._link.server, zone, dns.rcode.REFUSED)
+            zone = _parent(zone)
+
+    async def _refuse_if_cut(self, name: str, cut: str | None) -> None:
+        """A name that a zone here delegates away is no name without a zone."""
+        above = _parent(cut) if cut else ""
+        if cut and above and (zone := await self.find_zone(above)) is not None:
+            raise delegated(self._link.server, name, cut, zone)
+
+
+async def with_checkpoints(items: Iterable[T]) -> AsyncIterator[T]:
+    """``items``, with a turn of the event loop now and then."""
+    for count, item in enumerate(items):
+        if count % ITEMS_A_TURN == 0:
+            await trio.lowlevel.checkpoint()
+        yield item
+
+
+def _parent(name: str) -> str:
+    return name.partition(".")[2]
+
+
+TRANSFER_BYTES_MAX = 1 << 30
+TRANSFER_S_MAX = 20.0
+"""For the whole; less than what a reading may take, so that there is time to ask instead."""
+STEP_RECORDS = 500
+"""Records between two turns of the event loop: one or two milliseconds."""
+_ADDRESSES = {A: "A", AAAA: "AAAA"}
+
+
+@dataclass(slots=True)
+class _Kept:
+    """What stood at the names asked for, by name and type: TTL and rdatas. ``cuts``: names below
+    the apex with NS or DNAME."""
+
+    addresses: dict[tuple[str, str], tuple[int, list[bytes]]] = field(default_factory=dict)
+    aliases: dict[str, Found] = field(default_factory=dict)
+    cuts: dict[bytes, int] = field(default_factory=dict)
+
+
+class TransferReader:
+    """Takes in the messages of one transfer. Pure.
+
+    A transfer counts only when it began and ended with the same SOA, each part was signed where
+    there is a key, and nothing came after; anything else is an error, never a part of the zone.
+    ``wanted``: the names asked for, by their wire form. ``request``: what the messages answer.
+    """
+
+    def __init__(self, zone: str, wanted: Mapping[bytes, str], request: Request) -> None:
+        self.zone = zone
+        self._apex = name_wire(zone)
+        self._wanted = wanted
+        self._request = request
+        self._signatures = Signatures(request)
+        self._first_soa: bytes | None = None
+        self.kept = _Kept()
+        self.rcode = dns.rcode.NOERROR
+        self.done = False
+
+    def feed(self, wire: bytes) -> Iterator[None]:
+        """Takes one message in, pausing now and then; to be exhausted. Raises `BadMessage`; sets
+        `rcode`, and `done` at the end."""
+        if self.done:
+            raise BadMessage("something came after its end")
+        message = Reader(wire)
+        message.check_answers(self._request, is_transfer=True)
+        for count, (section, owner, rtype, ttl, at, end) in enumerate(message.records(), 1):
+            if count % STEP_RECORDS == 0:
+                yield
+            if section == ANSWER:
+                self._add_record(message, owner, rtype, ttl, at, end)
+        self.rcode = to_rcode(message.rcode)
+        self._signatures.check(message, is_last=self.done)
+
+    def _add_record(
+        self, message: Reader, owner: bytes, rtype: int, ttl: int, at: int, end: int
+    ) -> None:
+        if self.done:
+            raise BadMessage("something came after its end")
+        if rtype == SOA and owner == self._apex:
+            self._add_soa(message.rdata(rtype, at, end))
+            return
+        if self._first_soa is None:
+            raise BadMessage("it did not begin with the SOA")
+        if rtype in (NS, DNAME) and owner != self._apex:
+            self.kept.cuts[owner] = min(rtype, self.kept.cuts.get(owner, rtype))
+        name = self._wanted.get(owner)
+        if name is None:
+            return
+        if rtype in _ADDRESSES:
+            found = self.kept.addresses.setdefault((name, _ADDRESSES[rtype]), (ttl, []))
+            found[1].append(message.rdata(rtype, at, end))
+        elif rtype == CNAME:
+            rdata = message.rdata(rtype, at, end)
+            self.kept.aliases[name] = Found(alias=Records(ttl, (rdata,)), target=_target(rdata))
+
+    def _add_soa(self, soa: bytes) -> None:
+        if self._first_soa is None:
+            self._first_soa = soa
+        elif soa == self._first_soa:
+            self.done = True
+        else:
+            raise BadMessage("the zone changed meanwhile")
+
+    def cut_above(self, name: str) -> str | None:
+        """The delegated or renamed name that makes ``name`` another zone's."""
+        wire = own = name_wire(name)
+        while len(wire) > len(self._apex):
+            rtype = self.kept.cuts.get(wire)
+            # A DNAME renames what is below it, not its own name (RFC 6672 2.3).
+            if rtype == NS or (rtype == DNAME and wire != own):
+                return name_text(wire)
+            wire = wire[wire[0] + 1 :]
+        return None
+
+
+class TooLarge(Exception):
+    """The zone has more bytes than the transfer was allowed; nothing was concluded."""
+
+
+async def transfer(
+    link: ServerLink, zone: str, rtypes: Rtypes, bytes_max: int = TRANSFER_BYTES_MAX
+) -> Observed:
+    """What stands at each name, of types A and AAAA, by AXFR (RFC 5936); not yet confirmed. For
+    many names at once. Raises `ProviderError`, and `TooLarge` as soon as more than ``bytes_max``
+    came."""
+    wanted = {name_wire(name): name async for name in with_checkpoints(rtypes)}
+    request = link.sign(partial(query, zone, "AXFR"))
+    reader = TransferReader(zone, wanted, request)
+    connection = await link.connect()
+    try:
+        with trio.fail_after(TRANSFER_S_MAX):
+            await _receive(link, connection, reader, request, bytes_max)
+    except (BrokenOff, BadMessage, trio.TooSlowError) as e:
+        if (refused := key_refused(link.server, e)) is not None:
+            raise refused from e
+        slow = isinstance(e, trio.TooSlowError)
+        why = f"it took more than {TRANSFER_S_MAX:g} s" if slow else str(e) or type(e).__name__
+        raise ProviderTemporary(
+            f"The transfer of {zone} from the server {link.server} was dropped, since {why}."
+        ) from e
+    finally:
+        await connection.aclose()
+    return await _observed(link, reader, rtypes)
+
+
+async def _receive(
+    link: ServerLink,
+    connection: Connection,
+    reader: TransferReader,
+    request: Request,
+    bytes_max: int,
+) -> None:
+    await connection.send(request.wire, limit_s=ANSWER_S_MAX)
+    size = 0
+    while not reader.done:
+        message = await connection.receive(ANSWER_S_MAX)
+        size += len(message)
+        if size > bytes_max:
+            raise TooLarge
+        for _ in reader.feed(message):
+            await trio.lowlevel.checkpoint()
+        if reader.rcode != dns.rcode.NOERROR:
+            raise transfer_error(link.server, reader.zone, reader.rcode)
+        await trio.lowlevel.checkpoint()
+
+
+async def _observed(link: ServerLink, reader: TransferReader, rtypes: Rtypes) -> Observed:
+    kept, observed = reader.kept, Observed(rtypes)
+    absent = Found()
+    async for name in with_checkpoints(rtypes):
+        at_all = kept.aliases.get(name, absent)
+        if kept.cuts and (cut := reader.cut_above(name)):
+            at_all = Found(elsewhere=str(delegated(link.server, name, cut, reader.zone)))
+        for rtype in rtypes[name]:
+            records = kept.addresses.get((name, rtype)) if at_all is absent else None
+            observed.found[name, rtype] = (
+                Found(Records(records[0], tuple(records[1]))) if records else at_all
+            )
+    return observed

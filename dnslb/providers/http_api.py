@@ -1,0 +1,209 @@
+"""Calls to a provider's HTTP API. Credentials go over TLS only, or to this machine, and appear in
+no error and no dump."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from ipaddress import ip_address
+from typing import TypeVar
+
+import httpx
+import msgspec
+import trio
+
+from dnslb.errors import (
+    ConfigError,
+    OutcomeUnknown,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
+from dnslb.net.http.client import HttpAnswer, HttpClient, HttpFailure, TooSlow
+from dnslb.net.http.proxy import proxy_for
+from dnslb.net.tls import TlsFiles, client_context
+from dnslb.providers.http_dump import Dump, Redactor, plain
+from dnslb.providers.redaction import Scrubber
+
+T = TypeVar("T")
+
+
+def checked_url(setting: str, text: str, example: str) -> str:
+    """``text`` without a slash at its end. Raises `ConfigError` for a URL that would send
+    credentials without encryption, except to this machine."""
+    expected = ConfigError(f"{setting}: expected a URL like {example}")
+    try:
+        url = httpx.URL(text)
+    except httpx.InvalidURL as error:
+        raise expected from error
+    if url.scheme not in ("https", "http") or not url.host or url.query or url.fragment:
+        raise expected
+    if url.userinfo:
+        raise ConfigError(f"{setting}: credentials belong to settings of their own")
+    if url.scheme == "http" and not _is_loopback(url.host):
+        raise ConfigError(
+            f"{setting}: https was expected; {url.host} would get the credentials in the open"
+        )
+    return str(url).rstrip("/")
+
+
+def _is_loopback(host: str) -> bool:
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host == "localhost"
+
+
+async def ask(
+    client: HttpClient,
+    request: httpx.Request,
+    redactor: Redactor,
+    dump: Dump | None,
+    *,
+    s_max: float,
+    bytes_max: int,
+    may_connect: bool = True,
+    on_sent: Callable[[], None] = lambda: None,
+) -> HttpAnswer:
+    """As `HttpClient.ask`, and shows request and answer to ``dump``."""
+    if dump is not None:
+        dump(redactor.request(request.method, str(request.url), request.headers, request.content))
+    answer = await client.ask(
+        request, s_max=s_max, bytes_max=bytes_max, may_connect=may_connect, on_sent=on_sent
+    )
+    if dump is not None:
+        dump(redactor.response(answer.status, answer.headers, answer.body))
+    return answer
+
+
+CONNECT_S_MAX, READ_S_MAX, WRITE_S_MAX = 5.0, 20.0, 10.0
+"""After `WRITE_S_MAX` the outcome of a write counts as unknown."""
+BODY_BYTES_MAX = 64 * 1024 * 1024
+CONNECTIONS_MAX = 8
+ERROR_LENGTH_MAX = 200
+
+
+class ErrorStatus(Exception):
+    """The HTTP status behind a `ProviderError` of `JsonApi`, attached as its cause."""
+
+    def __init__(self, status: int) -> None:
+        super().__init__(f"HTTP {status}")
+        self.status = status
+
+
+def status_of(error: ProviderError) -> int | None:
+    """Return the HTTP status for which `JsonApi` raised ``error``; None if there was none."""
+    return error.__cause__.status if isinstance(error.__cause__, ErrorStatus) else None
+
+
+class JsonApi:
+    """An API that says by the HTTP status whether it did what was asked, and changes nothing if it
+    answers 4xx.
+
+    ``who``: for sentences. ``url``: as `checked_url` returns it. ``credentials``: headers, made for
+    each call. ``renew``: reads them again after a 401, and returns whether they are others; it
+    blocks. ``advice``: what to do about a status. ``hang_up_advice``: the likely cause if the
+    server closes the connection without a response.
+    """
+
+    def __init__(
+        self,
+        who: str,
+        url: str,
+        credentials: Callable[[], Mapping[str, str]],
+        *,
+        renew: Callable[[], bool] = lambda: False,
+        advice: Mapping[int, str] = {},
+        hang_up_advice: str = "",
+        dump: Dump | None = None,
+        tls: TlsFiles | None = None,
+    ) -> None:
+        self._who = f"{who} at {url}"
+        self._url = url
+        self._credentials = credentials
+        self._renew = renew
+        self._advice = advice
+        self._hang_up_advice = hang_up_advice
+        self._dump = dump
+        self._tls = tls or TlsFiles()
+        self._client: HttpClient | None = None
+
+    async def read(self, path: str, what: str, kind: type[T]) -> T:
+        """``what``: for sentences, such as "reading example.org". Raises `ProviderError`."""
+        answer = await self._call("GET", path, what)
+        try:
+            return msgspec.json.decode(answer.body, type=kind)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise ProviderTemporary(
+                f"{self._who} gave an unusable answer to {what}: {error}; nothing is concluded "
+                "from it."
+            ) from error
+
+    async def write(self, method: str, path: str, what: str, body: object) -> None:
+        """Raises `OutcomeUnknown` if it may have been done, else another `ProviderError`."""
+        await self._call(method, path, what, msgspec.json.encode(body))
+
+    async def _call(
+        self, method: str, path: str, what: str, body: bytes | None = None
+    ) -> HttpAnswer:
+        answer = await self._ask(method, path, what, body)
+        if answer.status == 401 and await trio.to_thread.run_sync(self._renew):
+            answer = await self._ask(method, path, what, body)
+        if not 200 <= answer.status < 300:
+            raise self._error(answer, what, writes=body is not None) from ErrorStatus(answer.status)
+        return answer
+
+    async def _ask(self, method: str, path: str, what: str, body: bytes | None) -> HttpAnswer:
+        headers = {"Accept": "application/json", **self._credentials()}
+        if body is not None:
+            headers["Content-Type"] = "application/json"
+        try:
+            client = await self._opened()
+            return await ask(
+                client,
+                client.request(method, f"{self._url}{path}", headers=headers, content=body),
+                Redactor(self._credentials().values()),
+                self._dump,
+                s_max=READ_S_MAX if body is None else WRITE_S_MAX,
+                bytes_max=BODY_BYTES_MAX,
+            )
+        except HttpFailure as error:
+            if body is not None and error.sent:
+                raise OutcomeUnknown(
+                    f"{self._who} was sent {what} and gave no whole answer ({error}), so whether "
+                    "it was done is not known; the zone is read again."
+                ) from error
+            why = str(error)
+            hung_up = error.sent and error.partial is None and not isinstance(error, TooSlow)
+            if hung_up and self._hang_up_advice:
+                why += f". {self._hang_up_advice}"
+            raise ProviderTemporary(f"{self._who} cannot be asked ({what}): {why}.") from error
+
+    async def _opened(self) -> HttpClient:
+        if self._client is None:
+            is_tls = self._url.startswith("https:")
+            context = await trio.to_thread.run_sync(client_context, self._tls) if is_tls else None
+            try:
+                proxy = proxy_for(self._url)
+            except ConfigError as error:
+                raise ProviderTemporary(f"{self._who} cannot be asked: {error}.") from error
+            self._client = HttpClient(
+                context, proxy=proxy, connections_max=CONNECTIONS_MAX, connect_s_max=CONNECT_S_MAX
+            )
+        return self._client
+
+    def _error(self, answer: HttpAnswer, what: str, *, writes: bool) -> ProviderError:
+        said = f"{self._who} answered {what} with HTTP {answer.status}"
+        # Hidden before it is cut: half a secret would not be found.
+        scrub = Scrubber(self._credentials().values())
+        words = scrub(answer.body[: 4 * ERROR_LENGTH_MAX].decode(errors="replace"))
+        if shown := " ".join(plain(words).split())[:ERROR_LENGTH_MAX]:
+            said += f" ({shown})"
+        if (advice := self._advice.get(answer.status)) is not None:
+            said += f": {advice}"
+        if answer.status == 429:
+            return ProviderTemporary(f"{said}; it is tried again.")
+        if answer.status < 500 and answer.status != 408:
+            return ProviderRefusal(f"{said}.")
+        if writes:
+            return OutcomeUnknown(f"{said}; whether it was done is not known.")
+        return ProviderTemporary(f"{said}; it is tried again.")

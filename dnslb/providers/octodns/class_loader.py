@@ -1,0 +1,212 @@
+"""Loads a provider class, and turns its exceptions into errors with a sentence, without secrets.
+
+Any exception of foreign code becomes a `Foreign` with a kind and a sentence. An exception during a
+write leaves the outcome unknown. octoDNS itself is imported by name only.
+"""
+
+from __future__ import annotations
+
+import importlib
+import importlib.util
+import re
+import shlex
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager
+from typing import Any
+
+from dnslb.errors import DnslbError, ProviderConflict, ProviderRefusal
+from dnslb.providers.octodns.http_trace import Trace
+from dnslb.providers.octodns.worker_protocol import Failed, Kind
+from dnslb.providers.redaction import Scrubber
+
+DETAIL_MAX = 65_536
+"""Characters of a foreign text; what is shown of it is cut again, after scrubbing."""
+
+_REFUSED = frozenset({"SupportsException", "ValidationError", "UnsafePlan"})
+_UNAUTHORIZED = (
+    "unauthor",
+    "authenticationerror",
+    "authenticationfailed",
+    "forbidden",
+    "accessdenied",
+    "nocredentials",
+    "invalidcredential",
+)
+_CALLED_WRONGLY = (TypeError, ValueError, KeyError, AttributeError)
+
+
+class ForeignCodeFailed(Exception):
+    """Foreign code failed; ``failed`` says how, in words for an operator."""
+
+    def __init__(self, failed: Failed) -> None:
+        super().__init__(failed.sentence)
+        self.failed = failed
+
+
+def to_failed(error: DnslbError) -> Failed:
+    if isinstance(error, ProviderConflict):
+        return Failed("conflict", str(error))
+    return Failed("refused" if isinstance(error, ProviderRefusal) else "temporary", str(error))
+
+
+@contextmanager
+def foreign_call(sentence: str, *, writes: bool = False) -> Iterator[None]:
+    """A context for a call of foreign code. ``sentence``: what could not be done if it raises."""
+    try:
+        yield
+    except (DnslbError, ForeignCodeFailed):
+        raise
+    except (Exception, SystemExit) as error:  # foreign code may raise, and end, as it likes
+        kind: Kind = "unknown" if writes else _kind(error)
+        raise ForeignCodeFailed(Failed(kind, sentence, _text(error))) from error
+
+
+def explained(
+    error: ForeignCodeFailed, trace: Trace, is_refusal: Callable[[int, BaseException], bool]
+) -> Failed:
+    """Return the failure with the HTTP request that caused it, and classified by its status.
+
+    The outcome of a write stays unknown unless the service rejected every request to write.
+    """
+    failed, request = error.failed, trace.final_failure
+    if request is None or error.__cause__ is None:
+        return failed
+    kind = failed.kind
+    if kind != "unknown" or not trace.may_have_written:
+        is_final = request.status is not None and is_refusal(request.status, error.__cause__)
+        kind = "refused" if is_final or kind == "refused" else "temporary"
+    return Failed(kind, f"{failed.sentence} ({request})", failed.detail, request.retry_after_s)
+
+
+def _kind(error: BaseException) -> Kind:
+    """Refused: errors that trying again cannot correct. Judged by their names, since the classes
+    share no base class."""
+    names = [kind.__name__ for kind in type(error).__mro__]
+    code = getattr(getattr(error, "response", None), "status_code", None)
+    if code in (401, 403) or not _REFUSED.isdisjoint(names):
+        return "refused"
+    words = " ".join(names).lower()
+    return "refused" if any(word in words for word in _UNAUTHORIZED) else "temporary"
+
+
+def _text(error: BaseException) -> str:
+    try:
+        text = str(error)
+    except Exception:  # noqa: BLE001 - an exception that cannot even be shown still has a type
+        text = ""
+    return f"{type(error).__name__}: {text}"[:DETAIL_MAX].removesuffix(": ")
+
+
+def load_class(name: str) -> Any:
+    """The class with this dotted name. Raises `ProviderRefusal` with what to install."""
+    path, _, last = name.rpartition(".")
+    package = path.partition(".")[0]
+    if importlib.util.find_spec("octodns") is None:
+        raise ProviderRefusal(f"octoDNS is not installed: {_install(package)}.")
+    try:
+        with foreign_call(f"The module {path} cannot be loaded"):
+            module = importlib.import_module(path)
+    except ForeignCodeFailed as error:
+        missing = getattr(error.__cause__, "name", None)
+        if not isinstance(error.__cause__, ModuleNotFoundError) or not missing:
+            raise
+        if missing == path or path.startswith(f"{missing}."):
+            what = "module" if importlib.util.find_spec(package) else "package"
+            raise ProviderRefusal(
+                f"The {what} {missing} of the class {name} is not installed: {_install(package)}."
+            ) from error
+        raise ProviderRefusal(
+            f"The class {name} needs the module {missing}, which is not installed."
+        ) from error
+    found = getattr(module, last, None)
+    if found is None:
+        there = sorted(n for n in vars(module) if n.endswith("Provider") and n != "BaseProvider")
+        others = f"; there is {', '.join(there[:8])}" if there else ""
+        raise ProviderRefusal(f"The module {path} has no class {last}{others}.")
+    if not isinstance(found, type) or not all(
+        callable(getattr(found, method, None)) for method in ("populate", "plan", "apply", "_apply")
+    ):
+        raise ProviderRefusal(f"{name} is no octoDNS provider class: it cannot be written to.")
+    return found
+
+
+def writer_of(kind: type) -> str:
+    """Package and name of the class that ``kind`` has its ``_apply`` from."""
+    return definer_of(kind, "_apply")
+
+
+def definer_of(kind: type, method: str) -> str:
+    """Return the package and name of the class that ``kind`` has ``method`` from."""
+    return short_name(next(base for base in kind.__mro__ if method in vars(base)))
+
+
+def short_name(kind: type) -> str:
+    """Return the package and name of a class, without the modules in between."""
+    return f"{kind.__module__.partition('.')[0]}.{kind.__qualname__}"
+
+
+def construct(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:
+    """A new instance. Raises `Foreign`; settings that do not fit are refused."""
+    try:
+        with foreign_call(f"{name} could not be started"):
+            return kind(instance_id, **settings)
+    except ForeignCodeFailed as error:
+        if isinstance(error.__cause__, _CALLED_WRONGLY):
+            sentence = f"{name} refuses its settings in [octodns]"
+            raise ForeignCodeFailed(Failed("refused", sentence, error.failed.detail)) from error
+        raise
+
+
+PACKAGED_PLACE = "/usr/local/lib/dnslb"
+"""Where Debian's package of dnslb looks for classes: its own directory is new with each release."""
+
+
+def _install(package: str) -> str:
+    """For the environment that dnslb runs in. Of a name that is none of octoDNS's packages nobody
+    knows who uploaded it."""
+    wanted = f" {package.replace('_', '-')}" if package.startswith("octodns_") else ""
+    if PACKAGED_PLACE in sys.path:
+        return f"python3 -m pip install --target {PACKAGED_PLACE} octodns{wanted}"
+    return f"{shlex.quote(sys.executable)} -m pip install 'dnslb[octodns]'{wanted}"
+
+
+GUESSED_LENGTH_MIN = 4
+"""Shorter texts that only might be secret are words such as "us"."""
+_SHOWN = re.compile(
+    r"(.*_)?(host|hostname|server|directory|path|file|extension|region|endpoint|port|backend"
+    r"|project|environment|email|algorithm|mode|name|group|timeout|ttl|interval|retries|limit|size)"
+)
+
+
+class SecretScrubber(Scrubber):
+    """``secrets``: what the configuration named by env: or file:. Any other text in ``settings``
+    counts as secret, too, unless its key says that it is none: a password that was written into the
+    file must not appear in a log. Hiding a host name by mistake costs a moment, showing a password
+    more.
+    """
+
+    def __init__(self, secrets: Iterable[str], settings: Mapping[str, object]) -> None:
+        guessed = (text for text in _texts(settings, "") if len(text) >= GUESSED_LENGTH_MIN)
+        super().__init__({*secrets, *guessed})
+
+
+def to_sentence(text: str, length_max: int) -> str:
+    """``text`` on one line, printable, and cut. To be called after the secrets were removed."""
+    shown = " ".join("".join(c if c.isprintable() else " " for c in text).split())
+    return shown if len(shown) <= length_max else f"{shown[: length_max - 3]}..."
+
+
+def _texts(value: object, key: str) -> Iterator[str]:
+    match value:
+        case str():
+            if not _SHOWN.fullmatch(key):
+                yield value
+        case Mapping():
+            for inner_key, inner in value.items():
+                yield from _texts(inner, str(inner_key))
+        case list() | tuple():
+            for inner in value:
+                yield from _texts(inner, key)
+        case int() | float() if not isinstance(value, bool) and not _SHOWN.fullmatch(key):
+            yield str(value)

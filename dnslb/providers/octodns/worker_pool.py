@@ -1,0 +1,288 @@
+"""The worker processes of octoDNS classes, from start to end: one for each piece of work.
+
+Secrets are passed only by standard input, and are removed from all output. Every process is ended
+and waited for. If one does not answer after it was told to write, the outcome is unknown.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import replace
+from math import ceil
+from typing import Self, TypeVar
+
+import msgspec
+import trio
+
+from dnslb.errors import (
+    OutcomeUnknown,
+    ProviderConflict,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
+from dnslb.providers.octodns.class_loader import SecretScrubber, to_sentence
+from dnslb.providers.octodns.worker_protocol import (
+    LINE_BYTES_MAX,
+    Answer,
+    Failed,
+    Kind,
+    Order,
+    ProviderClass,
+    Task,
+    from_line,
+    to_line,
+)
+
+COMMAND = (sys.executable, "-P", "-m", "dnslb.providers.octodns.worker")
+"""-P: the daemon's working directory is no place to import from."""
+CANCEL_GRACE_S = 2.0
+"""For a write that has begun when it is cancelled: cut in half it would leave a zone that is
+neither old nor new, and a successor waits longer than this before it reads."""
+CLOSE_S_MAX = 1.0
+SAID_BYTES_MAX = 16_384
+SAID_SHOWN_MAX = 300
+DETAIL_SHOWN_MAX = 500
+
+_ERRORS: dict[Kind, type[ProviderError]] = {
+    "refused": ProviderRefusal,
+    "conflict": ProviderConflict,
+    "unknown": OutcomeUnknown,
+}
+A = TypeVar("A")
+
+
+class Worker:
+    """Made by `start`; the caller closes it."""
+
+    def __init__(self, process: trio.Process, scrub: SecretScrubber) -> None:
+        assert process.stdin is not None
+        assert process.stdout is not None
+        assert process.stderr is not None
+        self._process = process
+        self._input, self._output, self._errors = process.stdin, process.stdout, process.stderr
+        self._scrub = scrub
+        self._received = bytearray()
+        self._said = bytearray()
+        self._is_cut = False
+        self._heard_all = trio.Event()
+
+    @classmethod
+    async def start(cls, scrub: SecretScrubber) -> Worker:
+        """Raises `ProviderTemporary`."""
+        try:
+            process = await trio.lowlevel.open_process(
+                COMMAND,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                # A group of its own: an interrupt at the terminal is meant for the daemon.
+                start_new_session=True,
+            )
+        except OSError as error:
+            raise ProviderTemporary(
+                f"No octoDNS worker could be started: {error.strerror or error}."
+            ) from error
+        return cls(process, scrub)
+
+    async def introduce(self, provider: ProviderClass) -> None:
+        """The first message. If it does not arrive, the first task says why."""
+        with contextlib.suppress(trio.BrokenResourceError):
+            await self._input.send_all(to_line(provider))
+
+    async def ask(
+        self, task: Task, expected: type[A], limit_s: float, doing: str, *, writes: bool = False
+    ) -> A:
+        """Raises `ProviderError`, from the worker or about it. With ``writes``, a missing answer is
+        `OutcomeUnknown`. ``doing``: what it is for, as a subject of sentences."""
+
+        def failure(how: str) -> ProviderError:
+            said = self._last_words()
+            sentence = f"{doing}: the octoDNS worker {how}{f': {said}' if said else ''}."
+            if writes:
+                return OutcomeUnknown(f"{sentence} Whether the change was made is not known.")
+            return ProviderTemporary(sentence)
+
+        # The kernel's limit is for a daemon that is gone, or has no time.
+        line, how = await self._exchange(to_line(Order(task, ceil(limit_s))), limit_s, writes)
+        if line is None:
+            raise failure(how)
+        try:
+            answer: object = from_line(line, Answer)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise failure("gave an answer that is none") from error
+        if isinstance(answer, Failed):
+            raise to_error(answer, self._scrub)
+        if not isinstance(answer, expected):
+            raise failure("gave an answer to another question")
+        return answer
+
+    async def aclose(self) -> None:
+        """Ends the process, whatever it is doing. May be called again."""
+        with trio.move_on_after(CLOSE_S_MAX, shield=True):
+            if self._process.returncode is None:
+                with contextlib.suppress(ProcessLookupError):
+                    os.killpg(self._process.pid, signal.SIGKILL)
+                await self._process.wait()
+            for stream in (self._input, self._output, self._errors):
+                await stream.aclose()
+
+    # ------------------------------------------------------------------------------ the pipes
+
+    async def _exchange(
+        self, message: bytes, limit_s: float, writes: bool
+    ) -> tuple[bytes | None, str]:
+        """The answer, or None and what became of the worker."""
+        line: bytes | None = None
+        how = ""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._listen)
+            with trio.move_on_after(limit_s) as limit:
+                with contextlib.suppress(trio.BrokenResourceError):
+                    await self._input.send_all(message)
+                try:
+                    line = await self._receive_line()
+                except trio.Cancelled:
+                    if writes and not limit.cancel_called:
+                        with trio.move_on_after(CANCEL_GRACE_S, shield=True):
+                            await self._receive_line()
+                    raise
+            if limit.cancelled_caught:
+                how = f"took longer than {limit_s:g} s and was ended"
+            elif line is None:
+                how = await self._how_it_ended()
+            nursery.cancel_scope.cancel()
+        return line, how
+
+    async def _receive_line(self) -> bytes | None:
+        """None at the end, and for a line that is longer than any."""
+        while (at := self._received.find(b"\n")) < 0:
+            more = await self._output.receive_some(65_536)
+            if not more or len(self._received) > LINE_BYTES_MAX:
+                return None
+            self._received += more
+        line = bytes(self._received[:at])
+        del self._received[: at + 1]
+        return line
+
+    async def _listen(self) -> None:
+        """Keeps the end of what is printed for error messages, since the cause is there."""
+        while more := await self._errors.receive_some(65_536):
+            self._said += more
+            if len(self._said) > SAID_BYTES_MAX:
+                del self._said[: len(self._said) - SAID_BYTES_MAX]
+                self._is_cut = True
+        self._heard_all.set()
+
+    async def _how_it_ended(self) -> str:
+        if len(self._received) > LINE_BYTES_MAX:
+            return "gave an answer without end"
+        with trio.move_on_after(CLOSE_S_MAX):
+            code = await self._process.wait()
+            await self._heard_all.wait()
+            if code == -signal.SIGALRM:
+                return "took longer than it may and was ended"
+            how = f"was ended by signal {-code}" if code < 0 else f"ended with code {code}"
+            return f"{how} and without an answer"
+        return "gave no answer"
+
+    # --------------------------------------------------------------------------- the sentences
+
+    def _last_words(self) -> str:
+        said = self._said.decode(errors="replace")
+        lines = self._scrub(said, is_cut=self._is_cut).strip().splitlines()
+        return to_sentence(lines[-1] if lines else "", SAID_SHOWN_MAX).rstrip(".")
+
+
+def to_error(failed: Failed, scrub: SecretScrubber) -> ProviderError:
+    sentence = to_sentence(scrub(failed.sentence), 2 * DETAIL_SHOWN_MAX)
+    if failed.detail:
+        detail = to_sentence(scrub(failed.detail), DETAIL_SHOWN_MAX).rstrip(".")
+        sentence = f"{sentence.rstrip('.')}: {detail}."
+    if failed.kind == "temporary":
+        return ProviderTemporary(sentence, failed.retry_after_s)
+    return _ERRORS[failed.kind](sentence)
+
+
+PROCESSES_MAX = 4
+
+
+Renew = Callable[[], tuple[Mapping[str, object], Collection[str]] | None]
+
+
+class WorkerPool:
+    """At most `PROCESSES_MAX` processes for all zones.
+
+    ``renew``: after a failure, settings and secrets as their files have them by now, if they are
+    others; it blocks. Which errors mean refused credentials, octoDNS does not say."""
+
+    def __init__(
+        self, provider: ProviderClass, scrub: SecretScrubber, renew: Renew | None = None
+    ) -> None:
+        self.provider = provider
+        self.scrub = scrub
+        self.places = trio.CapacityLimiter(PROCESSES_MAX)
+        self._renew = renew
+
+    async def renew(self) -> bool:
+        """Whether the settings are others by now."""
+        if self._renew is None or (found := await trio.to_thread.run_sync(self._renew)) is None:
+            return False
+        settings, secrets = found
+        self.provider = replace(self.provider, settings=settings)
+        self.scrub = SecretScrubber(secrets, settings)
+        return True
+
+
+class Job:
+    """A piece of work that has a worker of its own, from its first task until `aclose`."""
+
+    def __init__(self, pool: WorkerPool) -> None:
+        self._pool = pool
+        self._worker: Worker | None = None
+        self._has_place = False
+
+    async def __aenter__(self) -> Self:
+        await trio.lowlevel.checkpoint()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+    async def ask(
+        self, task: Task, expected: type[A], limit_s: float, doing: str, *, writes: bool = False
+    ) -> A:
+        """See `Worker.ask`. A first task that fails is given to a second worker if the files of the
+        settings have changed."""
+        if self._worker is not None:
+            return await self._worker.ask(task, expected, limit_s, doing, writes=writes)
+        try:
+            return await (await self._start()).ask(task, expected, limit_s, doing)
+        except (ProviderRefusal, ProviderTemporary):
+            if not await self._pool.renew():
+                raise
+        await self.aclose()
+        return await (await self._start()).ask(task, expected, limit_s, doing)
+
+    async def aclose(self) -> None:
+        """Ends the worker. May be called again."""
+        worker, self._worker = self._worker, None
+        try:
+            if worker is not None:
+                await worker.aclose()
+        finally:
+            if self._has_place:
+                self._has_place = False
+                self._pool.places.release_on_behalf_of(self)
+
+    async def _start(self) -> Worker:
+        await self._pool.places.acquire_on_behalf_of(self)
+        self._has_place = True
+        self._worker = worker = await Worker.start(self._pool.scrub)
+        await worker.introduce(self._pool.provider)
+        return worker

@@ -1,0 +1,186 @@
+"""The calls of PowerDNS's HTTP API (v1) that dnslb makes, and their JSON objects."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import TypeVar
+from urllib.parse import urlencode
+
+import msgspec
+
+from dnslb.errors import ProviderRefusal, ProviderTemporary
+from dnslb.providers import http_api
+from dnslb.providers.service import Cached
+
+T = TypeVar("T")
+
+SERVER = "/api/v1/servers/localhost"
+ADVICE = {
+    401: "check -powerdns-key, and api-key in pdns.conf",
+    404: "check -powerdns-url, and api=yes in pdns.conf",
+    502: "check that PowerDNS runs, and that webserver-allow-from in pdns.conf lists the proxy",
+}
+HANG_UP_ADVICE = (
+    "PowerDNS closes connections from addresses that webserver-allow-from in pdns.conf does not "
+    "list: check that first"
+)
+SEARCH_RESULTS_MAX = 10_000
+
+
+class Content(msgspec.Struct, frozen=True):
+    """One record of an RRset."""
+
+    content: str
+    disabled: bool = False
+
+
+class ApiRRset(msgspec.Struct, frozen=True):
+    """An RRset; it has no records if only comments are stored for it."""
+
+    name: str
+    type: str
+    ttl: int
+    records: tuple[Content, ...] = ()
+
+    @property
+    def enabled(self) -> list[str]:
+        """The contents of the records that PowerDNS serves."""
+        return [one.content for one in self.records if not one.disabled]
+
+
+class ApiZone(msgspec.Struct, frozen=True):
+    """A zone's settings, and the RRsets that were requested."""
+
+    id: str
+    """Its name in URLs."""
+    name: str
+    kind: str = ""
+    soa_edit_api: str = ""
+    """How each change through the API raises the serial; empty if it does not."""
+    dnssec: bool = False
+    api_rectify: bool = False
+    """Whether the metadata API-RECTIFY is 1. False also if it is unset and the default applies."""
+    rrsets: tuple[ApiRRset, ...] = ()
+
+    @property
+    def is_primary(self) -> bool:
+        """Whether secondary servers get the zone by zone transfer."""
+        return self.kind in ("Master", "Primary")
+
+
+class SearchResult(msgspec.Struct, frozen=True):
+    """A record that a search found, in any zone."""
+
+    name: str
+    type: str
+    ttl: int
+    content: str
+    disabled: bool
+    zone_id: str = ""
+
+
+class _Server(msgspec.Struct, frozen=True):
+    version: str = ""
+
+
+class _Setting(msgspec.Struct, frozen=True):
+    name: str
+    value: str
+
+
+class _Metadata(msgspec.Struct, frozen=True):
+    kind: str
+    metadata: tuple[str, ...]
+
+
+def plain_name(text: str) -> str:
+    """Return a name of the API as dnslb spells it. A zone variant keeps its ``..variant``."""
+    return text.removesuffix(".").lower()
+
+
+class PowerDnsApi:
+    """Typed calls to one server. Each raises `ProviderError`."""
+
+    def __init__(self, api: http_api.JsonApi) -> None:
+        self._api = api
+        self.zones: Cached[Mapping[str, str]] = Cached(self._list_zones)
+        """The id of each zone and zone variant, by name."""
+        self.major_version: Cached[int | None] = Cached(self._read_major_version)
+        """None if it is unknown."""
+        self.settings: Cached[Mapping[str, str]] = Cached(self._read_settings)
+        """The server's configuration; empty if it is unknown."""
+
+    async def zone(self, zone_id: str, zone: str, name: str = "", rtype: str = "") -> ApiZone:
+        """Read a zone, or only its RRsets at ``name``, or only the one of ``rtype`` there."""
+        query = {"rrset_name": f"{name}."} if name else {}
+        query |= {"rrset_type": rtype} if rtype else {}
+        path = f"{SERVER}/zones/{zone_id}" + (f"?{urlencode(query)}" if query else "")
+        found = await self._api.read(path, f"reading {name or zone}", ApiZone)
+        if plain_name(found.name) != zone:
+            raise ProviderTemporary(f"PowerDNS gave an unusable answer about {zone}.")
+        if not name:
+            return found
+        # Before 4.7 the filters are ignored, and before 4.9 they do not apply to comments.
+        rrsets = tuple(
+            one
+            for one in found.rrsets
+            if plain_name(one.name) == name and rtype in ("", one.type) and one.records
+        )
+        return msgspec.structs.replace(found, rrsets=rrsets)
+
+    async def search(self, zone_id: str, name: str) -> list[SearchResult] | None:
+        """Return all records at ``name``, disabled ones too; None if the result was truncated."""
+        # In a search, "*" matches any text and "?" one character.
+        query = {"q": name.replace("*", "?"), "object_type": "record", "max": SEARCH_RESULTS_MAX}
+        path = f"{SERVER}/search-data?{urlencode(query)}"
+        found = await self._api.read(path, f"searching for {name}", tuple[SearchResult, ...])
+        if len(found) >= SEARCH_RESULTS_MAX:
+            return None
+        return [one for one in found if one.zone_id == zone_id and plain_name(one.name) == name]
+
+    async def metadata(self, zone: ApiZone) -> Mapping[str, str] | None:
+        """Return the first value of each kind of metadata; None if access is denied."""
+        path, what = f"{SERVER}/zones/{zone.id}/metadata", f"reading the metadata of {zone.name}"
+        found = await self._read_if_allowed(path, what, tuple[_Metadata, ...])
+        if found is None:
+            return None
+        return {one.kind.upper(): one.metadata[0] for one in found if one.metadata}
+
+    async def patch(self, zone: ApiZone, rrsets: Sequence[Mapping[str, object]]) -> None:
+        """Change RRsets in one transaction."""
+        what = f"the change of {plain_name(zone.name)}"
+        await self._api.write("PATCH", f"{SERVER}/zones/{zone.id}", what, {"rrsets": rrsets})
+
+    async def notify(self, zone: ApiZone) -> None:
+        """Have PowerDNS send NOTIFY to the zone's secondary servers."""
+        what = f"the NOTIFY request for {plain_name(zone.name)}"
+        await self._api.write("PUT", f"{SERVER}/zones/{zone.id}/notify", what, {})
+
+    async def _list_zones(self) -> Mapping[str, str]:
+        # PowerDNS takes long to find out which zones are signed.
+        path = f"{SERVER}/zones?dnssec=false"
+        listed = await self._api.read(path, "listing the zones", tuple[ApiZone, ...])
+        if not listed:
+            raise ProviderRefusal(
+                "PowerDNS has no zone at all: check -powerdns-url; nothing is concluded from it."
+            )
+        return {plain_name(zone.name): zone.id for zone in listed}
+
+    async def _read_major_version(self) -> int | None:
+        server = await self._read_if_allowed(SERVER, "reading the version", _Server)
+        # Development builds have the major version 0.
+        found = re.match(r"([1-9][0-9]?)\.", server.version if server else "")
+        return int(found[1]) if found else None
+
+    async def _read_settings(self) -> Mapping[str, str]:
+        path, what = f"{SERVER}/config", "reading the configuration"
+        found = await self._read_if_allowed(path, what, tuple[_Setting, ...])
+        return {one.name: one.value for one in found or ()}
+
+    async def _read_if_allowed(self, path: str, what: str, kind: type[T]) -> T | None:
+        """Return None if the call is refused: a proxy may limit a key to the records of zones."""
+        try:
+            return await self._api.read(path, what, kind)
+        except ProviderRefusal:
+            return None

@@ -1,0 +1,190 @@
+"""The PowerDNS provider, which uses the server's HTTP API (v1)."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Mapping, Sequence
+from math import inf
+
+import trio
+
+from dnslb.errors import ProviderError, ProviderRefusal
+from dnslb.model.loadbalancer import address_of
+from dnslb.model.readiness import Blocker
+from dnslb.model.records import Capabilities, RRsetKey
+from dnslb.net.clock import Clock
+from dnslb.net.file_access import SecretFile
+from dnslb.net.tls import TlsFiles
+from dnslb.providers import http_api
+from dnslb.providers.http_dump import Dump
+from dnslb.providers.powerdns.api import (
+    ADVICE,
+    HANG_UP_ADVICE,
+    ApiRRset,
+    ApiZone,
+    Content,
+    PowerDnsApi,
+    plain_name,
+)
+from dnslb.providers.powerdns.reader import ZoneReader
+from dnslb.providers.powerdns.readiness import check_zone, find_in_variants
+from dnslb.providers.service import ServiceProvider
+from dnslb.providers.service_zone import Contents, Edit, Record
+
+log = logging.getLogger("dnslb.providers.powerdns")  # JSON logs show this name
+
+SETTINGS_AGE_S_MAX = 5.0
+"""How old the server's configuration may be, so that reads of many zones share one call."""
+NOTIFY_WAIT_S_MAX = 1.0
+"""PowerDNS resolves the zone's name servers before it responds, even if we stop waiting."""
+
+
+class PowerDns:
+    """Implements `dnslb.providers.service.Service`. Calls need nothing of each other, so it is its
+    own `Session`.
+
+    ``url``: of the web server in PowerDNS. ``key``: its API key; ``key_file``: where that comes
+    from, if that is a file. ``dump`` gets each call as text, without secrets. ``name_servers``:
+    host names, as each zone was last read. Raises `ConfigError`.
+    """
+
+    name = "PowerDNS"
+    compares = False
+    keeps_ttls = True
+
+    def __init__(
+        self,
+        url: str,
+        key: Callable[[], str],
+        key_file: SecretFile | None = None,
+        dump: Dump | None = None,
+        tls: TlsFiles | None = None,
+    ) -> None:
+        self.name_servers: dict[str, tuple[str, ...]] = {}
+        self.key, self.key_file = key, key_file
+        self._api = PowerDnsApi(
+            http_api.JsonApi(
+                self.name,
+                http_api.checked_url("powerdns-url", url, "http://127.0.0.1:8081"),
+                lambda: {"X-API-Key": self.key()},
+                renew=lambda: self.key_file is not None and self.key_file.renew(),
+                advice=ADVICE,
+                hang_up_advice=HANG_UP_ADVICE,
+                dump=dump,
+                tls=tls,
+            )
+        )
+        self.zones = self._api.zones
+
+    def session(self, purpose: str = "") -> PowerDns:
+        return self
+
+    async def _id_of(self, zone: str, *ages_s_max: float) -> str:
+        """Return the zone's id from the first listing of these ages that has it."""
+        for age_s_max in ages_s_max:
+            zone_id = (await self.zones.get(age_s_max)).get(zone)
+            if zone_id is not None:
+                return zone_id
+        raise ProviderRefusal(f"PowerDNS has no zone {zone}.")
+
+    async def read(self, zone: str, names: Collection[str]) -> Contents:
+        reader = ZoneReader(self._api, await self._id_of(zone, inf, 0.0), zone)
+        try:
+            reading = await reader.read(names)
+        except ProviderRefusal:
+            await self._id_of(zone, 0.0)  # which says so if the zone is gone
+            raise
+        unready = await check_zone(self._api, reading.zone, SETTINGS_AGE_S_MAX)
+        records = [
+            Record(name, rrset.type, rrset.ttl, content)
+            for rrset in reading.zone.rrsets
+            if (name := plain_name(rrset.name)) in names or name == zone
+            for content in rrset.enabled
+        ]
+        self.name_servers[zone] = tuple(
+            plain_name(one.value) for one in records if one.rtype == "NS" and one.name == zone
+        )
+        return Contents(
+            records,
+            len(reading.zone.rrsets),
+            refused=reading.refused,
+            basis=reading.zone,
+            unready=unready,
+            wildcards=reading.wildcards,
+        )
+
+    async def try_edits(
+        self, zone: str, contents: Contents, edits: Sequence[Edit]
+    ) -> Mapping[RRsetKey, Blocker]:
+        """Return the RRsets whose withdrawal would miss the clients of some view."""
+        return await find_in_variants(self._api, zone, [edit.key for edit in edits])
+
+    async def get_ready(self, zone: str, contents: Contents, edits: Sequence[Edit]) -> None:
+        """PowerDNS has no limit of calls."""
+        await trio.lowlevel.checkpoint()
+
+    async def change(self, zone: str, contents: Contents, edits: Sequence[Edit]) -> None:
+        """Make the edits in one transaction, and have the secondary servers notified."""
+        read = contents.basis
+        assert isinstance(read, ApiZone)
+        stored = {(plain_name(rrset.name), rrset.type): rrset for rrset in read.rrsets}
+        await self._api.patch(read, [_replacement(edit, stored.get(edit.key)) for edit in edits])
+        if not read.is_primary:
+            return
+        await self._notify(read)
+        if read.soa_edit_api.upper() == "EPOCH":
+            # The serial is the Unix time, so a second change within this second would not raise
+            # it, and a secondary that has already transferred the first would miss the second.
+            await trio.sleep(1)
+
+    async def _notify(self, zone: ApiZone) -> None:
+        """Request a NOTIFY. The write has succeeded, so a failure is only logged."""
+        try:
+            with trio.move_on_after(NOTIFY_WAIT_S_MAX):
+                await self._api.notify(zone)
+        except ProviderError as error:
+            log.warning(
+                "secondary servers may not see the change until PowerDNS next checks its serials "
+                "(xfr-cycle-interval, 60 s by default): %s",
+                error,
+            )
+
+    async def aclose(self) -> None:
+        """PowerDNS closes each connection after its answer."""
+        await trio.lowlevel.checkpoint()
+
+
+def _replacement(edit: Edit, old: ApiRRset | None) -> dict[str, object]:
+    """Return the PATCH entry for ``edit``, which keeps the disabled records of ``old``."""
+    name, rtype = edit.key
+    values = [f'"{value}"' if rtype == "TXT" else value for value in edit.values]
+    records = [Content(value) for value in values]
+    ttl = edit.ttl
+    if old is not None:
+        # PowerDNS rejects duplicates, so a disabled record that is to be published is enabled.
+        records += [
+            one
+            for one in old.records
+            if one.disabled and (address_of(one.content, rtype) or one.content) not in values
+        ]
+        ttl = edit.ttl if edit.values else old.ttl
+    change: dict[str, object] = {"name": f"{name}.", "type": rtype, "changetype": "DELETE"}
+    if records:
+        change |= {"changetype": "REPLACE", "ttl": ttl, "records": records}
+    return change
+
+
+class PowerDnsProvider(ServiceProvider):
+    """``owner_id``: this installation's."""
+
+    def __init__(self, service: PowerDns, owner_id: str, clock: Clock | None = None) -> None:
+        capabilities = Capabilities(write_s_max=http_api.WRITE_S_MAX, verifiable=True)
+        super().__init__(service, owner_id, capabilities, clock=clock)
+        self._powerdns = service
+
+    async def name_servers(self, zone: str) -> tuple[str, ...]:
+        """Host names of the zone's name servers, as last read."""
+        await trio.lowlevel.checkpoint()
+        if zone not in self._powerdns.name_servers:
+            await self.look(zone, ())
+        return self._powerdns.name_servers[zone]

@@ -1,0 +1,164 @@
+"""Reads a PowerDNS zone, as a whole or name by name.
+
+PowerDNS fails a request if any record in the response is malformed, so requests for single names
+(``rrset_name``, since 4.7) keep a bad record from blocking the other names. Before 5.0 they omit
+disabled records, which replacing the RRset would then delete. So older servers are read name by
+name only if the whole zone cannot be read, and a search supplies the disabled records.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+import msgspec
+import trio
+
+from dnslb.errors import ProviderError, ProviderTemporary
+from dnslb.model.names import marker_name
+from dnslb.model.readiness import Blocker
+from dnslb.model.wildcards import Wildcard, find_wildcards, wildcards_above
+from dnslb.providers import http_api
+from dnslb.providers.powerdns.api import ApiRRset, ApiZone, Content, PowerDnsApi, plain_name
+
+T = TypeVar("T")
+
+NAMES_MAX = 16
+"""With more names than this, one request for the whole zone is tried first."""
+PARALLEL_CALLS_MAX = 4
+VERSION_AGE_S_MAX = 300.0
+MALFORMED_STATUSES = (422, 500)
+"""How PowerDNS 5 and 4 respond if they cannot parse a stored record."""
+UNREADABLE = "(unreadable)"
+"""Stands in for records that PowerDNS cannot return, so that they never count as absent."""
+_ZONE_WIDE_TYPES = ("SOA", "NS", "DNAME")
+_NAME_TYPES = ("A", "AAAA", "CNAME", "ALIAS", "LUA")
+
+
+@dataclass(frozen=True, slots=True)
+class Reading:
+    """What was read of a zone."""
+
+    zone: ApiZone
+    """Has at least the RRsets at the requested names and at the apex."""
+    wildcards: Mapping[str, Wildcard]
+    refused: Mapping[str, Blocker] = field(default_factory=dict)
+    """Names that could not be read completely, and so must not be written."""
+
+
+async def for_each(names: Iterable[str], call: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+    """Return the result of ``call`` for each name, a few at a time. Raises the first error."""
+    waiting = iter(sorted(names))
+    results: dict[str, T] = {}
+    errors: list[ProviderError] = []
+
+    async def work(scope: trio.CancelScope) -> None:
+        try:
+            for name in waiting:
+                results[name] = await call(name)
+        except ProviderError as error:
+            errors.append(error)
+            scope.cancel()
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(PARALLEL_CALLS_MAX):
+            nursery.start_soon(work, nursery.cancel_scope)
+    if errors:
+        raise errors[0]
+    return results
+
+
+async def unless_malformed(call: Awaitable[T]) -> T | None:
+    """Return the result of ``call``, or None if PowerDNS fails as it does for a bad record."""
+    try:
+        return await call
+    except ProviderError as error:
+        if http_api.status_of(error) not in MALFORMED_STATUSES:
+            raise
+        return None
+
+
+class ZoneReader:
+    """Makes one reading of one zone."""
+
+    def __init__(self, api: PowerDnsApi, zone_id: str, zone: str) -> None:
+        self._api = api
+        self._id = zone_id
+        self._zone = zone
+        self._refused: dict[str, Blocker] = {}
+
+    async def read(self, names: Collection[str]) -> Reading:
+        """Read ``names``, the apex and the ownership marker. Raises `ProviderError`."""
+        shows_disabled = (await self._api.major_version.get(VERSION_AGE_S_MAX) or 0) >= 5
+        if shows_disabled and len(names) <= NAMES_MAX:
+            reading = await self._by_name(names, shows_disabled=True)
+            if not reading.wildcards:
+                return reading
+            # Only the whole zone shows whether a name exists through the names below it.
+            return await unless_malformed(self._whole(names)) or reading
+        whole = await unless_malformed(self._whole(names))
+        return whole or await self._by_name(names, shows_disabled=shows_disabled)
+
+    async def _whole(self, names: Collection[str]) -> Reading:
+        return self._reading(await self._api.zone(self._id, self._zone), names)
+
+    async def _by_name(self, names: Collection[str], *, shows_disabled: bool) -> Reading:
+        marker = marker_name(self._zone)
+        own = {*names, self._zone} - {marker}
+        found = await for_each(own, self._at)
+        absent = (name for name in own if not any(one.enabled for one in found[name]))
+        wildcards = {above for name in absent for above in wildcards_above(name, self._zone)}
+        found |= await for_each(wildcards - own, self._at)
+        if not shows_disabled:
+            found |= await for_each(own & {*names}, lambda name: self._searched(name, found[name]))
+        # The marker comes last, so that it is as recent as possible when a write follows.
+        zone = await self._api.zone(self._id, self._zone, marker)
+        found[marker] = zone.rrsets
+        if not shows_disabled:
+            found[marker] = await self._searched(marker, zone.rrsets)
+            if (blocker := self._refused.get(marker)) is not None:
+                # The backend cannot search, which goes unnoticed at names without enabled records.
+                raise ProviderTemporary(f"PowerDNS cannot return {self._zone}: {blocker}.")
+        rrsets = tuple(one for at_name in found.values() for one in at_name)
+        return self._reading(msgspec.structs.replace(zone, rrsets=rrsets), names)
+
+    async def _at(self, name: str) -> tuple[ApiRRset, ...]:
+        """Return the RRsets at ``name``; beside a malformed record, those that affect addresses."""
+        if found := await unless_malformed(self._api.zone(self._id, self._zone, name)):
+            return found.rrsets
+        rrsets: list[ApiRRset] = []
+        for rtype in _ZONE_WIDE_TYPES:
+            rrsets += (await self._api.zone(self._id, self._zone, name, rtype)).rrsets
+        for rtype in _NAME_TYPES:
+            if found := await unless_malformed(self._api.zone(self._id, self._zone, name, rtype)):
+                rrsets += found.rrsets
+            else:
+                rrsets.append(ApiRRset(f"{name}.", rtype, 0, (Content(UNREADABLE),)))
+                self._refuse(name, f"PowerDNS cannot return the {rtype} records of {name}")
+        return tuple(rrsets)
+
+    async def _searched(self, name: str, rrsets: tuple[ApiRRset, ...]) -> tuple[ApiRRset, ...]:
+        """Return ``rrsets`` with the disabled records at ``name``, or refuse the name."""
+        found = await unless_malformed(self._api.search(self._id, name))
+        enabled = {(one.type, one.content) for one in found or () if not one.disabled}
+        if found is None or enabled != {(one.type, c) for one in rrsets for c in one.enabled}:
+            self._refuse(name, f"PowerDNS cannot list the disabled records of {name}")
+            return rrsets
+        by_type = {one.type: one for one in rrsets}
+        for one in found:
+            rrset = by_type.get(one.type) or ApiRRset(one.name, one.type, one.ttl)
+            if one.disabled and (record := Content(one.content, True)) not in rrset.records:
+                by_type[one.type] = msgspec.structs.replace(rrset, records=(*rrset.records, record))
+        return tuple(by_type.values())
+
+    def _refuse(self, name: str, cause: str) -> None:
+        fix = f"run 'pdnsutil check-zone {self._zone}' and correct the malformed records"
+        self._refused.setdefault(name, Blocker(cause, fix))
+
+    def _reading(self, zone: ApiZone, names: Collection[str]) -> Reading:
+        if not zone.rrsets:
+            raise ProviderTemporary(f"PowerDNS gave an unusable answer about {self._zone}.")
+        served = ((plain_name(one.name), one.type) for one in zone.rrsets if one.enabled)
+        wanted = {*names} - {marker_name(self._zone)}
+        return Reading(zone, find_wildcards(self._zone, wanted, served), self._refused)

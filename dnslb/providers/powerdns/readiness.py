@@ -1,0 +1,134 @@
+"""Settings of a PowerDNS zone or server with which a failover would do harm or have no effect."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from functools import partial
+
+from dnslb.errors import ProviderRefusal
+from dnslb.model.names import is_within
+from dnslb.model.readiness import Blocker
+from dnslb.model.records import RRsetKey
+from dnslb.providers import http_api
+from dnslb.providers.powerdns.api import ApiRRset, ApiZone, PowerDnsApi, plain_name
+from dnslb.providers.powerdns.reader import (
+    NAMES_MAX,
+    VERSION_AGE_S_MAX,
+    for_each,
+    unless_malformed,
+)
+
+LISTING_AGE_S_MAX = 60.0
+"""How old the zone listing may be in which variants are looked for."""
+_SECONDARY_KINDS = frozenset({"Slave", "Secondary", "Consumer"})
+_NOTIFY_SETTINGS = ("primary", "master", "secondary", "slave", "forward-notify")
+"""PowerDNS starts the thread that sends NOTIFY only if one of these is set."""
+_OFF = frozenset({"no", "off", ""})
+
+
+async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float) -> Blocker | None:
+    """Return why a write would not reach the secondary servers, if that is so.
+
+    Raises `ProviderRefusal` if the zone must not be written at all.
+    """
+    name = plain_name(zone.name)
+    if zone.kind in _SECONDARY_KINDS:
+        raise ProviderRefusal(
+            f"{name} is a secondary zone at PowerDNS, a copy of the one on another server: let "
+            "dnslb write there, or take its names out of the configuration."
+        )
+    if zone.dnssec:
+        await _check_signing(api, zone, settings_age_s_max)
+    if not zone.is_primary:
+        return None
+    if not zone.soa_edit_api:
+        return Blocker(
+            f"the serial of {name} does not rise with changes by the API, so secondary servers "
+            "never see them",
+            f"run 'pdnsutil set-meta {name} SOA-EDIT-API DEFAULT'",
+        )
+    settings = await api.settings.get(settings_age_s_max)
+    if settings and all(settings.get(one, "") in _OFF for one in _NOTIFY_SETTINGS):
+        return Blocker(
+            f"{name} is a primary zone, but PowerDNS is not configured to send NOTIFY, so "
+            "secondary servers see a change only after the SOA refresh interval",
+            "set primary=yes in pdns.conf and restart PowerDNS; if no server transfers the zone, "
+            f"run 'pdnsutil set-kind {name} native'",
+        )
+    return None
+
+
+async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float) -> None:
+    """Raise `ProviderRefusal` if a write would break DNSSEC validation."""
+    name = plain_name(zone.name)
+    metadata = await api.metadata(zone)
+    if metadata is None:
+        # PowerDNS does not store the signatures that it makes itself.
+        is_presigned = any(one.type == "RRSIG" and one.enabled for one in zone.rrsets)
+    else:
+        is_presigned = metadata.get("PRESIGNED") == "1"
+    if is_presigned:
+        raise ProviderRefusal(
+            f"{name} is presigned, so PowerDNS would not sign a change and DNSSEC validation would "
+            "fail: let dnslb write to the unsigned zone that the signer reads, or let PowerDNS "
+            "sign the zone."
+        )
+    if zone.api_rectify:
+        return
+    settings = await api.settings.get(settings_age_s_max)
+    # Rectifying in a second call is no substitute: resolvers would cache the wrong NSEC records
+    # that are served in between.
+    if "API-RECTIFY" in (metadata or {}) or settings.get("default-api-rectify", "yes") in _OFF:
+        raise ProviderRefusal(
+            f"{name} is signed, but PowerDNS does not rectify it after a change through the API, "
+            "so validating resolvers could return NXDOMAIN for a changed name: run "
+            f"'pdnsutil set-meta {name} API-RECTIFY 1'."
+        )
+
+
+async def find_in_variants(
+    api: PowerDnsApi, zone: str, keys: Collection[RRsetKey]
+) -> dict[RRsetKey, Blocker]:
+    """Return those of ``keys`` that a zone variant of PowerDNS 5 serves from its own records."""
+    version = await api.major_version.get(VERSION_AGE_S_MAX)
+    if version is not None and version < 5:
+        return {}
+    holders: dict[RRsetKey, list[str]] = {}
+    for variant, zone_id in sorted(_variants(await api.zones.get(LISTING_AGE_S_MAX), zone).items()):
+        names = {key.name for key in keys if is_within(key.name, variant.partition("..")[0])}
+        rrsets = await _read_variant(api, zone_id, variant, names)
+        for key in {RRsetKey(plain_name(one.name), one.type) for one in rrsets if one.enabled}:
+            holders.setdefault(key, []).append(variant)
+    return {
+        key: Blocker(
+            "dnslb does not change the address records in a zone variant "
+            f"({', '.join(holders[key])}), so clients of its views would keep a failed address",
+            "let dnslb manage a name in a zone without variants, and make this name a CNAME to it",
+        )
+        for key in keys
+        if key in holders
+    }
+
+
+def _variants(zones: Mapping[str, str], zone: str) -> dict[str, str]:
+    """Return the ids of the variants of ``zone`` and of the zones below it, by name."""
+    return {
+        name: zone_id
+        for name, zone_id in zones.items()
+        if ".." in name and is_within(name.partition("..")[0], zone)
+    }
+
+
+async def _read_variant(
+    api: PowerDnsApi, zone_id: str, variant: str, names: Collection[str]
+) -> list[ApiRRset]:
+    """Return the variant's RRsets, at least those at ``names``; none if it has been deleted."""
+    try:
+        if len(names) > NAMES_MAX and (whole := await unless_malformed(api.zone(zone_id, variant))):
+            return list(whole.rrsets)
+        found = await for_each(names, partial(api.zone, zone_id, variant))
+    except ProviderRefusal as refusal:
+        if http_api.status_of(refusal) != 404:
+            raise
+        return []
+    return [one for at_name in found.values() for one in at_name.rrsets]

@@ -1,0 +1,88 @@
+"""Finds errors for which name servers refuse a zone file, with our own reader.
+
+It checks only the data of addresses, so a file may be refused for other reasons.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections import Counter
+from collections.abc import Iterator
+
+from dnslb.providers.zonefile.edit import RECORDS_MAX, TYPES_MAX
+from dnslb.providers.zonefile.parser import ADDRESS_TYPES, Entry, Include, parse_all
+
+_TYPE = re.compile(r"[A-Za-z][0-9A-Za-z-]*")
+_BESIDE_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
+
+
+def faults_of(
+    text: str, zone: str, place: str, include: Include | None = None
+) -> Iterator[tuple[int, str]]:
+    """Line and reason, for machines without BIND's tools. Raises `ProviderRefusal` if the file
+    cannot be read."""
+    whole = parse_all(text, zone, place, include)
+    aliases = {entry.owner for entry in whole.entries if entry.rtype == "CNAME"}
+    aliases |= {record.owner for record in whole.made if record.rtype == "CNAME"}
+    for position, entry in enumerate(whole.entries):
+        if (reason := _fault_of(entry, aliases)) is not None:
+            yield whole.line_of(position), reason
+
+
+def crowded_rrsets(
+    text: str, zone: str, place: str, include: Include | None = None
+) -> Iterator[tuple[int, str]]:
+    """Line and reason if an RRset has more records, or a name more types of them, than `named`
+    loads. BIND's tools do not count them. Raises `ProviderRefusal` if the file cannot be read."""
+    if not _may_be_crowded(text):
+        return
+    whole = parse_all(text, zone, place, include)
+    found: dict[tuple[str, str], set[str]] = {}
+    types: Counter[str] = Counter()
+    for position, entry in enumerate(whole.entries):
+        if entry.kind == "record" and (entry.owner, entry.rtype) not in found:
+            types[entry.owner] += 1
+            if types[entry.owner] == TYPES_MAX + 1:
+                reason = f"{entry.owner} has more than {TYPES_MAX} types of records"
+                yield whole.line_of(position), f"{reason} (max-types-per-name)"
+        values = found.setdefault((entry.owner, entry.rtype), set())
+        if entry.kind == "record" and entry.value not in values:
+            values.add(entry.value)
+            if len(values) == RECORDS_MAX + 1:
+                reason = f"{entry.owner} has more than {RECORDS_MAX} records of type {entry.rtype}"
+                yield whole.line_of(position), f"{reason} (max-records-per-type)"
+
+
+def _may_be_crowded(text: str) -> bool:
+    """A quick look, since parsing takes a hundred times as long: whether many lines belong to one
+    name."""
+    if text.count("\n") < RECORDS_MAX:
+        return False
+    lines: Counter[str] = Counter()
+    owner = ""
+    for line in text.split("\n"):
+        if line[:1].strip():
+            owner = line.split(None, 1)[0].lower()
+        lines[owner] += 1
+    return max(lines.values()) > RECORDS_MAX
+
+
+def _fault_of(entry: Entry, aliases: set[str]) -> str | None:
+    if entry.kind == "others":
+        return "this line has no type and no data"
+    if entry.kind == "gap":
+        return None
+    if not _TYPE.fullmatch(entry.rtype):
+        return f"{entry.rtype!r} stands where a type was expected, such as A"
+    if entry.owner in aliases and entry.rtype not in _BESIDE_CNAME:
+        return f"{entry.owner} has a CNAME and other records"
+    if entry.rtype in ADDRESS_TYPES and not entry.value.startswith("\\#"):
+        kind = ipaddress.IPv4Address if entry.rtype == "A" else ipaddress.IPv6Address
+        try:
+            kind(entry.value)
+        except ValueError:
+            return f"{entry.value!r} is no address for a record of type {entry.rtype}"
+        if "_" in entry.owner and not entry.owner.startswith("gc._msdcs."):
+            return f"{entry.owner} has an underscore, so it may have no address (check-names)"
+    return None

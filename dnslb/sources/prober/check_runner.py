@@ -1,0 +1,535 @@
+"""Carries out many checks at once; the caller decides when each starts and ends.
+
+tcp and http checks are no tasks: their sockets wait in one epoll set of all, since a task with a
+time-out for each costs much more (tests/bench/bench_prober.py). https checks are tasks, and those
+that run a command or search for an expression. An http check becomes one when it is redirected.
+`checks.registry` says which type runs in which way.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import select
+import socket
+from collections.abc import Awaitable, Callable, Collection, Container, Iterator
+from types import TracebackType
+from typing import Generic, TypeVar, assert_never
+
+import trio
+
+from dnslb.errors import LocalError
+from dnslb.model.loadbalancer import Monitor
+from dnslb.net.clock import mono_s
+from dnslb.sources.prober.checks import exec as exec_check, http, tcp
+from dnslb.sources.prober.checks.http import RequestTarget, Trust
+from dnslb.sources.prober.checks.http_codec import Exchange
+from dnslb.sources.prober.checks.regex_client import Searcher
+from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
+from dnslb.sources.prober.https_limiter import Pace, Request
+from dnslb.sources.prober.idle_connections import HeldConnections, Place, Visit
+from dnslb.sources.prober.result import (
+    AGAIN,
+    NOTHING_ASKED,
+    CheckFailed,
+    CheckResult,
+    RunningCheck,
+    failed_at_once,
+)
+
+_ONCE = select.EPOLLOUT | select.EPOLLONESHOT
+_REDIRECTED = CheckResult(None, "redirected")
+BATCH_MAX = 128
+"""Results taken in one go: some milliseconds, so that nobody else waits long for the loop."""
+
+K = TypeVar("K")
+
+
+class Checker(Generic[K]):
+    """Checks under way, each with the key its starter gave it; a context manager in a trio run.
+
+    ``wake``: called, from another task, when a check that is a task has ended.
+    """
+
+    def __init__(self, nursery: trio.Nursery, trust: Trust, wake: Callable[[], None]) -> None:
+        self._nursery = nursery
+        self._trust = trust
+        self._wake = wake
+        try:
+            self._epoll = select.epoll()
+        except OSError as error:
+            raise LocalError(f"health checks cannot start: {error.strerror}") from error
+        self._connecting: dict[int, _Connecting[K] | _Requesting[K]] = {}
+        self._ended: list[tuple[K, _Asking[K], CheckResult | None]] = []
+        self._held = HeldConnections[K](self._epoll)
+        self._pace = Pace()
+        self._searcher = Searcher(nursery)
+        self._commands = trio.CapacityLimiter(exec_check.AT_ONCE_MAX)
+
+    def __enter__(self) -> Checker[K]:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        for running in tuple(self._connecting.values()):
+            running.cancel()
+        self._held.close()
+        self._searcher.close()
+        self._epoll.close()
+
+    @property
+    def held(self) -> int:
+        """How many connections are open between checks."""
+        return len(self._held)
+
+    @property
+    def backlog(self) -> int:
+        """How many https checks have begun, and wait until there is time to go on."""
+        return self._pace.backlog
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether this machine has no time for their answers."""
+        return self._pace.is_busy
+
+    def retain(self, places: Container[Place], is_current: Callable[[K], bool]) -> None:
+        """Closes connections that are held to other addresses and ports, or for other checks."""
+        self._held.retain(places, is_current)
+        self._pace.retain(places)
+
+    def start(
+        self, key: K, monitor: Monitor, names: Collection[str] = ()
+    ) -> RunningCheck | CheckResult:
+        """Starts a check; the result at once where there is nothing to wait for. ``names``: what
+        the endpoint is published under."""
+        match runner := CHECK_TYPES[monitor.protocol].runner:
+            case "epoll-tcp":
+                return self._connect(key, monitor, names, sends_request=False)
+            case "epoll-http" if http.expression_of(monitor) is None:
+                return self._connect(key, monitor, names, sends_request=True)
+            case "epoll-http" | "task":
+                return self._ask(key, monitor, names)
+            case "command":
+                task = self._new_task(key, monitor)
+                self._nursery.start_soon(task.run_command, self._trust, names, self._commands)
+                return task
+            case "constant":
+                return NOTHING_ASKED
+            case _:
+                assert_never(runner)
+
+    def _connect(
+        self, key: K, monitor: Monitor, names: Collection[str], *, sends_request: bool
+    ) -> RunningCheck | CheckResult:
+        """Start a check that waits in the epoll set."""
+        visit = self._held.begin(key, monitor, monitor.port) if monitor.hold else None
+        try:
+            sock = tcp.begin(monitor.host, monitor.port)
+        except CheckFailed as failure:
+            return self._not_begun(visit, failure.result)
+        try:
+            self._epoll.register(sock.fileno(), _ONCE)
+        except OSError as error:  # no memory, or too many watched already: epoll_ctl(2)
+            sock.close()
+            return self._not_begun(visit, failed_at_once(error.errno or 0))
+        if sends_request:
+            return _Requesting(key, sock, monitor, names, self._connecting, self._epoll, visit)
+        return _Connecting(key, sock, monitor.port, self._connecting, self._epoll, visit)
+
+    async def explain(
+        self, monitor: Monitor, names: Collection[str], why: str, *, has_lived: bool
+    ) -> str:
+        """What to say behind ``why`` a check failed."""
+        if (diagnose := CHECK_TYPES[monitor.protocol].diagnose) is None:
+            return ""
+        return await diagnose(monitor, names, self._trust, why, has_lived=has_lived)
+
+    def _not_begun(self, visit: Visit[K] | None, result: CheckResult) -> CheckResult:
+        if visit is not None:
+            self._held.end(visit, result.healthy, is_connected=False)
+        return result
+
+    def _ask(
+        self,
+        key: K,
+        monitor: Monitor,
+        names: Collection[str],
+        redirected_to: RequestTarget | None = None,
+    ) -> _Asking[K]:
+        task = self._new_task(key, monitor)
+        self._nursery.start_soon(task.run, self._trust, names, redirected_to)
+        return task
+
+    def _new_task(self, key: K, monitor: Monitor) -> _Asking[K]:
+        return _Asking(
+            key, monitor, self._held, self._ended, self._wake, self._pace, self._searcher
+        )
+
+    async def wait(self) -> None:
+        """Returns when a check without a task may go on, or a held connection may have ended."""
+        with trio.CancelScope(deadline=self._held.due_at):
+            await trio.lowlevel.wait_readable(self._epoll.fileno())
+
+    def collect(self) -> list[tuple[K, CheckResult | None]]:
+        """Results that have come since, at most `BATCH_MAX` of checks without a task; never waits.
+        None: there is a reason to make this check at once."""
+        results: list[tuple[K, CheckResult | None]] = []
+        held = self._held
+        for fd, _ in self._epoll.poll(0, BATCH_MAX):
+            if (running := self._connecting.get(fd)) is None:
+                if (key := held.look(fd)) is not None:
+                    results.append((key, None))
+                continue
+            if isinstance(running, _Requesting):
+                self._go_on(running, results)
+                continue
+            results.append((running.key, running.finish(held)))
+        held.make_room()
+        results += [(key, told) for key, asking, told in self._ended if not asking.cancelled]
+        self._ended.clear()
+        return results
+
+    def _go_on(self, running: _Requesting[K], results: list[tuple[K, CheckResult | None]]) -> None:
+        outcome = running.go_on()
+        if outcome is None:
+            return
+        if isinstance(outcome, CheckResult):
+            results += [(running.key, result) for result in running.finish(self._held, outcome)]
+        else:
+            running.finish(self._held, _REDIRECTED)
+            running.rest = self._ask(running.key, running.monitor, running.names, outcome)
+
+
+class _Connecting(Generic[K]):
+    """A tcp check under way."""
+
+    __slots__ = ("_all", "_epoll", "_fd", "key", "port", "sock", "visit")
+
+    delayed_s = 0.0
+    is_connected = False
+    """Then it is over."""
+
+    def __init__(
+        self,
+        key: K,
+        sock: socket.socket,
+        port: int,
+        connecting: dict[int, _Connecting[K] | _Requesting[K]],
+        epoll: select.epoll,
+        visit: Visit[K] | None,
+    ) -> None:
+        self.key = key
+        self.sock = sock
+        self.port = port
+        self.visit = visit
+        self._fd = sock.fileno()
+        self._all = connecting
+        self._epoll = epoll
+        connecting[self._fd] = self
+
+    def cancel(self) -> None:
+        if self._leave():
+            self.sock.close()
+            if self.visit is not None:
+                self.visit.has_ended = True
+
+    def finish(self, held: HeldConnections[K]) -> CheckResult:
+        """After its event."""
+        result, visit = tcp.finish(self.sock, self.port), self.visit
+        if visit is None:
+            del self._all[self._fd]  # There is no other event (`_ONCE`), so epoll may keep it.
+        else:
+            self._leave()
+        if not result.healthy:
+            self.sock.close()
+        elif visit is not None and visit.keeps:
+            held.keep(visit, self.key, self.sock)
+        else:
+            held.part(self.sock)
+        if visit is not None:
+            held.end(visit, result.healthy, is_connected=False)
+        return result
+
+    def _leave(self) -> bool:
+        if self._all.get(self._fd) is not self:
+            return False
+        del self._all[self._fd]
+        # Closing does not take it out of the epoll set while a child process that is being started
+        # has a copy, epoll(7); then events would come for a check that has ended.
+        self._epoll.unregister(self._fd)
+        return True
+
+
+_TO_WRITE = select.EPOLLOUT | select.EPOLLONESHOT
+_TO_READ = select.EPOLLIN | select.EPOLLONESHOT
+
+
+class _Requesting(Generic[K]):
+    """An http check under way. ``rest``: what goes on with it after a redirect."""
+
+    __slots__ = (
+        "_all",
+        "_epoll",
+        "_exchange",
+        "_fd",
+        "_is_last",
+        "_place",
+        "_sock",
+        "_stays_open",
+        "_unsent",
+        "_visit",
+        "key",
+        "monitor",
+        "names",
+        "rest",
+    )
+
+    def __init__(
+        self,
+        key: K,
+        sock: socket.socket,
+        monitor: Monitor,
+        names: Collection[str],
+        all_: dict[int, _Connecting[K] | _Requesting[K]],
+        epoll: select.epoll,
+        visit: Visit[K] | None,
+    ) -> None:
+        self.key = key
+        self.monitor = monitor
+        self.names = names
+        self.rest: _Asking[K] | None = None
+        self._sock = sock
+        self._fd = sock.fileno()
+        self._all = all_
+        self._epoll = epoll
+        self._visit = visit
+        self._exchange: Exchange | None = None
+        self._unsent = b""
+        self._stays_open = self._is_last = False
+        all_[self._fd] = self
+
+    @property
+    def delayed_s(self) -> float:
+        return 0.0 if self.rest is None else self.rest.delayed_s
+
+    @property
+    def is_connected(self) -> bool:
+        return self._exchange is not None if self.rest is None else self.rest.is_connected
+
+    def go_on(self) -> CheckResult | RequestTarget | None:
+        """After each event. Returns what the check has proved, or where it is redirected to."""
+        try:
+            if (exchange := self._exchange) is None:
+                result = tcp.finish(self._sock, self.monitor.port)
+                if not result.healthy:
+                    return result
+                exchange = self._begin()
+            if self._unsent:
+                self._unsent = self._unsent[self._sock.send(self._unsent) :]
+            elif (answer := exchange.receive(self._receive(exchange))) is not None:
+                self._is_last = not self._keeps or exchange.is_last(answer)
+                judged = http.judge(self.monitor, self._place, answer, self.names)
+                is_good = isinstance(judged, CheckResult) and bool(judged.healthy)
+                self._stays_open = is_good and self._keeps and exchange.stays_open(answer)
+                return judged
+        except BlockingIOError:
+            pass
+        except CheckFailed as failure:
+            return failure.result
+        except OSError as error:
+            return http.broken_off(error)
+        self._epoll.modify(self._fd, _TO_WRITE if self._unsent else _TO_READ)
+        return None
+
+    @property
+    def _keeps(self) -> bool:
+        return self._visit is not None and self._visit.keeps
+
+    def _begin(self) -> Exchange:
+        place = self._place = http.first_target(self.monitor)
+        exchange = Exchange(place.target, place.authority, self.monitor, self._keeps)
+        self._exchange, self._unsent = exchange, exchange.request
+        return exchange
+
+    def _receive(self, exchange: Exchange) -> bytes:
+        try:
+            return self._sock.recv(http.CHUNK)
+        except BlockingIOError:
+            raise
+        except OSError:
+            if not exchange.has_begun:
+                raise
+            return b""  # a server that closes with our request half read resets the connection
+
+    def finish(
+        self, held: HeldConnections[K], result: CheckResult
+    ) -> tuple[CheckResult | None, ...]:
+        """It has ended, or goes on elsewhere; its connection may stay open. Returns what it has
+        proved, then None if it is to be repeated at once."""
+        visit, is_to_repeat = self._visit, False
+        self._leave()
+        if visit is not None and self._stays_open:
+            is_to_repeat = held.keep(visit, self.key, self._sock)
+        elif self._is_last:
+            held.dismiss(self._sock)
+        else:
+            self._sock.close()
+        if visit and held.end(visit, result.healthy, is_connected=self.is_connected):
+            result = AGAIN
+        return (result, None) if is_to_repeat else (result,)
+
+    def cancel(self) -> None:
+        if self.rest is not None:
+            self.rest.cancel()
+        elif self._all.get(self._fd) is self:
+            self._leave()
+            self._sock.close()
+            if self._visit is not None:
+                self._visit.has_ended = True
+
+    def _leave(self) -> None:
+        del self._all[self._fd]
+        self._epoll.unregister(self._fd)  # see `_Connecting`
+
+
+class _Asking(Generic[K]):
+    """A check under way that is a task; a `Keeper`."""
+
+    __slots__ = (
+        "_delayed_s",
+        "_ended",
+        "_held",
+        "_is_to_repeat",
+        "_key",
+        "_monitor",
+        "_pace",
+        "_request",
+        "_scope",
+        "_searcher",
+        "_visit",
+        "_waits_since",
+        "_wake",
+        "cancelled",
+        "is_connected",
+    )
+
+    def __init__(
+        self,
+        key: K,
+        monitor: Monitor,
+        held: HeldConnections[K],
+        ended: list[tuple[K, _Asking[K], CheckResult | None]],
+        wake: Callable[[], None],
+        pace: Pace,
+        searcher: Searcher,
+    ) -> None:
+        self._pace = pace
+        self._searcher = searcher
+        self._request: tuple[Request, float] | None = None
+        self._delayed_s = 0.0
+        self._waits_since: float | None = None
+        self._key = key
+        self._monitor = monitor
+        self._held = held
+        self._visit: Visit[K] | None = None
+        self._is_to_repeat = False
+        self._ended = ended
+        self._wake = wake
+        self._scope = trio.CancelScope()
+        self.cancelled = self.is_connected = False
+
+    def cancel(self) -> None:
+        self.cancelled = True
+        self._scope.cancel()
+
+    async def run(
+        self, trust: Trust, names: Collection[str], redirected_to: RequestTarget | None
+    ) -> None:
+        with self._scope:
+            result = await self._check(CheckContext(trust, names, self, redirected_to))
+            if self._end_request(result.healthy):
+                result = AGAIN
+            self._ended.append((self._key, self, result))
+            if self._is_to_repeat:
+                self._ended.append((self._key, self, None))
+            self._wake()
+            return
+        self._end_request(None)
+
+    async def run_command(
+        self, trust: Trust, names: Collection[str], places: trio.CapacityLimiter
+    ) -> None:
+        with self._scope:
+            with self._being_delayed():
+                await places.acquire_on_behalf_of(self)
+            try:
+                result = await self._check(CheckContext(trust, names))
+            finally:
+                places.release_on_behalf_of(self)
+            self._ended.append((self._key, self, result))
+            self._wake()
+
+    def _check(self, context: CheckContext) -> Awaitable[CheckResult]:
+        return CHECK_TYPES[self._monitor.protocol].run(self._monitor, context)
+
+    @property
+    def delayed_s(self) -> float:
+        waits_s = 0.0 if self._waits_since is None else mono_s() - self._waits_since
+        return self._delayed_s + waits_s
+
+    async def wait_for_server(self, port: int) -> None:
+        place = (self._monitor.host, port)
+        with self._being_delayed():
+            request = await self._pace.enter(self, place, self._monitor.timeout_s)
+        self._request = request, self._delayed_s
+
+    async def wait_turn(self) -> None:
+        with self._being_delayed():
+            await self._pace.take_turn()
+
+    async def search(self, expression: str, body: bytes) -> bool | None:
+        with self._being_delayed():
+            return await self._searcher.search(expression, body)
+
+    @contextlib.contextmanager
+    def _being_delayed(self) -> Iterator[None]:
+        self._waits_since = began_at = mono_s()
+        if self._visit is not None:
+            self._visit.is_delayed = True
+        try:
+            yield
+        finally:
+            self._waits_since, delayed_s = None, mono_s() - began_at
+            self._delayed_s += delayed_s
+            if self._visit is not None:
+                self._visit.is_delayed = False
+                self._visit.delayed_s += delayed_s
+
+    def begin(self, port: int) -> bool:
+        self._end_request(None)
+        self.is_connected = False
+        self._visit = self._held.begin(self._key, self._monitor, port)
+        return self._visit.keeps
+
+    def connected(self) -> None:
+        self.is_connected = True
+
+    def keep(self, sock: socket.socket) -> None:
+        if self._visit is not None:
+            self._is_to_repeat = self._held.keep(self._visit, self._key, sock)
+
+    def dismiss(self, sock: socket.socket) -> None:
+        self._held.dismiss(sock)
+
+    def _end_request(self, healthy: bool | None) -> bool:
+        """As `HeldConnections.end`."""
+        if self._request is not None:
+            request, delayed_s = self._request
+            self._request = None
+            self._pace.leave(self, request, self._delayed_s - delayed_s)
+        if self._visit is None:
+            return False
+        return self._held.end(self._visit, healthy, is_connected=self.is_connected)

@@ -1,0 +1,203 @@
+"""Looks at zones as resolvers do: to whom they are delegated, and whether their signatures hold.
+
+Nothing is asked outside of this machine unless a name server of the zone is there.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+import trio
+
+from dnslb.api.codec import to_time
+from dnslb.model.records import RRsetKey
+from dnslb.net.clock import Clock
+from dnslb.net.dns.wire import AUTHORITATIVE, DS, NS, RRSIG, Response, RRs, name_text, name_wire
+from dnslb.ports import Alerts, Standing
+from dnslb.verify.dns_query import Exchange, Question, Records, Server, Silence, to_answer
+from dnslb.verify.servers import (
+    ASK_S_MAX,
+    LookUp,
+    NotKnown,
+    resolve_addresses,
+    resolve_name_servers,
+)
+
+FIRST_S, EVERY_S = 60.0, 3600.0
+ZONE_S = 5.0
+"""Between two zones."""
+HOSTS_MAX = 3
+"""So many servers of the parent, or of those that a zone is delegated to, are asked."""
+ENDED_S = 300.0
+"""Signatures that ended a moment ago may only be over because a clock is not exact."""
+DELEGATED, SIGNATURES = "delegated-elsewhere", "signatures-ended"
+
+Ask = Callable[[str, Question], Awaitable[Response | None]]
+"""Address and question → the answer; None if there is none."""
+Find = Callable[[str], Awaitable[tuple[Server, ...]]]
+
+
+async def ask(address: str, asked: Question) -> Response | None:
+    found = await Exchange().exchange(Server(address), asked, ASK_S_MAX)
+    return None if isinstance(found, Silence) else found
+
+
+class Referral(NamedTuple):
+    """``hosts``: to whom the parent delegates the zone. ``is_signed``: resolvers that validate want
+    signatures."""
+
+    hosts: frozenset[str]
+    is_signed: bool
+
+
+class Outside:
+    """``find``: zone → its name servers, as dnslb asks them; raises `NotKnown`."""
+
+    def __init__(
+        self,
+        find: Find,
+        standing: Standing,
+        alerts: Alerts,
+        clock: Clock,
+        *,
+        ask: Ask = ask,
+        name_servers: LookUp = resolve_name_servers,
+        addresses: LookUp = resolve_addresses,
+    ) -> None:
+        self._find = find
+        self._standing = standing
+        self._alerts = alerts
+        self._clock = clock
+        self._ask = ask
+        self._name_servers = name_servers
+        self._addresses = addresses
+        self._told: set[tuple[str, str]] = set()
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        due_mono: dict[str, float] = {}
+        while True:
+            await trio.sleep(FIRST_S)
+            zones: dict[str, Mapping[RRsetKey, tuple[str, ...]]] = {}
+            for name in self._standing.names():
+                if (found := self._standing.records(name)) is not None and found[1]:
+                    zones.setdefault(*found)
+            for kind, zone in [told for told in self._told if told[1] not in zones]:
+                self._tell(kind, zone, "", "")
+            for zone, records in zones.items():
+                if self._clock.now().mono < due_mono.get(zone, 0.0):
+                    continue
+                await self._look(zone, records)
+                # What is told has to end soon after its cause.
+                is_told = any(zone == told for _, told in self._told)
+                due_mono[zone] = self._clock.now().mono + (FIRST_S if is_told else EVERY_S)
+                await trio.sleep(ZONE_S)
+
+    async def _look(self, zone: str, records: Mapping[RRsetKey, tuple[str, ...]]) -> None:
+        try:
+            servers = [s for s in await self._find(zone) if not _is_loopback(s.address)]
+            referral = await self._referral(zone) if servers else None
+            if referral is None:
+                return
+            elsewhere = await self._elsewhere(referral, servers, records)
+        except NotKnown:
+            return
+        self._tell(
+            DELEGATED,
+            zone,
+            elsewhere
+            and f"{zone} is delegated to {elsewhere}: people do not get what dnslb writes",
+            f"let the registrar delegate {zone} to its own name servers, or let dnslb write where "
+            "it is served",
+        )
+        ended = await self._ended(zone, servers) if referral.is_signed else ""
+        self._tell(
+            SIGNATURES,
+            zone,
+            ended and f"{ended}: resolvers that validate give no answer for {zone}",
+            f"let that server sign {zone} anew; else remove the DS record at the registrar",
+        )
+
+    def _tell(self, kind: str, zone: str, sentence: str, step: str) -> None:
+        if sentence:
+            self._told.add((kind, zone))
+            self._alerts.put("warning", kind, zone, sentence, step)
+        elif (kind, zone) in self._told:
+            self._told.remove((kind, zone))
+            self._alerts.clear(kind, zone)
+
+    async def _referral(self, zone: str) -> Referral | None:
+        """What the closest parent that has name servers says; None if it does not delegate the
+        zone, or cannot be asked. Raises `NotKnown`."""
+        parent, hosts = zone, tuple[str, ...]()
+        while not hosts and (parent := parent.partition(".")[2]):
+            hosts = await self._name_servers(parent)
+        _, response = await self._first_answer(hosts, Question(zone, "NS", dnssec=True))
+        if response is None:
+            return None
+        found = {rrs.rtype: rrs for rrs in _all_at(zone, response)}
+        if NS not in found:
+            return None
+        targets = (name_text(rdata).lower() for rdata in found[NS].rdatas)
+        return Referral(frozenset(targets), DS in found)
+
+    async def _first_answer(
+        self, hosts: Iterable[str], asked: Question
+    ) -> tuple[str, Response | None]:
+        """Of the first of these hosts that answers."""
+        for host in sorted(hosts)[:HOSTS_MAX]:
+            for address in (await self._addresses(host))[:1]:
+                if (response := await self._ask(address, asked)) is not None:
+                    return host, response
+        return "", None
+
+    async def _elsewhere(
+        self,
+        referral: Referral,
+        servers: Iterable[Server],
+        records: Mapping[RRsetKey, tuple[str, ...]],
+    ) -> str:
+        """Who answers other records, if none of the ``servers`` is among those that the zone is
+        delegated to, and the resolver of this machine does not lead to them either."""
+        if any((server.name or "").lower() in referral.hosts for server in servers):
+            return ""
+        key = min(records)
+        if not set(records[key]).isdisjoint(await self._addresses(key.name)):
+            return ""
+        asked = Question(*key)
+        host, response = await self._first_answer(referral.hosts, asked)
+        answer = None if response is None else to_answer(asked, response)
+        if answer is None or (
+            isinstance(answer, Records) and frozenset(answer.values) == frozenset(records[key])
+        ):
+            return ""
+        return f"{host}, which {answer} for {key}"
+
+    async def _ended(self, zone: str, servers: Iterable[Server]) -> str:
+        """The first server whose signatures have ended, and since when. One without any may only
+        show this machine another view."""
+        for server in servers:
+            response = await self._ask(server.address, Question(zone, "SOA", dnssec=True))
+            if response is None or not response.flags & AUTHORITATIVE:
+                continue
+            ends = [
+                float(int.from_bytes(rdata[8:12], "big"))  # RFC 4034 3.1
+                for rrs in _all_at(zone, response)
+                if rrs.rtype == RRSIG
+                for rdata in rrs.rdatas
+            ]
+            if ends and max(ends) < self._clock.now().wall - ENDED_S:
+                return f"the signatures of {server} ended at {to_time(max(ends))}"
+        return ""
+
+
+def _all_at(name: str, response: Response) -> Iterator[RRs]:
+    """All records at ``name``, also those of a delegation."""
+    owner = name_wire(name)
+    return (rrs for rrs in (*response.answer, *response.authority) if rrs.owner == owner)
+
+
+def _is_loopback(address: str) -> bool:
+    return ipaddress.ip_address(address).is_loopback

@@ -1,0 +1,93 @@
+"""Looks for dead addresses in HTTPS records (RFC 9460).
+
+Browsers ask for such a record, and may connect to the addresses in its hints before they know those
+of the name. dnslb keeps only A and AAAA records, so somebody else has to correct it.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+from collections.abc import Iterator
+
+import trio
+
+from dnslb.net.dns.wire import HTTPS, QUESTION, name_end
+from dnslb.ports import Alerts, Standing
+from dnslb.verify.delegation import Find
+from dnslb.verify.dns_query import Exchange, Question, Silence
+from dnslb.verify.servers import ASK_S_MAX, NotKnown
+
+EVERY_S = 10.0
+NAME_S = 0.1
+"""Between two names."""
+DEAD_HINT = "dead-hint"
+_HINTS = {4: 4, 6: 16}
+"""The keys of ``ipv4hint`` and ``ipv6hint``, and how many bytes an address has."""
+
+
+class Hints:
+    """``find``: zone → its name servers, as dnslb asks them; raises `NotKnown`."""
+
+    def __init__(self, find: Find, exchange: Exchange, standing: Standing, alerts: Alerts) -> None:
+        self._find = find
+        self._exchange = exchange
+        self._standing = standing
+        self._alerts = alerts
+        self._told: set[str] = set()
+
+    async def run(self) -> None:
+        """Runs until cancelled. Only names with dead addresses are asked for."""
+        while True:
+            await trio.sleep(EVERY_S)
+            dead = self._standing.dead()
+            for name in self._told - dead.keys():
+                self._tell(name, set())
+            for name, addresses in dead.items():
+                found = self._standing.records(name)
+                if found is not None and (hints := await self._ask(found[0], name)) is not None:
+                    self._tell(name, hints & set(addresses))
+                await trio.sleep(NAME_S)
+
+    async def _ask(self, zone: str, name: str) -> set[str] | None:
+        """The addresses that the first server that answers hints at; None if none does."""
+        try:
+            servers = await self._find(zone)
+        except NotKnown:
+            return None
+        for server in servers:
+            response = await self._exchange.exchange(server, Question(name, "HTTPS"), ASK_S_MAX)
+            if not isinstance(response, Silence):
+                rrs = response.find(name, HTTPS)
+                return {one for rdata in (rrs.rdatas if rrs else ()) for one in hints_in(rdata)}
+        return None
+
+    def _tell(self, name: str, dead: set[str]) -> None:
+        if not dead:
+            self._told.discard(name)
+            self._alerts.clear(DEAD_HINT, name)
+            return
+        self._told.add(name)
+        self._alerts.put(
+            "warning",
+            DEAD_HINT,
+            name,
+            f"the HTTPS record of {name} hints at {', '.join(sorted(dead))}, which is dead: "
+            "browsers may try it first",
+            "remove ipv4hint and ipv6hint from that record: browsers then use the A and AAAA "
+            "records, which dnslb keeps",
+        )
+
+
+def hints_in(rdata: bytes) -> Iterator[str]:
+    """The addresses in an HTTPS record: priority, target, then keys with their values. None in one
+    that is cut off."""
+    try:
+        at = name_end(rdata, 2)
+    except IndexError:
+        return
+    while at + 4 <= len(rdata):
+        key, size = QUESTION.unpack_from(rdata, at)
+        value, at = rdata[at + 4 : at + 4 + size], at + 4 + size
+        if (length := _HINTS.get(key)) is not None:
+            for first in range(0, len(value) - length + 1, length):
+                yield str(ipaddress.ip_address(value[first : first + length]))

@@ -1,0 +1,155 @@
+"""Asks again and again for what stands in DNS.
+
+A server may lose a zone long after it answered all of it: a secondary whose transfers fail lets it
+expire, a primary does not load it after a restart, or somebody restores an old copy.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping
+
+import trio
+
+from dnslb.model.records import Expected, RRset, RRsetKey
+from dnslb.net.clock import Clock, Pace
+from dnslb.ports import Alerts, Standing
+from dnslb.verify.delegation import Outside
+from dnslb.verify.dns_query import Exchange, Question, Server, Silence
+from dnslb.verify.https_hints import Hints
+from dnslb.verify.propagation import Tell, Watch
+from dnslb.verify.servers import ASK_S_MAX, NotKnown
+
+ROUND_S, QUICK_ROUND_S = 10.0, 3.0
+"""Each name is asked for once in this time, but at most two names a second, or twenty. Quick ones
+are for providers that do not notice themselves within seconds what others change."""
+NAME_S_MIN, QUICK_NAME_S_MIN = 0.5, 0.05
+PAUSE_S, PAUSE_S_MAX = 10.0, 300.0
+"""Between two readings of a zone whose servers go on giving other answers."""
+LOOK_S = 1.0
+"""Between two looks at whether what is in doubt is still to be answered."""
+TTL_MAX = 2**31 - 1
+
+
+class Patrol:
+    """Only finds what is to be looked at: `Watch` asks again before it says anything."""
+
+    def __init__(
+        self,
+        watch: Watch,
+        exchange: Exchange,
+        standing: Standing,
+        clock: Clock,
+        *,
+        is_quick: bool = False,
+    ) -> None:
+        self._round_s = QUICK_ROUND_S if is_quick else ROUND_S
+        self._name_s_min = QUICK_NAME_S_MIN if is_quick else NAME_S_MIN
+        self._paces = defaultdict[str, Pace](lambda: Pace(PAUSE_S, PAUSE_S_MAX))
+        self._watch = watch
+        self._exchange = exchange
+        self._standing = standing
+        self._clock = clock
+        self._doubts: dict[str, dict[RRsetKey, Expected]] = {}
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            names = self._standing.names()
+            if not names:
+                await self._rest(LOOK_S)
+                continue
+            pause_s = max(self._round_s / len(names), self._name_s_min)
+            async with trio.open_nursery() as nursery:
+                for name in names:
+                    await self._rest(pause_s)
+                    nursery.start_soon(self._look, name)
+
+    async def _rest(self, pause_s: float) -> None:
+        end_mono = self._clock.now().mono + pause_s
+        while (left_s := end_mono - self._clock.now().mono) > 0:
+            await trio.sleep(min(left_s, LOOK_S))
+            for zone, doubts in list(self._doubts.items()):
+                self._review(zone, doubts)
+
+    def _review(self, zone: str, doubts: Mapping[RRsetKey, Expected]) -> None:
+        """Forgets what is settled, or expected no longer."""
+        open_ = self._watch.doubts_in(zone)
+        self._doubts[zone] = still = {k: e for k, e in doubts.items() if k in open_}
+        gone = {key for key, one in still.items() if self._expected(zone, key) != one.rrset}
+        for key in gone:
+            del still[key]
+        if gone:
+            self._watch.doubt_nowait(zone, still)
+        if not still:
+            del self._doubts[zone]
+
+    def _expected(self, zone: str, key: RRsetKey) -> RRset | None:
+        found = self._standing.records(key.name)
+        values = found[1].get(key) if found is not None and found[0] == zone else None
+        return None if values is None else RRset(key, TTL_MAX, values)
+
+    async def _look(self, name: str) -> None:
+        found = self._standing.records(name)
+        if found is None:
+            return
+        zone, records = found
+        try:
+            servers = (await self._watch.find(zone)).servers
+        except NotKnown:
+            return  # said when something was written
+        wrong: set[RRsetKey] = set()
+
+        async def ask(server: Server, key: RRsetKey) -> None:
+            if not await self._is_right(zone, server, key, records[key]):
+                wrong.add(key)
+
+        async with trio.open_nursery() as nursery:
+            for server in servers:
+                for key in records:
+                    nursery.start_soon(ask, server, key)
+        if wrong and self._standing.records(name) == found:
+            now, doubts = self._clock.now(), self._doubts.setdefault(zone, {})
+            for key in wrong - doubts.keys():
+                rrset = RRset(key, TTL_MAX, records[key])
+                doubts[key] = Expected(key, rrset, None, now.mono, now.wall)
+            self._watch.doubt_nowait(zone, doubts)
+            self._paces[zone].waits = True
+            if self._paces[zone].is_due(now.mono):
+                self._standing.doubt(zone)
+
+    async def _is_right(
+        self, zone: str, server: Server, key: RRsetKey, values: tuple[str, ...]
+    ) -> bool:
+        """Also where the server does not have to answer this machine."""
+        answer = await self._exchange.ask(server, Question(*key), ASK_S_MAX)
+        if isinstance(answer, Silence):
+            return answer.unreachable or not self._watch.is_of_zone(zone, server)
+        return answer.alias is None and frozenset(answer.values) == frozenset(values)
+
+
+class Observer:
+    """Implements `dnslb.ports.Verifier`: `Watch` asks for what was written, `Patrol` for what
+    stands, `Outside` looks at the zones as resolvers do, and `Hints` for addresses elsewhere."""
+
+    def __init__(
+        self, watch: Watch, exchange: Exchange, clock: Clock, *, is_quick: bool = False
+    ) -> None:
+        self._is_quick = is_quick
+        self._watch = watch
+        self._exchange = exchange
+        self._clock = clock
+        self.expect_nowait = watch.expect_nowait
+
+    async def run(self, tell: Tell, standing: Standing, alerts: Alerts) -> None:
+        async def find(zone: str) -> tuple[Server, ...]:
+            return (await self._watch.find(zone)).servers
+
+        outside = Outside(find, standing, alerts, self._clock)
+        shared = (self._watch, self._exchange, standing, self._clock)
+        patrol = Patrol(*shared, is_quick=self._is_quick)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch.run, tell)
+            nursery.start_soon(patrol.run)
+            nursery.start_soon(outside.run)
+            nursery.start_soon(Hints(find, self._exchange, standing, alerts).run)

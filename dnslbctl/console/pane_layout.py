@@ -1,0 +1,381 @@
+"""The five panes and the bars around them: layout, and painting what changed.
+
+The cost of painting follows what is visible and differs, not the number of endpoints.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Hashable
+from functools import partial
+from typing import Any
+
+from textual.app import ComposeResult
+from textual.containers import Horizontal, Vertical
+from textual.screen import Screen
+from textual.widgets import Label
+
+from dnslbctl.console import background, details, header_bars, row_selection, theme
+from dnslbctl.console.actions import Actions
+from dnslbctl.console.columns import columns
+from dnslbctl.console.connection import Connection
+from dnslbctl.console.header_text import Frame
+from dnslbctl.console.multiselect import Marks
+from dnslbctl.console.rows import REPAIR, Rows
+from dnslbctl.console.screens.base import BaseScreen
+from dnslbctl.console.screens.form import FormScreen
+from dnslbctl.console.styles import DARK, Ink
+from dnslbctl.console.widgets.pane import Pane
+from dnslbctl.console.widgets.rowlist import RowList
+from dnslbctl.console.widgets.styled_text import Prose
+from dnslbctl.console.widgets.text_input import Entry
+from dnslbctl.output import Line, Terminal
+from dnslbctl.pages.overview import overview, users
+from dnslbctl.viewmodel import Picture
+
+PAINT_S = 0.2
+"""The least time between two paintings."""
+MEMBERS_MAX = 9
+WIDE, TALL, ROOMY = 130, 36, 30
+"""From so many columns and lines all panes are shown; from so many lines one has all details."""
+SIDES = {"left": ("now", "endpoints"), "right": ("members", "changes", "events")}
+_EMPTY = {
+    "now": "nothing needs you",
+    "endpoints": "no endpoint",
+    "members": "no member",
+    "changes": "no change is under way",
+    "events": "nothing happened yet",
+}
+_DEPENDS = {
+    "now": {"status"},
+    "endpoints": {"rows", "names"},
+    "members": {"members"},
+    "changes": {"changes"},
+    "events": {"events"},
+}
+
+
+def _is_endpoint(key: Hashable) -> bool:
+    return isinstance(key, tuple)
+
+
+class Board(Actions):
+    """``clock``: seconds that only go forward; ``client``: whom to ask; ``read_only``: whether
+    nobody may give orders here."""
+
+    CSS_PATH = "app.tcss"
+    TITLE = "dnslbctl"
+
+    def __init__(
+        self,
+        client: Connection,
+        terminal: Terminal,
+        clock: Callable[[], float] = time.monotonic,
+        *,
+        read_only: bool = False,
+    ) -> None:
+        # Without colours also the ground is the terminal's own.
+        super().__init__(ansi_color=None if terminal.colour else True)
+        self.client = client
+        self.picture = Picture()
+        self.rows = Rows(self.picture, terminal)
+        self.ink = Ink(colour=terminal.colour, unicode=terminal.unicode, light=terminal.light)
+        self.active = row_selection.PANES[0]
+        self.offline = "not connected yet"
+        self.read_only = read_only
+        self.marks = {"endpoints": Marks(self._is_there), "changes": Marks(self._is_held)}
+        self._clock = clock
+        self._heard_at = clock()
+        self._frame = Frame(self.rows, self.ink, read_only=read_only)
+        self._changed: set[str] = set()
+        self._outdated: set[str] = set()
+        """Panes whose rows have another order by now."""
+        self._painted_at = -PAINT_S
+        self._paint_due = False
+        self._sorts = {pane: next(iter(sorts)) for pane, sorts in row_selection.SORTS.items()}
+        self._words: dict[str, str] = {}
+        self._led_to: dict[str, tuple[Hashable, tuple[str, str], str]] = {}
+        """For each pane the row to which `enter` led, and the need that did, with its beginning."""
+        self._zoomed = False
+        self._votes: tuple[Hashable, details.Votes] | None = None
+        self._wide = False
+        self._asks = self._changed_since_asked = False
+        """Whether the daemon is asked what the open form would do, and whether that is outdated."""
+        self._arrangement: tuple[bool, str, bool] | None = None
+        self._base: Screen[object]
+        bars = ("header", "tabs", "banner", "keys")
+        self._bars = {name: Prose(self.ink, name=name, classes="bar") for name in bars}
+        row_of: dict[str, Callable[[Any], Any]] = {
+            "now": self.rows.now,
+            "endpoints": self.rows.endpoint,
+            "members": self.rows.member,
+            "changes": self.rows.change,
+            "events": self.rows.event,
+        }
+        self._panes = {
+            pane: Pane(
+                pane,
+                f"{i} {pane.capitalize()}",
+                RowList(
+                    row_of[pane],
+                    partial(columns, pane, self.rows),
+                    self.ink,
+                    is_worst=_is_endpoint if pane == "endpoints" else None,
+                    marked=self.marks[pane].keys if pane in self.marks else (),
+                    clock=clock,
+                    name=pane,
+                ),
+                self.ink,
+                is_told=pane == "now",
+            )
+            for i, pane in enumerate(row_selection.PANES, 1)
+        }
+
+    # ------------------------------------------------------------------------------------ layout
+
+    def get_default_screen(self) -> BaseScreen:
+        return BaseScreen(id="_default")
+
+    def compose(self) -> ComposeResult:
+        yield self._bars["header"]
+        yield self._bars["tabs"]
+        yield self._bars["banner"]
+        with Horizontal(id="panes"):
+            with Vertical(id="left"):
+                yield self._panes["now"]
+                yield self._panes["endpoints"]
+            with Vertical(id="right"):
+                yield self._panes["members"]
+                yield self._panes["changes"]
+                yield self._panes["events"]
+        with Horizontal(id="filter"):
+            yield Label(" / ")
+            yield Entry(
+                placeholder="words that must all occur; enter keeps them, esc shows all",
+                compact=True,
+                id="words",
+            )
+        yield self._bars["keys"]
+
+    def get_theme_variable_defaults(self) -> dict[str, str]:
+        return theme.variables(DARK)
+
+    def watch_theme(self, name: str) -> None:
+        """Another one was chosen in the palette of commands."""
+        palette = theme.PALETTES.get(name)
+        if palette is not None and palette is not self.ink.palette:
+            self.ink.use(palette)
+            self.lay_out()
+
+    def on_mount(self) -> None:
+        for one in theme.themes():
+            self.register_theme(one)
+        self.theme = theme.name_of(self.ink.palette)
+        self._base = self.screen
+        self.set_class(not self.ink.unicode, "ascii")
+        for name, pane in self._panes.items():
+            pane.rows.empty = _EMPTY[name]
+        self._arrange()
+        self._base.set_focus(self._panes[self.active].rows)
+        self.start()
+
+    def start(self) -> None:
+        """Called once everything stands."""
+
+    def on_resize(self) -> None:
+        self.call_after_refresh(self._arrange)
+
+    def _arrange(self) -> None:
+        """One pane or all of them, and which columns fit."""
+        size = self._base.size
+        wide = size.width >= WIDE and size.height >= TALL and not self._zoomed
+        self._wide = wide
+        # Styles of a whole screen are slow to change: only for another arrangement.
+        arrangement = (wide, "" if wide else self.active, size.height >= ROOMY)
+        if arrangement == self._arrangement:
+            self.paint()
+            return
+        self._arrangement = arrangement
+        self._base.set_class(wide, "wide")
+        for name, pane in self._panes.items():
+            pane.set_class(name == self.active, "active")
+            pane.detail.display = self._has_detail(name)
+        for side, panes in SIDES.items():
+            self._base.query_one(f"#{side}").set_class(self.active in panes, "active")
+        self._fit_members()
+        if self.picture.known:
+            # What came into sight must not show for a moment what was true when it was left.
+            self._paint_details()
+        self.call_after_refresh(self.paint)
+
+    def _fit_members(self) -> None:
+        """Beside the others this pane takes no more than it needs."""
+        lines = min(max(len(self.picture.members), 1), MEMBERS_MAX) + 5
+        self._panes["members"].styles.height = lines if self._wide else "1fr"
+
+    def _has_detail(self, pane: str) -> bool:
+        if pane == "events":
+            return False
+        return pane != "endpoints" or self._wide or self._base.size.height >= ROOMY
+
+    def _in_sight(self, pane: str) -> bool:
+        return self._wide or pane == self.active
+
+    def lay_out(self) -> None:
+        """There may be other columns: agents came or went."""
+        for pane in self._panes.values():
+            pane.paint_frame()
+            pane.rows.lay_out()
+        self.paint()
+
+    # ---------------------------------------------------------------------------------- painting
+
+    @property
+    def trouble(self) -> header_bars.Trouble | None:
+        """Why the picture is old, or None."""
+        if not self.offline:
+            return None
+        age_s = self._clock() - self._heard_at if self.picture.known else None
+        return header_bars.Trouble(self.offline, age_s)
+
+    def paint(self) -> None:
+        """Everything in sight that looks different by now."""
+        self._paint_due = False
+        self._painted_at = self._clock()
+        trouble = self.trouble
+        self._base.set_class(trouble is not None, "stale")
+        if self.picture.known and trouble is None:
+            self.rows.now_s = self.picture.now_s(self._clock() - self._heard_at)
+        self._paint_bars(trouble)
+        if not self.picture.known:
+            return
+        for marks in self.marks.values():
+            marks.keep()
+        changed, self._changed = self._changed, set()
+        self._outdated |= {name for name in self._panes if changed & _DEPENDS[name]}
+        for name, pane in self._panes.items():
+            if name in self._outdated and not self._is_used(name):
+                self._outdated.discard(name)
+                pane.rows.show(self._keys_of(name))
+                if name == "members":
+                    self._fit_members()
+            elif self._in_sight(name):
+                pane.rows.touch()
+            pane.fit()
+            self._paint_edge(name)
+        self._paint_details()
+        for screen in self.screen_stack[-1:]:  # empty once it ends
+            if isinstance(screen, FormScreen):
+                screen.consider()
+                if changed or not self.picture.foretold:
+                    self._foretell_again(screen)
+
+    def _foretell_again(self, screen: FormScreen) -> None:
+        """Something changed, so the open form may do something else by now. A change that comes
+        while the daemon is asked is asked about afterwards."""
+
+        async def ask() -> None:
+            while self._changed_since_asked:
+                self._changed_since_asked = False
+                await self.foretell(screen.form)
+                screen.consider()
+            self._asks = False
+
+        self._changed_since_asked = True
+        if not self._asks:
+            self._asks = True
+            background.start(self, ask)
+
+    def _is_there(self, key: Hashable) -> bool:
+        return isinstance(key, tuple) and self.picture.find(key) is not None
+
+    def _is_held(self, key: Hashable) -> bool:
+        change = self.picture.newest_changes.get(str(key))
+        return change is not None and change["state"] == "held"
+
+    def _is_used(self, pane: str) -> bool:
+        """Whether somebody chooses a row there, or has a form open about one."""
+        if pane != self.active:
+            return False
+        rows = self._panes[pane].rows
+        if len(self.screen_stack) > 1:
+            rows.use()
+        return rows.is_used
+
+    def _keys_of(self, pane: str) -> list[Hashable]:
+        text = self._words.get(pane, "")
+        words = row_selection.words_of(text)
+        frame, sort = self._panes[pane], self._sorts.get(pane, "")
+        frame.rows.sorted_by = row_selection.SORTS[pane][sort] if sort else ""
+        if pane == "endpoints":
+            return row_selection.endpoint_keys(self.picture, words, sort, self.rows.folded)
+        return row_selection.KEYS[pane](self.picture, words, sort)
+
+    def _paint_edge(self, pane: str) -> None:
+        """What the list is sorted and filtered by, and how many rows are marked."""
+        text, marks = self._words.get(pane, ""), self.marks.get(pane)
+        said = f"filter: {text}" if text else self._sorts.get(pane, "")
+        if marks:
+            said = f"{len(marks)} marked, esc ends that{'; ' if said else ''}{said}"
+        self._panes[pane].say(said)
+
+    def _paint_bars(self, trouble: header_bars.Trouble | None) -> None:
+        width = self._base.size.width
+        self._bars["header"].show_text(self._frame.header(width, trouble))
+        self._bars["tabs"].show_text(self._frame.tabs(width, self.active))
+        self._paint_keys()
+        bar = self._bars["banner"]
+        banner = None
+        if self.picture.known or trouble is not None:
+            banner = header_bars.banner(self.rows, trouble)
+        bar.set_class(banner is not None, "shown")
+        for tone in ("bad", "held", "warn"):
+            bar.set_class(banner is not None and banner[1] == tone, tone)
+        if banner is not None:
+            bar.show([[(banner[0], "")]])
+
+    def _paint_keys(self) -> None:
+        width = self._base.size.width
+        raft = self.picture.known and self.picture.status["election"] == "raft"
+        about = self._attention()
+        step = REPAIR if self.offline else self.rows.step_of(about) if about is not None else ""
+        if self.read_only and step != REPAIR:
+            step = ""
+        marks = self.marks.get(self.active)
+        keys = self._frame.keys(
+            width,
+            self.active,
+            on=not self.offline,
+            raft=raft,
+            step=step,
+            marked=len(marks) if marks else 0,
+        )
+        self._bars["keys"].show_text(keys)
+
+    def _paint_details(self) -> None:
+        for name, pane in self._panes.items():
+            if pane.detail.display and self._in_sight(name):
+                pane.detail.show(self._detail_of(name, pane.rows.key))
+
+    def _page_of(self, pane: str, key: Any) -> list[Line]:
+        """What `enter` shows: of a member also what its row has no room for."""
+        about = details.of_member(self.rows, key) if pane == "members" else []
+        return [*about, *self._detail_of(pane, key)]
+
+    def _detail_of(self, pane: str, key: Any) -> list[Line]:
+        match pane:
+            case "members":
+                return details.of_members(self.rows)
+            case "now":
+                about = details.of_attention(self.rows, key) if key else []
+                between: list[Line] = [[]] if about else []
+                picture, rows = self.picture, self.rows
+                return [*users(picture, rows), *about, *between, *overview(picture, rows)]
+            case _ if key is None:
+                return []
+            case "endpoints":
+                votes = self._votes[1] if self._votes and self._votes[0] == key else details.UNASKED
+                return details.of_endpoint(self.rows, key, votes)
+            case "changes":
+                return details.of_change(self.rows, key)
+        return details.of_event(self.rows, key)

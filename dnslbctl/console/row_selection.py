@@ -1,0 +1,130 @@
+"""Which rows each pane has, and in what order: the picture, a filter and a sort → keys.
+
+Pure. A filter is words that must all occur in a row's text, in any order and case.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
+
+from dnslbctl.console.rows import condition
+from dnslbctl.pages.alerts import incidents
+from dnslbctl.viewmodel import OPEN, Balancer, Key, Picture
+
+PANES = ("now", "endpoints", "members", "changes", "events")
+PROBLEMS, NAMES, NEWEST = "problems first", "by name", "newest first"
+SORTS: dict[str, dict[str, str]] = {
+    "endpoints": {PROBLEMS: "state", NAMES: "endpoint", NEWEST: "for"},
+    "members": {PROBLEMS: "state", NAMES: "member"},
+    "changes": {PROBLEMS: "state", NAMES: "record", NEWEST: "when"},
+}
+"""How a pane can be sorted, the usual way first, and the column whose heading stands for it."""
+_ENDED = ("published", "superseded")
+_TROUBLES = {"lost": 0, "catching up": 1}
+"""Conditions of members that stand above the others."""
+
+
+def matches(words: Sequence[str], text: str) -> bool:
+    folded = text.casefold()
+    return all(word in folded for word in words)
+
+
+def words_of(text: str) -> tuple[str, ...]:
+    return tuple(text.casefold().split())
+
+
+def now_keys(picture: Picture, words: Sequence[str], _: str) -> list[Hashable]:
+    """The daemon has put the worst first."""
+    return [
+        (row["kind"], row["subject"])
+        for row in incidents(picture.status)
+        if not words
+        or matches(words, f"{row['severity']} {row['kind']} {row['subject']} {row['sentence']}")
+    ]
+
+
+def endpoint_keys(
+    picture: Picture, words: Sequence[str], sort: str, folded: Collection[str]
+) -> list[Hashable]:
+    """Load balancers' names, each followed by the keys of its endpoints."""
+    keys: list[Hashable] = []
+    balancers: Iterable[Balancer] = picture.balancers(by_name=sort == NAMES)
+    if sort == NEWEST:
+        balancers = sorted(balancers, key=_newest, reverse=True)
+    for balancer in balancers:
+        if words:
+            if found := balancer.found(_ordered(balancer, sort), words):
+                keys += (balancer.name, *found)
+            continue
+        keys.append(balancer.name)
+        if balancer.name not in folded:
+            keys += _ordered(balancer, sort)
+    return keys
+
+
+def _ordered(balancer: Balancer, sort: str) -> Sequence[Key]:
+    """Its endpoints; a shorter address of the same network comes first."""
+    if sort == PROBLEMS:
+        return balancer.ordered
+    pairs = [*zip(balancer.places, balancer.rows, strict=True)]
+    if sort == NAMES:
+        pairs.sort(key=lambda pair: (len(pair[1].address), pair[1].address))
+    else:
+        pairs.sort(key=lambda pair: pair[1].since, reverse=True)
+    return [key for key, _ in pairs]
+
+
+def _newest(balancer: Balancer) -> str:
+    return max((row.since for row in balancer.rows), default="")
+
+
+def member_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hashable]:
+    """Those that are lost first, then those that are behind; or by name."""
+    found = [
+        m
+        for m in picture.members
+        if not words or matches(words, f"{m['id']} {m['role']} {m['suffrage']} {m['address']}")
+    ]
+    if sort == NAMES:
+        found.sort(key=lambda m: m["id"])
+    else:
+        found.sort(key=lambda m: _TROUBLES.get(condition(m)[1], len(_TROUBLES)))
+    return [m["id"] for m in found]
+
+
+def change_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hashable]:
+    """What waits for somebody first, then what is under way, then the newest of what is done. A
+    change that was made again has the same id, and one row."""
+    order = {state: place for place, state in enumerate((*OPEN, *_ENDED))}
+    found = sorted(picture.newest_changes.values(), key=lambda c: c["created_at"], reverse=True)
+    if sort == NAMES:
+        found.sort(key=lambda c: (c["name"], c["type"]))
+    elif sort != NEWEST:
+        found.sort(key=lambda c: min(order[c["state"]], len(OPEN)))
+    return [
+        c["id"]
+        for c in found
+        if not words
+        or matches(
+            words,
+            f"{c['name']} {c['type']} {c['state']} {c['before']} {c['after']}"
+            f" {c['reason']} {c['id']}",
+        )
+    ]
+
+
+def event_keys(picture: Picture, words: Sequence[str], _: str) -> list[Hashable]:
+    """The newest first."""
+    return [
+        event["seq"]
+        for event in reversed(picture.events)
+        if not words or matches(words, f"{event.get('kind')} {event.get('message')}")
+    ]
+
+
+KEYS: dict[str, Callable[[Picture, Sequence[str], str], list[Hashable]]] = {
+    "now": now_keys,
+    "members": member_keys,
+    "changes": change_keys,
+    "events": event_keys,
+}

@@ -1,0 +1,68 @@
+"""A page of commands, of which one is chosen and copied."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import ClassVar
+
+from textual.app import ComposeResult
+from textual.binding import Binding, BindingType
+from textual.containers import VerticalScroll
+from textual.content import Content
+from textual.screen import ModalScreen
+
+from dnslbctl.console.recovery_advice import Step
+from dnslbctl.console.styles import Ink
+from dnslbctl.console.widgets.styled_text import Prose
+from dnslbctl.output import Line
+
+
+class Repair(ModalScreen[None]):
+    """``about``: what is wrong, and what helps. ``copy`` gets the command at the mark."""
+
+    BINDINGS: ClassVar[list[BindingType]] = [
+        Binding("escape,q,enter", "leave", priority=True),
+        Binding("y", "copy", priority=True),
+        Binding("down,j,tab", "choose(1)", priority=True),
+        Binding("up,k,shift+tab", "choose(-1)", priority=True),
+    ]
+
+    def __init__(
+        self, ink: Ink, about: Sequence[Line], steps: Sequence[Step], copy: Callable[[str], None]
+    ) -> None:
+        super().__init__()
+        self._ink = ink
+        self._about = about
+        self._steps = steps
+        self._copy = copy
+        self._at = 0
+
+    def compose(self) -> ComposeResult:
+        with VerticalScroll(classes="page") as box:
+            box.border_title = Content("Repair")
+            box.border_subtitle = "j k choose, y copies, esc closes"
+            yield Prose(self._ink, name="about")
+            for number in range(len(self._steps)):
+                yield Prose(self._ink, name=f"step-{number}")
+
+    def on_mount(self) -> None:
+        self.set_focus(self.query_one(VerticalScroll))
+        self.query_one("#about", Prose).show(self._about)
+        self._paint()
+
+    def _paint(self) -> None:
+        for number, (what, command) in enumerate(self._steps):
+            mark, tone = ("> ", "key") if number == self._at else ("  ", "")
+            lines: list[Line] = [[], [(what, "dim")], [(mark, tone), (command, tone or "bold")]]
+            self.query_one(f"#step-{number}", Prose).show(lines)
+
+    def action_choose(self, by: int) -> None:
+        self._at = (self._at + by) % len(self._steps)
+        self._paint()
+        self.query_one(f"#step-{self._at}").scroll_visible(animate=False)
+
+    def action_copy(self) -> None:
+        self._copy(self._steps[self._at].command)
+
+    def action_leave(self) -> None:
+        self.dismiss(None)

@@ -1,0 +1,66 @@
+"""What needs a person; pure."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING
+
+from dnslbctl.display_terms import SEVERITIES, Sight
+from dnslbctl.output import Line, Terminal, paragraph, plain, since
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+OUTAGE = "outage"
+"""The kind of a row whose subject is only one of many that died."""
+
+
+def incidents(status: messages.Status) -> list[messages.Attention]:
+    """What people are told of: one row for each cause, not for each of its effects."""
+    return [row for row in status["attention"] if not row.get("part_of")]
+
+
+def attention_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal) -> list[str]:
+    """Each as what it is, since when, the sentence, and the next step."""
+    lines: list[str] = []
+    for row in rows:
+        mark, word, tone = SEVERITIES[row["severity"]]
+        head = terminal.paint(f"{terminal.mark(mark)} {word.upper()}", tone)
+        subject = OUTAGE if row["kind"] == OUTAGE else row["subject"]
+        what = terminal.paint(plain(subject), "bold") + _kind(row, subject)
+        lines.append(f"{head}  {what}, for {since(row['since'], at)}")
+        lines += paragraph(row["sentence"], terminal, 4)
+        if row["next"]:
+            lines += paragraph(row["next"], terminal, 12, f"    {terminal.mark('to'):<2}next: ")
+    return lines
+
+
+def attention_lines(
+    row: messages.Attention,
+    subject: str,
+    sight: Sight,
+    step: tuple[str, str] | None = None,
+    notes: Sequence[Line] = (),
+) -> list[Line]:
+    """``subject``: what people call it. ``step``: the key that helps, and what it does."""
+    mark, word, tone = SEVERITIES[row["severity"]]
+    lines: list[Line] = [
+        [
+            (f"{sight.mark(mark)} {word}  ", tone),
+            (plain(subject), "bold"),
+            (f"{_kind(row, subject)}, for {sight.since(row['since'])}", "dim"),
+        ],
+        [(plain(row["sentence"]), "")],
+        *notes,
+    ]
+    if step is not None:
+        key, does = step
+        lines.append([("next  ", "dim"), (key, "key"), (f" {does}", "")])
+    if row["next"]:
+        lead, tone = ("next  ", "key") if step is None else ("or    ", "")
+        lines.append([(lead, "dim"), (plain(row["next"]), tone)])
+    return lines
+
+
+def _kind(row: messages.Attention, subject: str) -> str:
+    return "" if row["kind"] == subject else f"  {plain(row['kind'])}"

@@ -1,0 +1,215 @@
+"""The verbs that show something: each asks the daemon, and says what to print.
+
+A view is taken once, or again and again with --watch, so it prints nothing itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+from dnslbctl import cli
+from dnslbctl.client import Denied, Elsewhere, Failed, Refused, Reply, query, quote
+from dnslbctl.session import Session
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+
+ASIDE_S = 1.0
+_ASIDE = ("members", "changes")
+WIDE = 120
+"""Columns that a terminal needs for a name in each line."""
+
+
+class View:
+    """What one look gave: ``value`` for programs, ``page`` for people, ``at`` the daemon's time.
+    ``exit_code`` None: the verb has done its work when it has printed. ``top``: the page where only
+    so many of its lines are seen; empty ones stand for the others."""
+
+    __slots__ = ("at", "exit_code", "page", "top", "value")
+
+    def __init__(
+        self,
+        reply: Reply,
+        page: Callable[[], Iterable[str]],
+        exit_code: int | None = None,
+        top: Callable[[int], Iterable[str]] | None = None,
+    ) -> None:
+        self.value, self.at = reply.value, reply.at
+        self.page, self.exit_code = page, exit_code
+        self.top = top or (lambda height: page())
+
+
+def status(session: Session) -> View:
+    from dnslbctl.pages.status import check_page, status_page  # noqa: PLC0415 - only this verb
+
+    reply = session.get("/status")
+    value: messages.Status = reply.value
+    if not session.call.has("--check"):
+        known = [] if session.json else [_aside(session, f"/{what}") for what in _ASIDE]
+        return View(reply, lambda: status_page(value, session.terminal, *known))
+    urgent = any(row["severity"] != "info" for row in value["attention"])
+    code = 4 if value["leader"] is None else int(urgent)
+    return View(reply, lambda: check_page(value, session.terminal), code)
+
+
+def _aside(session: Session, target: str) -> list[Any]:
+    """What the page can do without, if it does not come at once: a leader may hang."""
+    client = session.client()
+    timeout_s, client.timeout_s = client.timeout_s, min(client.timeout_s, ASIDE_S)
+    try:
+        return client.get(target).value  # type: ignore[no-any-return]
+    except Failed:
+        return []
+    finally:
+        client.timeout_s = timeout_s
+
+
+def members(session: Session) -> View:
+    from dnslbctl.pages.members import members_page  # noqa: PLC0415 - only this verb needs it
+
+    reply = session.get("/members")
+    return View(reply, lambda: members_page(reply.value, session.terminal))
+
+
+def endpoints(session: Session) -> View:
+    given = session.call.given
+    if session.call.arguments:
+        if "--lb" in given:
+            raise cli.Usage("endpoints takes a name or --lb, not both", "endpoints")
+        reply = _of_name(session, lambda name: session.get("/endpoints" + query(lb=name)))
+    else:
+        reply = session.get("/endpoints" + query(lb=given.get("--lb")))
+    # A page that is drawn in place has the height of the window: the worst has to be there.
+    keys = cli.parts(given.get("--sort", "state" if "--watch" in given else ""))
+    states, sites = cli.parts(given.get("--state", "")), cli.parts(given.get("--site", ""))
+    if keys or states or sites:
+        from dnslbctl.selection import chosen, ordered  # noqa: PLC0415 - few calls need it
+
+        reply.value = ordered(chosen(reply.value, states, sites), keys)
+        if not reply.value and (states or sites):
+            return View(reply, lambda: ["no endpoint is like that"])
+    return _endpoints_view(session, reply, mixed=keys[:1] not in ([], ["name"]))
+
+
+def _endpoints_view(session: Session, reply: Reply, *, mixed: bool) -> View:
+    """``mixed``: load balancers alternate, which has a column of its own where there is room."""
+    from dnslbctl.pages.endpoints import endpoints_page  # noqa: PLC0415 - few verbs need it
+
+    def page(height: int | None = None) -> list[str]:
+        terminal, several = session.terminal, len({one["lb"] for one in reply.value}) > 1
+        column = mixed and several and (terminal.width or WIDE) >= WIDE
+        seen = reply.value[:height]
+        lines = endpoints_page(seen, reply.at, terminal, mixed=column)
+        return lines + [""] * (len(reply.value) - len(seen))
+
+    return View(reply, page, top=page)
+
+
+def changes(session: Session) -> View:
+    from dnslbctl.pages.changes import changes_page, waiting_lines  # noqa: PLC0415 - few verbs
+
+    zones = [] if session.json else session.get("/status").value["zones"]
+    everything = "1" if session.call.has("--all") else None
+    since = session.call.given.get("--since")
+    reply = session.get("/changes" + query(all=everything, since=since))
+
+    def page() -> list[str]:
+        waiting = waiting_lines(reply.value, zones, reply.at, session.terminal)
+        return [*changes_page(reply.value, reply.at, session.terminal), *waiting]
+
+    return View(reply, page)
+
+
+def overrides(session: Session) -> View:
+    from dnslbctl.pages.overrides import orders_page  # noqa: PLC0415 - only this verb needs it
+
+    reply = session.get("/overrides")
+    return View(reply, lambda: orders_page(reply.value, reply.at, session.terminal))
+
+
+def why(session: Session) -> View:
+    from dnslbctl.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
+
+    if is_endpoint(session.call.arguments[0]):
+        return _why_endpoint(session)
+    return _why_page(session, _of_name(session, lambda name: _explained(session, name)))
+
+
+def _explained(session: Session, name: str) -> Reply:
+    return session.get(f"/why/{quote(name)}" + query(at=session.call.given.get("--at")))
+
+
+def _why_page(session: Session, reply: Reply) -> View:
+    from dnslbctl.pages.why import why_page  # noqa: PLC0415 - only this verb needs it
+
+    in_past = session.call.has("--at")
+    return View(reply, lambda: why_page(reply.value, reply.at, session.terminal, in_past=in_past))
+
+
+def _why_endpoint(session: Session) -> View:
+    """The name that an address serves; of several names how the address does in each."""
+    from dnslbctl.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
+    from dnslbctl.selection import ordered  # noqa: PLC0415 - few calls need it
+
+    text, lb = session.call.arguments[0], session.call.given.get("--lb")
+    reply = session.get("/endpoints" + query(lb=lb, called=text))
+    names = sorted({endpoint["lb"] for endpoint in reply.value})
+    if not names:
+        host = text.partition("://")[2].partition("/")[0].partition(":")[0]
+        if host and not is_endpoint(host):  # from the address bar of a browser
+            session.call.arguments[0] = host
+            return why(session)
+        raise Refused(f"no name has the endpoint {text}: dnslbctl endpoints lists them")
+    if len(names) == 1 and not session.json:
+        told = _explained(session, names[0])
+        called = {endpoint["endpoint"] for endpoint in reply.value}
+        told.value["endpoints"] = [e for e in told.value["endpoints"] if e["endpoint"] in called]
+        return _why_page(session, told)
+    if session.call.has("--at"):
+        raise Refused(f"{text} serves {len(names)} names; for another time say which: {names[0]}")
+    reply.value = ordered(reply.value, ["state"])
+    return _endpoints_view(session, reply, mixed=True)
+
+
+def _of_name(session: Session, ask: Callable[[str], Reply]) -> Reply:
+    """What is said of the load balancer that the verb's argument means: its name, or a part of it
+    that no other name has."""
+    text = session.call.arguments[0]
+    try:
+        return ask(text)
+    except (Denied, Elsewhere):
+        raise
+    except Refused as refused:
+        from dnslbctl.name_matching import name_meant  # noqa: PLC0415 - only for a partial name
+
+        names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
+        if (name := name_meant(text, names)) == text:
+            raise  # the name is right, and something else is not
+        if name is None:
+            raise Refused(f"{refused}{cli.nearest(text, names)}") from refused
+    session.call.arguments[0] = name  # also for the next look with --watch
+    return ask(name)
+
+
+def availability(session: Session) -> View:
+    from dnslbctl.pages.availability import availability_page  # noqa: PLC0415 - only this verb
+
+    def ask(name: str | None) -> Reply:
+        since = session.call.given.get("--since")
+        return session.get("/availability" + query(since=since, lb=name))
+
+    reply = _of_name(session, ask) if session.call.arguments else ask(None)
+    return View(reply, lambda: availability_page(reply.value, session.terminal))
+
+
+VIEWS: dict[str, Callable[[Session], View]] = {
+    "status": status,
+    "members": members,
+    "endpoints": endpoints,
+    "changes": changes,
+    "overrides": overrides,
+    "why": why,
+    "availability": availability,
+}

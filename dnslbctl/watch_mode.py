@@ -1,0 +1,205 @@
+"""``--watch``: shows a view again and again until Ctrl-C, also after a restart of the daemon.
+
+At a terminal the page is drawn in place. Elsewhere it is printed anew, below its time, when more
+than an age has changed; with --json, as one line of JSON.
+"""
+
+from __future__ import annotations
+
+import os
+import select
+import signal
+import sys
+import termios
+import time
+from collections.abc import Callable, Iterator
+from types import FrameType
+from typing import Any, NoReturn, Self
+
+from dnslb.api.codec import encode
+from dnslbctl import streams
+from dnslbctl.client import Deadline, Failed
+from dnslbctl.output import Terminal, clock, paragraph, plain
+from dnslbctl.read_commands import View
+from dnslbctl.session import Session
+
+Take = Callable[[Session], View]
+
+PAUSE_S, PAUSE_S_MAX = 1.0, 10.0
+PAUSE_RATIO = 10
+"""So many times as long as an answer takes is the pause after it: thousands of endpoints keep a
+daemon busy, and it has more urgent work."""
+_RUNNING = frozenset(
+    {"at", "revision", "seen_at", "last_read_at", "available", "match_index", "lag"}
+)
+"""Keys that change while nothing happens, beside all durations."""
+_ENTER, _LEAVE = "\x1b[?1049h\x1b[?7l\x1b[?25l", "\x1b[?25h\x1b[?7h\x1b[?1049l"
+"""Another screen, without wrapping and cursor, and back (xterm's private modes)."""
+
+
+class Look:
+    """``missing``: what the answer lacks; ``trouble``: why it may be out of date; or ""."""
+
+    __slots__ = ("missing", "trouble", "view")
+
+    def __init__(self, view: View, missing: str, trouble: str) -> None:
+        self.view, self.missing, self.trouble = view, missing, trouble
+
+    def lines(self, terminal: Terminal, height: int | None = None) -> list[str]:
+        """The page; ``height``: as `View.top` has it."""
+        page = [*(self.view.page() if height is None else self.view.top(height))]
+        if self.missing and page:
+            return [*paragraph(self.missing, terminal), "", *page]
+        return page
+
+
+def watch(session: Session, take: Take) -> int:
+    """Raises `Failed` if the first look fails; the later ones are repeated."""
+    at_screen = sys.stdout.isatty() and os.environ.get("TERM", "dumb") not in ("", "dumb")
+    follow = draw if at_screen and not session.json else report
+    follow(session, take, _look(session, take))
+    return 0
+
+
+def _look(session: Session, take: Take) -> Look:
+    view = take(session)
+    return Look(view, session.missing, session.stale)
+
+
+def looks(
+    session: Session, take: Take, first: Look, pause: Callable[[float], bool]
+) -> Iterator[Look]:
+    """One look after the other, until ``pause`` says that it is enough."""
+    look, pause_s = first, PAUSE_S
+    yield look
+    while pause(pause_s):
+        asked = Deadline(0.0)
+        try:
+            look = _look(session, take)
+            pause_s = min(max(PAUSE_S, PAUSE_RATIO * -asked.left_s), PAUSE_S_MAX)
+        except Failed as error:
+            # Another member may lead now, or a daemon that started again has another socket.
+            session, pause_s = session.renewed(), PAUSE_S
+            look = Look(look.view, look.missing, str(error).partition("\n")[0])
+        yield look
+
+
+# ------------------------------------------------------------------------------ pipes and files
+
+
+def report(session: Session, take: Take, first: Look) -> None:
+    """Trouble goes to standard error."""
+
+    def pause(seconds: float) -> bool:
+        time.sleep(seconds)
+        return True
+
+    told: object = None
+    trouble = ""
+    for look in looks(session, take, first, pause):
+        if look.trouble != trouble:
+            trouble = look.trouble
+            said = f"{plain(trouble)}; still trying" if trouble else "the daemon answers again"
+            sys.stderr.write(f"dnslbctl: {said}\n")
+        if (lasting := without_ages(look.view.value)) != told:
+            told = lasting
+            if session.json:
+                streams.write_bytes(encode(look.view.value) + b"\n")
+            else:
+                streams.print_lines([f"--- {clock(look.view.at)}", *look.lines(session.terminal)])
+
+
+def without_ages(value: Any) -> Any:
+    """What a change of ``value`` is judged by."""
+    if isinstance(value, dict):
+        return {
+            key: without_ages(one)
+            for key, one in value.items()
+            if key not in _RUNNING
+            and not key.endswith("_seconds")
+            # Of an endpoint it goes on with each minute; of a name it is a list of decisions.
+            and not (key == "history" and isinstance(one, str))
+        }
+    return [without_ages(one) for one in value] if isinstance(value, list) else value
+
+
+# ------------------------------------------------------------------------------------- terminals
+
+
+def draw(session: Session, take: Take, first: Look) -> None:
+    """``q`` ends it, too."""
+    shown: list[str] = []
+    size = (0, 0)
+    with Screen() as screen:
+        for look in looks(session, take, first, screen.pause):
+            now = screen.size()
+            lines = frame(look, session, *now)
+            anew = now != size
+            lines += [""] * (0 if anew else len(shown) - len(lines))
+            # Only lines that changed: text that somebody selects to copy it stays selected.
+            streams.write(
+                "\x1b[2J" * anew
+                + "".join(
+                    f"\x1b[{number}H{line}\x1b[K"
+                    for number, line in enumerate(lines, start=1)
+                    if anew or shown[number - 1 : number] != [line]
+                )
+            )
+            shown, size = lines, now
+
+
+def frame(look: Look, session: Session, columns: int, height: int) -> list[str]:
+    """At most ``height`` lines: a heading, the page, and how much of it has no room."""
+    terminal: Terminal = session.terminal
+    at = clock(look.view.at)
+    if look.trouble:
+        said = f"{terminal.mark('bad')} as it was at {at}: {plain(look.trouble)}"
+        head = terminal.paint(said[:columns], "bad")
+    else:
+        words = plain(" ".join([session.call.verb, *session.call.arguments]))
+        head = terminal.paint(f"dnslbctl {words}  {at}  Ctrl-C ends"[:columns], "dim")
+    page = look.lines(terminal, height)
+    if (more := len(page) - (height - 1)) > 0:
+        rest = f"and {more + 1:,} more lines, for which the window is too low"
+        page = [*page[: max(height - 2, 0)], terminal.paint(rest, "dim")]
+    return [head, *page]
+
+
+class Screen:
+    """The terminal as long as it is drawn upon; it is left as it was found, also after SIGTERM."""
+
+    def __init__(self) -> None:
+        self._input = sys.stdin.fileno() if sys.stdin.isatty() else None
+
+    def __enter__(self) -> Self:
+        signal.signal(signal.SIGTERM, _end)
+        if self._input is not None:
+            self._settings = termios.tcgetattr(self._input)
+            changed = termios.tcgetattr(self._input)
+            changed[3] &= ~(termios.ECHO | termios.ICANON)
+            changed[6][termios.VSUSP] = b"\0"  # ^Z would leave the shell on this screen
+            termios.tcsetattr(self._input, termios.TCSADRAIN, changed)
+        streams.write(_ENTER)
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        streams.write(_LEAVE)
+        if self._input is not None:
+            termios.tcsetattr(self._input, termios.TCSADRAIN, self._settings)
+
+    def size(self) -> tuple[int, int]:
+        """Columns and lines."""
+        columns, lines = os.get_terminal_size(sys.stdout.fileno())
+        return columns or 80, lines or 24
+
+    def pause(self, seconds: float) -> bool:
+        """Waits for the next look; False when ``q`` was typed."""
+        if self._input is None:
+            time.sleep(seconds)
+            return True
+        ready, _, _ = select.select([self._input], [], [], seconds)
+        return not ready or os.read(self._input, 64)[:1] not in (b"q", b"Q", b"")
+
+
+def _end(number: int, where: FrameType | None) -> NoReturn:
+    sys.exit(128 + number)

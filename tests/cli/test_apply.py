@@ -1,0 +1,233 @@
+"""`dnslb plan --apply`: the leader does what was shown, or nothing, and a sentence says why."""
+
+from __future__ import annotations
+
+import json
+import threading
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.cli import plan, plan_apply
+from dnslb.cli.plan_apply import advise, carry_out, check_id, net_changes, plan_id, why_different
+from dnslb.config.config import Config
+from dnslb.config.load import load_config
+from dnslb.control.serializers import change_message
+from dnslb.control.server import ControlServer
+from dnslb.errors import CommandRefused, DnslbError, LocalError
+from dnslb.model.cluster import ClusterView
+from dnslb.model.operator_commands import Approval, Command, CommandReply, OperatorState, Pause
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import ChangeView, Status
+from dnslb.net.clock import FakeClock
+from dnslb.net.listeners import open_unix
+from tests.doubles.operations import INFO, WALL, Shown, change, ep, lb, picture
+from tests.patience import PATIENCE_S
+
+WWW = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+HELD = change(state="held")
+
+
+@pytest.fixture(autouse=True)
+def patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(plan_apply, "ADVICE_S_MAX", PATIENCE_S)
+
+
+class Daemon(Shown):
+    """Writes what is approved."""
+
+    async def perform(self, command: Command, timeout_s: float) -> CommandReply:
+        changes = tuple(
+            replace(c, state="applied", applied_wall=WALL) if c.id in command.subjects else c
+            for c in self.status.value.changes
+        )
+        self.show(replace(self.status.value, changes=changes))
+        return await super().perform(command, timeout_s)
+
+
+def flags_of(socket: Path, endpoint: str = "tcp://192.0.2.1:80") -> list[str]:
+    flags = {
+        "election": "singleton",
+        "instance-id": "t1",
+        "control-socket": str(socket),
+        "provider": "file",
+        "file-dir": str(socket.parent),
+        "lb": f"www.example.org={endpoint}",
+    }
+    return [word for name, value in flags.items() for word in (f"-{name}", value)]
+
+
+def configured(socket: Path, endpoint: str = "tcp://192.0.2.1:80") -> Config:
+    return load_config(flags_of(socket, endpoint), {"HOME": str(socket.parent)})
+
+
+@asynccontextmanager
+async def running(directory: Path, status: Status, **given: object) -> AsyncIterator[Daemon]:
+    daemon = Daemon(status, **given)  # type: ignore[arg-type]
+    errors: list[Exception] = []
+    server = ControlServer(daemon, daemon, INFO, FakeClock(), on_error=errors.append)
+    listener = await open_unix(directory / "s")
+    async with trio.open_nursery() as nursery:
+        await nursery.start(lambda **more: server.serve([listener], **more))
+        yield daemon
+        server.shutdown()
+    assert errors == []
+
+
+def id_of(*changes: ChangeView) -> str:
+    return plan_id(net_changes(map(change_message, changes)))
+
+
+async def test_what_is_held_is_approved_in_groups(tmp_path: Path) -> None:
+    names = [f"w{number:03}.example.org" for number in range(150)]
+    held = [replace(HELD, id=f"{i:08x}", key=RRsetKey(n, "A")) for i, n in enumerate(names)]
+    async with running(tmp_path, picture(WWW, changes=tuple(held))) as daemon:
+        assert await carry_out(configured(tmp_path / "s"), id_of(*held)) is None
+    assert [command.kind for command, _ in daemon.commands] == ["approve", "approve"]
+    assert [id_ for command, _ in daemon.commands for id_ in command.subjects] == [
+        view.id for view in held
+    ]
+
+
+async def test_another_plan_changes_nothing(tmp_path: Path) -> None:
+    other = replace(HELD, after=("192.0.2.3",))
+    async with running(tmp_path, picture(WWW, changes=(HELD,))) as daemon:
+        theirs = await carry_out(configured(tmp_path / "s"), id_of(other))
+        assert theirs == net_changes([change_message(HELD)])
+    assert daemon.commands == []
+
+
+def test_the_steps_of_a_leader_are_one_plan() -> None:
+    """It adds what may be added, and holds what would leave."""
+    whole = change(before=("192.0.2.1", "192.0.2.2"), after=("192.0.2.3",))
+    first = replace(whole, after=("192.0.2.1", "192.0.2.2", "192.0.2.3"))
+    held = replace(whole, state="held", before=first.after)
+    assert id_of(first, held) == id_of(held, first) == id_of(whole)
+    assert id_of(first) != id_of(whole)
+    assert id_of(whole, replace(whole, state="applied")) == id_of(whole)
+
+
+def test_a_held_configuration_is_the_change_of_both_families() -> None:
+    key = RRsetKey("www.example.org", "A")
+    both = change(
+        state="held",
+        cause="configuration",
+        key=key,
+        before=("192.0.2.1", "2001:db8::1"),
+        after=("192.0.2.2", "2001:db8::2"),
+    )
+    four = change(before=("192.0.2.1",), after=("192.0.2.2",))
+    six = change(key=RRsetKey(key.name, "AAAA"), before=("2001:db8::1",), after=("2001:db8::2",))
+    assert id_of(both) == id_of(four, six)
+
+
+DROPPED = OperatorState(dropped={HELD.id: Approval(HELD.id, "kim", WALL)})
+STANDBY = ClusterView("follower", 3, ("other", ""), ())
+LEADERLESS = ClusterView("candidate", 3, None, ())
+
+
+def paused(scope: str) -> OperatorState:
+    return OperatorState(pauses={scope: Pause(scope, "audit", "kim", WALL)})
+
+
+@pytest.mark.parametrize(
+    ("status", "cluster", "sentence"),
+    [
+        ({"operator": paused("")}, None, "kim paused changes of everything (audit)"),
+        ({"operator": paused("example.org")}, None, "dnslbctl resume example.org ends that"),
+        ({"operator": DROPPED}, None, f"dnslbctl approve {HELD.id} lets it go out"),
+        ({"dry_run": True}, None, "start it without -dry-run"),
+        ({}, LEADERLESS, "there is no leader now"),
+        ({}, STANDBY, "other writes DNS"),
+    ],
+)
+async def test_a_leader_that_must_not_is_not_asked(
+    tmp_path: Path, status: dict[str, object], cluster: ClusterView | None, sentence: str
+) -> None:
+    given = {} if cluster is None else {"members": cluster}
+    async with running(tmp_path, picture(WWW, changes=(HELD,), **status), **given) as daemon:
+        with pytest.raises(CommandRefused) as refused:
+            await carry_out(configured(tmp_path / "s"), id_of(HELD))
+    assert sentence in str(refused.value)
+    assert daemon.commands == []
+
+
+async def test_a_pause_of_another_zone_is_no_matter(tmp_path: Path) -> None:
+    status = picture(WWW, changes=(HELD,), operator=paused("example.net"))
+    async with running(tmp_path, status):
+        assert await carry_out(configured(tmp_path / "s"), id_of(HELD)) is None
+
+
+async def test_what_fails_is_said(tmp_path: Path) -> None:
+    failing = change(error="the server refused it")
+    async with running(tmp_path, picture(WWW, changes=(failing,))):
+        with pytest.raises(CommandRefused, match=r"www\.example\.org A: the server refused it"):
+            await carry_out(configured(tmp_path / "s"), id_of(failing))
+
+
+async def test_without_a_daemon(tmp_path: Path) -> None:
+    config = configured(tmp_path / "s")
+    with pytest.raises(LocalError, match=r"no dnslb runs at .*; start it"):
+        await carry_out(config, id_of(HELD))
+    assert await advise(config, net_changes([change_message(HELD)])) is None
+
+
+@pytest.mark.parametrize("text", ["", "c0ffee01", "C0FFEE01C0FF", "c0ffee01c0ff0"])
+def test_an_id_of_something_else(text: str) -> None:
+    with pytest.raises(CommandRefused, match="the ID that dnslb plan shows") as refused:
+        check_id(text)
+    assert ("dnslbctl approve c0ffee01" in str(refused.value)) == (text == "c0ffee01")
+
+
+async def test_the_advice_is_what_helps(tmp_path: Path) -> None:
+    ours = net_changes([change_message(HELD)])
+    same, other = (configured(tmp_path / "s", f"tcp://192.0.2.{i}:80") for i in (1, 2))
+    async with running(tmp_path, picture(WWW, changes=(HELD,))) as daemon:
+        assert f"add --apply {plan_id(ours)}" in (await advise(same, ours) or "")
+        daemon.show(replace(daemon.status.value, operator=paused("")))
+        assert "dnslbctl resume ends that" in (await advise(same, ours) or "")
+        pending = replace(HELD, state="pending")
+        daemon.show(picture(WWW, changes=(pending,)))
+        assert "makes these changes itself" in (await advise(same, ours) or "")
+        daemon.show(replace(daemon.status.value, changes=()))
+        assert "dnslbctl reload" in (await advise(other, ours) or "")
+        assert "dnslbctl why www.example.org" in await why_different(same, ours, ())
+        daemon.show(replace(daemon.status.value, gate="2 agents have not reported"))
+        assert "2 agents have not reported" in await why_different(same, ours, ())
+
+
+def test_where_others_check_the_running_dnslb_is_asked(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """As where health agents of the Go program report to etcd."""
+    began, ended = threading.Event(), threading.Event()
+
+    async def serve() -> None:
+        async with running(tmp_path, picture(WWW, changes=(HELD,))):
+            began.set()
+            await trio.to_thread.run_sync(ended.wait)
+
+    thread = threading.Thread(target=trio.run, args=(serve,))
+    thread.start()
+    flags = [*flags_of(tmp_path / "s"), "-agent", "fra-1", "-etcd", "http://127.0.0.1:1"]
+    try:
+        assert began.wait(PATIENCE_S)
+        assert plan.run(flags) == 2
+        shown = capsys.readouterr().out
+        assert shown.startswith(
+            "www.example.org A  (zone example.org)\n    192.0.2.1\n  - 192.0.2.2\n"
+        )
+        assert shown.endswith(f"add --apply {id_of(HELD)}\n")
+        with pytest.raises(DnslbError, match="is not 0123456789ab any more"):
+            plan.run([*flags, "--apply", "0123456789ab"])
+        assert plan.run([*flags, "--apply", id_of(HELD)]) == 0
+        capsys.readouterr()
+        assert plan.run([*flags, "--json"]) == 0
+        assert json.loads(capsys.readouterr().out)["changes"] == []
+    finally:
+        ended.set()
+        thread.join()

@@ -1,0 +1,114 @@
+"""``dnslb check`` refuses what would end the daemon at once, and leaves no trace of its trial."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.check.main import run
+from dnslb.election.kubernetes import client as client_module
+from tests.config.loading import MINIMAL
+from tests.net.certificates import Authority
+
+Captured = pytest.CaptureFixture[str]
+KUBECONFIG = "apiVersion: v1\nkind: Config\nclusters: []\ncontexts: []\nusers: []\n"
+
+
+@pytest.fixture
+def problems(tmp_path: Path, capsys: Captured) -> Callable[..., list[str]]:
+    """What is an error beside a socket and a state directory that can be had."""
+
+    def check(*argv: str) -> list[str]:
+        state = () if "-state-dir" in argv else ("-state-dir", str(tmp_path / "state"))
+        before = sorted(tmp_path.rglob("*"))
+        code = run([*MINIMAL, f"-control-socket={tmp_path}/x.sock", *state, *argv, "--offline"], {})
+        told = [line for line in capsys.readouterr().err.splitlines() if "error: " in line]
+        assert code == (1 if told else 0)
+        assert sorted(tmp_path.rglob("*")) == before
+        return told
+
+    return check
+
+
+Problems = Callable[..., list[str]]
+
+
+@pytest.mark.parametrize("below", ["file", "file/state/one", "link"])
+def test_a_state_directory_that_cannot_be_made(
+    problems: Problems, tmp_path: Path, below: str
+) -> None:
+    (tmp_path / "file").touch()
+    (tmp_path / "link").symlink_to("nowhere")
+    (told,) = problems("-state-dir", str(tmp_path / below))
+    assert told.startswith(f"error: -state-dir: The state directory {tmp_path / below} cannot be")
+    assert problems("-state-dir", str(tmp_path / "a/b/c")) == []
+
+
+@pytest.mark.parametrize(
+    ("argv", "told"),
+    [
+        (["-control-group", "nosuchgroup"], "-control-group: there is no group 'nosuchgroup'"),
+        (["-listen", "192.0.2.1"], "-listen: cannot listen on 192.0.2.1:0: this machine does not"),
+        (["-provider=file", "-file-dir=.", "-file-reload-command='"], "-file-reload-command: "),
+    ],
+)
+def test_what_cannot_be_had(problems: Problems, argv: list[str], told: str) -> None:
+    (problem,) = problems(*argv)
+    assert problem.startswith(f"error: {told}")
+
+
+@pytest.mark.parametrize(
+    "argv",
+    [
+        ["-provider=autodns", "-autodns-username=u", "-autodns-password=p"],
+        ["-provider=bind", "-bind-server=127.0.0.1", "-bind-key-file=key"],
+        ["-provider=octodns", "-octodns-class=octodns_bind.Rfc2136Provider"],
+        ["-provider=file", "-file-dir=.", "-verify-servers=127.0.0.1"],
+    ],
+)
+def test_providers_that_can_be_made(
+    problems: Problems, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, argv: list[str]
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    secret = "c2VjcmV0IG9mIG5vYm9keQ=="
+    Path("key").write_text(f'key "k" {{ algorithm hmac-sha256; secret "{secret}"; }};')
+    assert problems("-owner-id=o", *argv) == []
+
+
+def test_certificates_that_do_not_fit(problems: Problems, tmp_path: Path) -> None:
+    authority = Authority.make(tmp_path / "pki")
+    one, other = authority.issue("one", "localhost"), authority.issue("other", "localhost")
+    files = [f"-healthd-ca={one.ca}", f"-healthd-crt={one.cert}"]
+    healthd = ["-agent=one", "-healthd-listen=127.0.0.1:1", *files]
+    assert problems(*healthd, f"-healthd-key={one.key}") == []
+    (told,) = problems(*healthd, f"-healthd-key={other.key}")
+    assert "-healthd-key: " in told
+    assert "the key does not belong to the certificate" in told
+    glued = tmp_path / "glued.pem"
+    glued.write_text(one.ca.read_text().strip() + one.ca.read_text())
+    (told,) = problems(*healthd, f"-healthd-ca={glued}", f"-healthd-key={one.key}")
+    assert f"-healthd-ca: {glued}: line " in told
+    raft = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
+    (told,) = problems(*raft, f"-raft-ca={one.ca}", f"-raft-crt={one.cert}", f"-raft-key={one.key}")
+    assert "-raft-crt: " in told
+    assert "has no role; member was expected" in told
+
+
+def test_a_kubeconfig_without_a_context(problems: Problems, tmp_path: Path) -> None:
+    (tmp_path / "kubeconfig").write_text(KUBECONFIG)
+    argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
+    (told,) = problems(*argv)
+    assert told.startswith("error: -k8s-kubeconfig: ")
+
+
+def test_a_missing_library_is_named_with_its_package(
+    problems: Problems, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client_module, "find_spec", lambda name: None)
+    (tmp_path / "kubeconfig").write_text(KUBECONFIG)
+    argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
+    (told,) = problems(*argv)
+    assert told.startswith("error: -election: ")
+    assert "dnslb-kubernetes" in told

@@ -1,0 +1,403 @@
+"""``dnslb cluster``: one file for each host, and what `join` refuses before it changes anything."""
+
+from __future__ import annotations
+
+import socket
+import tomllib
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+import trustme
+
+from dnslb.cli.cluster import host_file, join, manage_hosts
+from dnslb.cli.cluster.host_config import compose
+from dnslb.cli.main import run
+from dnslb.config.load import load_config
+from dnslb.election.raft.core import bootstrap_cluster
+from dnslb.election.raft.log import Journal
+from dnslb.election.raft.sqlite_store import SqliteStore
+from dnslb.election.singleton import STATE_NAME
+from dnslb.election.state_directory import StateDirectory
+from dnslb.net.clock import wall_s
+
+Captured = pytest.CaptureFixture[str]
+KEY = 'key "dnslb" {\n  algorithm hmac-sha256;\n  secret "c2VjcmV0c2VjcmV0c2VjcmV0c2VjcmV0";\n};\n'
+COMMON = """\
+# ours
+election = "singleton"
+provider = "bind"
+owner-id = "example"
+bind-server = "127.0.0.1"
+bind-key-file = "keys/tsig.key"   # of ns1
+raft-profile = "wan"
+
+[lb]
+"www.example.org" = ["http://10.0.0.81:80"]
+"""
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Where a person makes a cluster, with the common configuration."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "keys").mkdir()
+    (tmp_path / "keys/tsig.key").write_text(KEY)
+    (tmp_path / "keys/tsig.key").chmod(0o600)
+    (tmp_path / "dnslb.toml").write_text(COMMON)
+    return tmp_path
+
+
+def cluster(*words: str, code: int = 0) -> None:
+    assert run(["cluster", *words]) == code
+
+
+def new(*more: str) -> None:
+    cluster("new", "a=127.0.0.1", "b=127.0.0.2:9", "c=192.0.2.3", "-cfg", "dnslb.toml", *more)
+
+
+def contents(folder: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
+
+
+def settings(path: Path) -> dict[str, Any]:
+    return tomllib.loads(path.read_text())
+
+
+# ------------------------------------------------------------------------------------ the files
+
+
+def test_a_file_has_all_that_its_host_needs(folder: Path, capsys: Captured) -> None:
+    new()
+    assert {path.name for path in folder.glob("*.dnslb")} == {"a.dnslb", "b.dnslb", "c.dnslb"}
+    for path in (*folder.glob("*.dnslb"), folder / "pki/ca.key", folder / "pki/cluster.json"):
+        assert path.stat().st_mode & 0o777 == 0o600
+    cluster("join", "b.dnslb", "-dir", "there")
+    assert "dnslb -cfg" in capsys.readouterr().out
+    there = folder / "there"
+    text = (there / "dnslb.toml").read_text()
+    assert "# ours" in text
+    assert "# of ns1" in text
+    assert {path.stat().st_mode & 0o777 for path in (there / "secrets").iterdir()} == {0o600}
+    assert (there / "dnslb.toml").stat().st_mode & 0o007 == 0
+    assert (there / "secrets/tsig.key").read_text() == KEY
+    assert b"PRIVATE KEY" in (there / "secrets/raft.key").read_bytes()
+    assert (folder / "pki/ca.key").read_bytes() not in b"".join(contents(there).values())
+    config = load_config(["-cfg", str(there / "dnslb.toml")], {})
+    assert (config.election, config.instance_id, config.owner_id) == ("raft", "b", "example")
+    assert config.raft is not None
+    assert config.raft.profile == "wan"
+    members = {one: str(address) for one, address in config.raft.first_members}
+    assert members == {"a": "127.0.0.1:3648", "b": "127.0.0.2:9", "c": "192.0.2.3:3648"}
+
+
+def test_it_has_the_secrets_of_checks_and_variables(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+) -> None:
+    (folder / "token").write_text("t0ken")
+    trustme.CA().cert_pem.write_to_path(str(folder / "corp.pem"))
+    with (folder / "dnslb.toml").open("a") as file:
+        file.write("""\
+[lb."intern.example.org"]
+endpoints = ["https://10.0.0.83/"]
+ca = "corp.pem"
+token = "file:token"
+headers = { X-Key = "env:INTERN_KEY" }
+""")
+    cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", code=1)
+    assert "the environment variable INTERN_KEY is not set here" in capsys.readouterr().err
+    monkeypatch.setenv("INTERN_KEY", "k3y")
+    cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml")
+    monkeypatch.delenv("INTERN_KEY")
+    for name in ("token", "corp.pem"):
+        (folder / name).unlink()
+    cluster("join", "a.dnslb", "-dir", "there")
+    config = load_config(["-cfg", str(folder / "there/dnslb.toml")], {})
+    http = config.loadbalancers[1].configured[0].monitor.http
+    assert http is not None
+    assert http.ca is not None
+    assert {value.value for _, value in http.headers} == {"Bearer t0ken", "k3y"}
+
+
+def test_it_can_be_repeated(folder: Path, capsys: Captured) -> None:
+    new()
+    cluster("join", "a.dnslb", "-dir", "there")
+    before = contents(folder)
+    capsys.readouterr()
+    cluster("join", "a.dnslb", "-dir", "there")
+    assert contents(folder) == before
+    assert "in its place already" in capsys.readouterr().out
+
+
+def test_agents(folder: Path, capsys: Captured) -> None:
+    new("-agent", "waw-1=127.0.0.9", "-agent", "ams-1")
+    cluster("join", "a.dnslb", "-dir", "member")
+    member = load_config(["-cfg", str(folder / "member/dnslb.toml")], {})
+    assert member.agents == ("a", "b", "c", "waw-1", "ams-1")
+    assert member.healthd is not None
+    assert str(member.healthd.listen) == "127.0.0.1:8443"
+    cluster("join", "waw-1.dnslb", "-dir", "agent")
+    flags = (folder / "agent/agent.env").read_text()
+    assert flags.startswith("AGENT_FLAGS=-name waw-1 -upstream https://127.0.0.1:8443 ")
+    assert (folder / "agent/agent/agent.key").stat().st_mode & 0o077 == 0
+    cluster("add", "-agent", "fra-9")
+    assert "once `agents` names fra-9" in capsys.readouterr().out
+
+
+def test_one_more_host_and_new_certificates(folder: Path, capsys: Captured) -> None:
+    new()
+    capsys.readouterr()
+    cluster("add", "d=127.0.0.4")
+    assert "dnslbctl raft add_voter d 127.0.0.4:3648" in capsys.readouterr().out
+    cluster("join", "d.dnslb", "-dir", "d")
+    assert "raft-first-members" not in settings(folder / "d/dnslb.toml")
+    cluster("join", "a.dnslb", "-dir", "a")
+    before = contents(folder / "a")
+    cluster("renew", "a", "d")
+    cluster("join", "a.dnslb", "-dir", "a")
+    after = contents(folder / "a")
+    changed = {path.name for path, content in after.items() if before[path] != content}
+    assert changed == {"raft.crt", "raft.key"}
+
+
+# --------------------------------------------------------------------------------- wrong input
+
+
+@pytest.mark.parametrize(
+    ("words", "told"),
+    [
+        ("new -cfg dnslb.toml", "no host was given"),
+        ("new a=127.0.0.1", "-cfg F is needed"),
+        ("new a=127.0.0.1 a=127.0.0.2 -cfg dnslb.toml", "a is given twice"),
+        ("new a=127.0.0.1 b=127.0.0.1 -cfg dnslb.toml", "a and b have the same address"),
+        ("new a=127.0.0.1 -agent a -cfg dnslb.toml", "a is given as a member and as an agent"),
+        ("new a=10.0.0.256 -cfg dnslb.toml", "expected ID=HOST, such as fra-1=10.0.0.1, found"),
+        ("new a=0.0.0.0 -cfg dnslb.toml", "cannot reach a at 0.0.0.0:3648"),
+        ("new a=127.0.0.1:0 -cfg dnslb.toml", "cannot reach a at 127.0.0.1:0"),
+        ("new a -cfg dnslb.toml", "expected ID=HOST, such as fra-1=10.0.0.1, found 'a'"),
+        ("new ../a=127.0.0.1 -cfg dnslb.toml", "expected ID=HOST"),
+        ("new a=127.0.0.1 -cfg none.toml", "none.toml cannot be read: No such file"),
+        ("new a=127.0.0.1 -cfg keys/tsig.key", "is no TOML file"),
+        ("new a=127.0.0.1 -cfg dnslb.toml -debug", "there is no flag '-debug'"),
+        ("nwe", "did you mean new?"),
+        ("add d=127.0.0.4", "pki has no cluster"),
+        ("renew", "pki has no cluster"),
+        ("join", "expected one file, found nothing"),
+        ("join none.dnslb", "none.dnslb cannot be read: No such file"),
+        ("join keys/tsig.key", "keys/tsig.key is no file of dnslb cluster new"),
+    ],
+)
+def test_wrong_input_is_one_sentence(folder: Path, words: str, told: str, capsys: Captured) -> None:
+    before = contents(folder)
+    cluster(*words.split(), code=1)
+    captured = capsys.readouterr()
+    assert captured.out == ""
+    assert told in captured.err
+    assert captured.err.count("\n") == 1
+    assert contents(folder) == before
+
+
+@pytest.mark.parametrize(
+    ("words", "told"),
+    [
+        ("new x=127.0.0.1 -cfg dnslb.toml", "pki is that of a cluster already (a, b, c)"),
+        ("new a=127.0.0.1 -cfg dnslb.toml -dir other", "a.dnslb exists and is not overwritten"),
+        ("add a=127.0.0.1", "a is there: dnslb cluster renew a makes its file"),
+        ("add d=127.0.0.1", "a and d have the same address"),
+        ("add -agent d", "the members of this cluster listen for no agents"),
+        ("renew x", "'x' is no host of this cluster: a, b, c are"),
+    ],
+)
+def test_nothing_is_lost(folder: Path, words: str, told: str, capsys: Captured) -> None:
+    new()
+    before = contents(folder)
+    capsys.readouterr()
+    cluster(*words.split(), code=1)
+    assert told in capsys.readouterr().err
+    assert contents(folder) == before
+
+
+@pytest.mark.parametrize(
+    ("wrong", "told"),
+    [
+        ('owner-id = "x"\nowner-idd = 1\n', "owner-idd"),
+        (COMMON.replace("keys/tsig.key", "keys/none.key"), "keys/none.key cannot be read"),
+        (COMMON.replace("keys/tsig.key", "raft.key"), "every host has another file of that name"),
+        ("instance-identifier = '''\na'''\n", "cannot rewrite the per-host settings"),
+        ('agents = ["alone"]\n' + COMMON, "alone is no member of this cluster"),
+    ],
+)
+def test_a_wrong_configuration_is_found_at_once(
+    folder: Path, wrong: str, told: str, capsys: Captured
+) -> None:
+    (folder / "dnslb.toml").write_text(wrong)
+    (folder / "raft.key").write_text(KEY)
+    cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", code=1)
+    assert told in capsys.readouterr().err
+    assert not list(folder.glob("*.dnslb"))
+
+
+def test_settings_of_tables_stay() -> None:
+    text = 'a = 1\nelection = "k8s"\n[octodns]\nelection = "theirs"\n'
+    assert tomllib.loads(compose(text, {"election": "raft", "b": ["x"]})) == {
+        "a": 1,
+        "election": "raft",
+        "b": ["x"],
+        "octodns": {"election": "theirs"},
+    }
+
+
+# ----------------------------------------------------------------------------- what join refuses
+
+
+def refused(folder: Path, name: str, capsys: Captured) -> str:
+    """What is said, after nothing was changed."""
+    before = contents(folder)
+    capsys.readouterr()
+    cluster("join", name, "-dir", "there", code=1)
+    assert contents(folder) == before
+    return capsys.readouterr().err
+
+
+def test_the_file_of_another_host(folder: Path, capsys: Captured) -> None:
+    new()
+    said = refused(folder, "c.dnslb", capsys)
+    assert "this host does not have the address 192.0.2.3: the file is for c" in said
+
+
+def test_a_host_behind_nat(folder: Path, capsys: Captured) -> None:
+    new("-agent", "waw-1")
+    assert "add -listen with its own address" in refused(folder, "c.dnslb", capsys)
+    cluster("join", "c.dnslb", "-dir", "there", "-listen", "127.0.0.3")
+    config = load_config(["-cfg", str(folder / "there/dnslb.toml")], {})
+    assert config.raft is not None
+    assert config.healthd is not None
+    assert (str(config.raft.address), str(config.raft.bind)) == ("192.0.2.3:3648", "127.0.0.3:3648")
+    assert str(config.healthd.listen) == "127.0.0.3:8443"
+    cluster("join", "c.dnslb", "-dir", "there", "-listen", "there:0:0", code=1)
+    cluster("add", "-agent", "ams-1=192.0.2.9")
+    assert "add -listen with its own address" in refused(folder, "ams-1.dnslb", capsys)
+    cluster("join", "ams-1.dnslb", "-dir", "agent", "-listen", "127.0.0.4")
+
+
+@pytest.mark.parametrize("what", ["members", "reports of agents"])
+def test_a_port_that_is_in_use(
+    folder: Path, what: str, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        if what == "members":
+            cluster("new", f"a=127.0.0.1:{port}", "-cfg", "dnslb.toml")
+        else:
+            monkeypatch.setattr(manage_hosts, "REPORT_PORT", port)
+            cluster("new", "a=127.0.0.1", "-agent", "b", "-cfg", "dnslb.toml")
+        assert f"port {port} of 127.0.0.1 is in use" in refused(folder, "a.dnslb", capsys)
+
+
+@pytest.mark.parametrize(
+    ("wall", "told"), [(-7200.0, "the clock of this host is wrong"), (900 * 86400.0, "valid until")]
+)
+def test_a_wrong_clock(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, wall: float, told: str, capsys: Captured
+) -> None:
+    new()
+    now = wall_s() + wall
+    monkeypatch.setattr(join, "wall_s", lambda: now)
+    assert told in refused(folder, "a.dnslb", capsys)
+
+
+@pytest.mark.parametrize("how", ["half", "one letter", "open", "another release's"])
+def test_a_file_that_cannot_be_right(folder: Path, how: str, capsys: Captured) -> None:
+    new()
+    path = folder / "a.dnslb"
+    data = path.read_bytes()
+    match how:
+        case "half":
+            path.write_bytes(data[: len(data) // 2])
+            told = "or only a part of one: copy it again"
+        case "one letter":
+            path.write_bytes(data.replace(b"127.0.0.1", b"127.0.0.2", 1))
+            told = "a.dnslb is damaged: copy it again"
+        case "open":
+            path.chmod(0o644)
+            told = "chmod 600 a.dnslb"
+        case _:
+            file = msgspec.structs.replace(host_file.read(path), files={"../x": b""})
+            path.write_bytes(host_file.to_bytes(file))
+            told = "made by another release"
+    assert told in refused(folder, "a.dnslb", capsys)
+
+
+@pytest.fixture
+def member(folder: Path) -> Path:
+    """The host of a, which belongs to a cluster."""
+    new()
+    cluster("join", "a.dnslb", "-dir", "there")
+    directory = folder / "there/state/a"
+    directory.mkdir(parents=True)
+    journal = Journal(SqliteStore(directory))
+    bootstrap_cluster(
+        journal, member_id="a", address="127.0.0.1:3648", cluster_id="c1", epoch=int(wall_s())
+    )
+    journal.close()
+    return folder / "there"
+
+
+def test_a_file_of_another_cluster(folder: Path, member: Path, capsys: Captured) -> None:
+    for name in "abc":
+        (folder / f"{name}.dnslb").unlink()
+    new("-dir", "other")
+    assert "a belongs to another cluster than the file" in refused(folder, "a.dnslb", capsys)
+    assert "is the directory of a, which belongs to a cluster" in refused(folder, "b.dnslb", capsys)
+    # What is there is not in the way of a file that came to the wrong host.
+    said = refused(folder, "c.dnslb", capsys)
+    assert "does not have the address 192.0.2.3" in said
+    assert "move" not in said
+
+
+def test_a_member_with_a_directory_elsewhere(folder: Path, member: Path, capsys: Captured) -> None:
+    (member / "state").rename(folder / "elsewhere")
+    path = member / "dnslb.toml"
+    path.write_text(path.read_text().replace(f"{member}/state", f"{folder}/elsewhere"))
+    for name in "abc":
+        (folder / f"{name}.dnslb").unlink()
+    new("-dir", "other")
+    assert "a belongs to another cluster than the file" in refused(folder, "a.dnslb", capsys)
+
+
+def test_the_configuration_of_a_member_stays(folder: Path, member: Path) -> None:
+    path = member / "dnslb.toml"
+    path.write_text(path.read_text() + '"new.example.org" = ["http://10.0.0.83:80"]\n')
+    before = contents(member)
+    cluster("join", "a.dnslb", "-dir", "there")
+    assert contents(member) == before
+
+
+def test_a_member_that_lost_its_configuration_gets_it_again(folder: Path, member: Path) -> None:
+    before = contents(member)
+    for path in (member / "dnslb.toml", member / "secrets/raft.key"):
+        path.unlink()
+    cluster("join", "a.dnslb", "-dir", "there")
+    assert contents(member) == before
+
+
+def test_a_single_instance_that_runs(folder: Path, capsys: Captured) -> None:
+    """Without systemd, join cannot stop it. Its state may be elsewhere."""
+    new()
+    (folder / "there").mkdir()
+    alone = folder / "alone"
+    (folder / "there/dnslb.toml").write_text(f'state-dir = "{alone}"\n{COMMON}')
+    directory = StateDirectory(alone)
+    (alone / STATE_NAME).write_text("{}")
+    assert "a single instance of dnslb runs here" in refused(folder, "a.dnslb", capsys)
+    directory.close()
+
+
+def test_an_earlier_configuration_is_kept(folder: Path) -> None:
+    new()
+    (folder / "there").mkdir()
+    (folder / "there/dnslb.toml").write_text('owner-id = "mine"\n')
+    cluster("join", "a.dnslb", "-dir", "there")
+    assert (folder / "there/dnslb.toml.before").read_text() == 'owner-id = "mine"\n'
+    assert settings(folder / "there/dnslb.toml")["instance-identifier"] == "a"

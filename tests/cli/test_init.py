@@ -1,0 +1,231 @@
+"""What ``dnslb init`` refuses, asks and writes, without any server."""
+
+from __future__ import annotations
+
+import io
+import sys
+import tomllib
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from dnslb.cli.init import prompts, survey
+from dnslb.cli.init.dns_queries import Standing
+from dnslb.cli.init.hosted_services import SERVICES, service_of
+from dnslb.cli.init.local_servers import Machine
+from dnslb.cli.init.main import run
+from dnslb.cli.init.render import compose
+from dnslb.cli.init.survey import Site
+from dnslb.cli.init.web_probe import Visit
+from dnslb.cli.init.zone_location import Place, at_service
+from dnslb.errors import DnslbError
+from dnslb.model.auto_checks import Seen, learn
+from dnslb.verify.dns_query import Server
+
+A, B = "192.0.2.1", "192.0.2.2"
+BIND = {"provider": "bind", "bind-server": "127.0.0.1", "bind-key-file": "/etc/bind/k"}
+PLACE = Place("example.org", "named on this machine", (Server("127.0.0.1"),), BIND)
+
+
+@pytest.mark.parametrize(
+    ("argv", "told"),
+    [
+        ([], "which names?"),
+        (["https://www.example.org:80/x"], "is a URL: give the name alone, www.example.org"),
+        (["www.example.org/x"], "is a URL: give the name alone, www.example.org"),
+        (["www"], "write it with its domain, as www.example.org"),
+        (["192.0.2.1"], "192.0.2.1 is an address: give the name that leads to it"),
+        (["2001:db8::1"], "is an address: give the name that leads to it"),
+        (["www.exa mple.org"], "'exa mple' is no valid label"),
+        (["www.example.org:http"], "a port from 1 to 65535 was expected"),
+        (["www.example.org:0"], "a port from 1 to 65535 was expected"),
+        (["www.example.org", "-port", "80"], "-port does not say where a zone is kept"),
+        (["www.example.org", "-bind-server=x"], "-bind-server=x needs -provider"),
+        (["www.example.org", "-o", "/no/f"], "/no/f cannot be written: there is no such directory"),
+        (
+            ["www.example.org", "-provider=autodns", "-autodns-password", "x"],
+            "-autodns-password: give env:NAME or file:PATH",
+        ),
+        (["www.example.org", "-o", "."], ". is there already, and nothing is written over it"),
+        ([f"n{i}.example.org" for i in range(101)], "at most 100 names at once; 101 were given"),
+    ],
+)
+def test_wrong_input_is_one_sentence(argv: list[str], told: str) -> None:
+    with pytest.raises(DnslbError) as raised:
+        run(argv)
+    assert told in str(raised.value)
+
+
+# ------------------------------------------------------------------------------- what it writes
+
+
+def visited(name: str, *seen: Seen, lost: tuple[str, ...] = ()) -> Site:
+    addresses = tuple(dict.fromkeys(one.host for one in seen))
+    visit = Visit(seen, learn(seen), lost)
+    return Site(name, PLACE, Standing(addresses), visit=visit)
+
+
+def text_of(*sites: Site) -> str:
+    text = compose(sites)
+    tomllib.loads(text)
+    assert max(map(len, text.splitlines())) <= 100
+    return " ".join(line.removeprefix("# ") for line in text.splitlines())
+
+
+def test_each_name_says_who_answers() -> None:
+    site = visited("www.example.org", Seen("http", A, 200), Seen("http", B, problem="timed out"))
+    text = text_of(site)
+    assert f"http://www.example.org/: answered by 1 of 2 servers; {B} does not" in text
+    assert f'"www.example.org" = ["{A}", "{B}"]' in text
+
+
+def test_names_that_need_a_person() -> None:
+    text = text_of(
+        Site("old.example.org", PLACE, Standing(alias="www.example.org")),
+        Site("new.example.org", PLACE, Standing()),
+        visited("gone.example.org", Seen("http", A, problem="connection refused")),
+    )
+    assert "old.example.org is a CNAME for www.example.org, and dnslb writes no addresses" in text
+    assert "new.example.org is not in DNS yet: write the addresses of its servers" in text
+    assert "no server shows gone.example.org to visitors" in text
+    text = text_of(Site("www.example.org", PLACE, Standing(proxy="Cloudflare")))
+    assert "is behind the proxy of Cloudflare, whose addresses DNS answers: write those" in text
+
+
+def test_services_of_other_kinds_have_their_port() -> None:
+    site = Site("db.example.org", PLACE, Standing((A, "2001:db8::1")), 5432)
+    assert f'["tcp://{A}:5432", "tcp://[2001:db8::1]:5432"]' in text_of(site)
+
+
+def test_a_zone_that_another_dnslb_writes() -> None:
+    site = replace(visited("www.example.org", Seen("http", A, 200)), owner_id="Others")
+    text = text_of(site)
+    assert "another dnslb writes example.org with the owner id Others" in text
+    assert 'owner-id = "Others"' in text
+    assert 'owner-id = "mine"' in compose([site], "mine")
+
+
+def test_zones_at_several_places_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def find(name: str, *arguments: object) -> Place:
+        zone = name.partition(".")[2]
+        settings = {**BIND, "bind-key-file": f"/{zone}"}
+        keeper = PLACE.keeper if zone == "a.example" else "Cloudflare"
+        return Place(zone, keeper, settings=settings)
+
+    monkeypatch.setattr(survey, "find_place", find)
+    wanted = [survey.Wanted("www.a.example"), survey.Wanted("www.b.example")]
+    with pytest.raises(DnslbError) as raised:
+        trio.run(survey.find_sites, wanted, Machine(), None)
+    told = "a.example is kept by named on this machine, and b.example by Cloudflare: run dnslb init"
+    assert told in str(raised.value)
+
+
+def test_autodns_needs_a_user() -> None:
+    place = at_service("example.org", (), service_of(["a.ns14.net"]) or SERVICES[0])
+    text = text_of(Site("www.example.org", place, Standing((A,)), 443))
+    assert "write your user there, and set the variable with its password" in text
+    assert 'autodns-password = "env:AUTODNS_PASSWORD"' in text
+
+
+def test_zones_in_several_directories(tmp_path: Path) -> None:
+    def kept(zone: str, file: str) -> Site:
+        place = replace(PLACE, zone=zone, settings={"provider": "file"}, file=tmp_path / file)
+        return Site(f"www.{zone}", place, Standing((A,)), 443)
+
+    text = compose([kept("a.example", "db.a.example"), kept("b.example", "more/b.example.zone")])
+    given = tomllib.loads(text)
+    assert given["file-dir"] == str(tmp_path)
+    assert given["file-zones"] == {"b.example": str(tmp_path / "more/b.example.zone")}
+
+
+@pytest.mark.parametrize(
+    ("hosts", "title"),
+    [
+        (("ada.ns.cloudflare.com", "bob.ns.cloudflare.com"), "Cloudflare"),
+        (("ns-1.awsdns-01.com", "ns-2.awsdns-02.co.uk"), "Amazon Route 53"),
+        (("a.ns14.net",), "AutoDNS"),
+        (("hydrogen.ns.hetzner.com", "helium.ns.hetzner.de"), "Hetzner"),
+        (("ada.ns.cloudflare.com", "ns.example.org"), None),
+        (("evilns14.net",), None),
+        ((), None),
+    ],
+)
+def test_name_servers_tell_the_service(hosts: tuple[str, ...], title: str | None) -> None:
+    found = service_of(hosts)
+    assert (found and found.title) == title
+
+
+def test_the_proxy_of_a_service_is_known() -> None:
+    service = service_of(["ada.ns.cloudflare.com"])
+    assert service is not None
+    assert service.is_proxy("104.21.0.1")
+    assert service.is_proxy("2606:4700::1")
+    assert not service.is_proxy(A)
+
+
+def test_a_service_that_writes_in_a_dangerous_way_is_accepted_by_a_person() -> None:
+    by_title = {service.title: service for service in SERVICES}
+    assert by_title["DigitalOcean"].wants_acceptance == "gap"
+    assert by_title["Hetzner"].wants_acceptance is None
+    place = replace(
+        PLACE,
+        octodns={"token": "env:T"},
+        service=by_title["DigitalOcean"],
+        settings={"provider": "octodns"},
+    )
+    site = replace(visited("www.example.org", Seen("http", A, 200)), place=place)
+    assert 'dnslb-accept-writes = "gap"' in text_of(site)
+    assert "dnslb-accept-writes" not in tomllib.loads(compose([site]))["octodns"]
+
+
+# --------------------------------------------------------------------------------- what it asks
+
+
+@pytest.fixture
+def types(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
+    def types(*lines: str) -> None:
+        monkeypatch.setattr(sys, "stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
+
+    return types
+
+
+Types = Callable[..., None]
+
+
+def test_addresses_of_a_new_name(types: Types, capsys: pytest.CaptureFixture[str]) -> None:
+    types("192.0.2.300", f"{A}, {B}")
+    site = prompts.with_addresses(Site("new.example.org", PLACE, Standing()))
+    assert site.standing.addresses == (A, B)
+    shown = capsys.readouterr()
+    assert shown.out == ""
+    assert "192.0.2.300" in shown.err
+
+
+def test_a_server_that_has_lost_its_site(types: Types) -> None:
+    seen = (Seen("http", A, 200), Seen("http", B, 200))
+    site = visited("www.example.org", *seen, lost=(B,))
+    assert "this site may be gone there" in text_of(site)
+    types("")
+    assert prompts.with_answers(site) == site
+    types("y")
+    text = text_of(prompts.with_answers(site))
+    assert f'"www.example.org" = ["{A}"]' in text
+    assert "answered by 1 of 1 server" in text
+
+
+def test_the_port_of_a_service(types: Types) -> None:
+    site: Any = Site("db.example.org", PLACE, Standing((A,)), 22, "open")
+    types("http", "5432")
+    assert prompts.with_answers(site).port == 5432
+    types("")
+    assert prompts.with_answers(site).port == 22
+
+
+def test_the_end_of_the_input_writes_nothing(types: Types, tmp_path: Path) -> None:
+    types()
+    with pytest.raises(DnslbError, match="nothing was written"):
+        prompts.with_addresses(Site("new.example.org", PLACE, Standing()))

@@ -1,0 +1,42 @@
+"""``dnslb init`` names the provider and the flags that suit a local PowerDNS with a database."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.init.local_servers import Machine
+from dnslb.cli.init.powerdns_conf import read_powerdns
+from dnslb.cli.init.zone_location import find_place
+from tests.system.pdns import Pdns, pdns, pdns_server
+
+__all__ = ["pdns", "pdns_server"]
+FLAGS = "-provider powerdns -powerdns-key file:FILE"
+
+
+@pytest.mark.parametrize(
+    ("settings", "ending"),
+    [
+        ("api=yes", FLAGS),
+        ("api=yes\ndnsupdate=yes\nwebserver-address=0.0.0.0", FLAGS),
+        ("", FLAGS),
+        ("api=yes\nwebserver-port=90", f"{FLAGS} -powerdns-url http://127.0.0.1:90"),
+        ("api=yes\nwebserver-address=::", f"{FLAGS} -powerdns-url http://[::1]:8081"),
+        ("api=yes\nwebserver-address=192.0.2.1", f"{FLAGS} -powerdns-url https://HOST"),
+        ("api=yes\nwebserver-address=/run/pdns.sock", f"{FLAGS} -powerdns-url https://HOST"),
+        ("dnsupdate=yes", "-bind-key-file FILE"),
+    ],
+)
+async def test_init_names_the_flags_for_the_enabled_interface(
+    pdns: Pdns, tmp_path: Path, settings: str, ending: str
+) -> None:
+    pdns.add("example.org")
+    path = tmp_path / "pdns.conf"
+    path.write_text(
+        f"launch=gsqlite3\nlocal-address=127.0.0.1:{pdns.port}\napi-key=hunter2\n{settings}\n"
+    )
+    place = await find_place("www.example.org", Machine(databases=[read_powerdns(path)]), None)
+    assert place.missing.endswith(ending)
+    assert ("set api=yes" in place.missing) is (settings == "")
+    assert "hunter2" not in place.missing

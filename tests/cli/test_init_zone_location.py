@@ -1,0 +1,232 @@
+"""``dnslb init`` finds the zones of the name servers on this machine, with their files and keys."""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.init import local_zone as kept_module
+from dnslb.cli.init.local_servers import look_around
+from dnslb.cli.init.local_zone import KeptZone, NotReadable
+from dnslb.cli.init.named_conf import named_zones
+from dnslb.cli.init.nsd_knot_conf import knot_zones, nsd_zones
+from dnslb.cli.init.powerdns_conf import read_powerdns
+from dnslb.errors import DnslbError
+
+SECRET = "bm9ib2R5IG1heSBzZWUgdGhpcw=="
+KEY = f'key "dnslb-key." {{ algorithm hmac-sha256; secret "{SECRET}"; }};\n'
+Write = Callable[..., Path]
+
+
+@pytest.fixture
+def write(tmp_path: Path) -> Write:
+    def write(text: str, name: str = "conf") -> Path:
+        path = tmp_path / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text.replace("HERE", str(tmp_path)))
+        return path
+
+    return write
+
+
+def zone_of(path: Path) -> KeptZone:
+    (zone,) = named_zones(path)
+    assert SECRET not in repr(zone)
+    return zone
+
+
+# ---------------------------------------------------------------------------------------- named
+
+
+@pytest.mark.parametrize(
+    "policy",
+    [
+        'update-policy { grant "dnslb-key." zonesub A AAAA; grant other. name x. TXT; };',
+        'allow-update { 192.0.2.1; key "dnslb-key"; };',
+        "allow-update { !192.0.2.1; friends; };",
+    ],
+)
+def test_named_with_a_key(write: Write, policy: str) -> None:
+    key = write(KEY, "keys/dnslb.key")
+    path = write(
+        'include "HERE/keys/*.key"; // keys\n# more\n'
+        'acl friends { { key "DNSLB-key."; }; };\n'
+        'options { directory "/var/cache/bind"; listen-on port 5353 { 10.0.0.1; any; }; };\n'
+        'zone "." { type hint; file "x"; };\n'
+        f'zone "Example.org." IN {{ type /* or master */ primary; file "db.example"; {policy} }};'
+    )
+    zone = zone_of(path)
+    assert (zone.zone, zone.server, zone.address) == ("example.org", "named", ("127.0.0.1", 5353))
+    assert zone.keys == (key,)
+    assert zone.file == Path("/var/cache/bind/db.example")
+
+
+def test_named_with_a_key_of_its_own(write: Write) -> None:
+    path = write('zone a.example { type master; file "/x/a"; update-policy local; };')
+    assert zone_of(path).keys == (Path("/run/named/session.key"),)
+
+
+def test_named_without_updates(write: Write) -> None:
+    zone = zone_of(
+        write(
+            "options { port 54; listen-on { 192.0.2.53; }; };"
+            'zone a.example { type master; file "a"; };'
+        )
+    )
+    assert (zone.keys, zone.reload, zone.address) == ((), "rndc reload {zone}", ("192.0.2.53", 54))
+    assert not zone.is_dynamic
+
+
+def test_named_with_updates_from_addresses_alone(write: Write) -> None:
+    text = "zone a.example { type master; file a; allow-update { 127.0.0.1; }; };"
+    zone = zone_of(write(text))
+    assert (zone.keys, zone.is_dynamic) == ((), True)
+    assert not zone_of(write(text.replace("127.0.0.1", "none"))).is_dynamic
+
+
+def test_a_copy_names_its_primaries(write: Write) -> None:
+    path = write(
+        "primaries ours { 192.0.2.7 port 54; 2001:db8::7; };\n"
+        "zone a.example { type secondary; masters { ours; 192.0.2.8; }; };"
+    )
+    assert zone_of(path).copied_from == ("192.0.2.7", "2001:db8::7", "192.0.2.8")
+
+
+def test_views(write: Write) -> None:
+    path = write(
+        f"view inside {{ {KEY}"
+        "zone a.example { type master; allow-update { key dnslb-key; }; }; };"
+        'view outside { allow-update { none; }; zone a.example { type master; file "a"; }; };'
+    )
+    inside, outside = named_zones(path)
+    assert (inside.view, inside.keys) == ("inside", (path,))
+    assert (outside.view, outside.keys) == ("outside", ())
+
+
+def test_files_that_cannot_be_read(write: Write, tmp_path: Path) -> None:
+    with pytest.raises(DnslbError, match="none cannot be read: No such file"):
+        list(named_zones(write('include "none";')))
+    with pytest.raises(DnslbError, match="conf includes itself"):
+        list(named_zones(write('include "conf";')))
+    with pytest.raises(DnslbError, match=":2: a quotation mark is never closed"):
+        list(named_zones(write('options { };\nzone "a { };')))
+
+
+# ------------------------------------------------------------------------ NSD, Knot and PowerDNS
+
+
+def test_nsd(write: Write) -> None:
+    write("zone:\n  name: b.example.\n  include-pattern: copies\n", "more/b.conf")
+    write("# NSD zone list\nadd c.example dynamic\n", "zones/list")
+    path = write(
+        'server:\n  ip-address: 127.0.0.1@5300\n  zonesdir: "HERE/zones" # there\n'
+        "  zonelistfile: list\n"
+        'key:\n  name: k\n  secret: "c2VjcmV0"\n'
+        "pattern:\n  name: dynamic\n  zonefile: %1/%s.zone\n"
+        "pattern:\n  name: copies\n  zonefile: copy\n  request-xfr: AXFR 192.0.2.9@54 k\n"
+        "zone:\n  name: a.example\n  zonefile: a\n"
+        "include: more/*.conf\n"
+    )
+    a, b, c = sorted(nsd_zones(path), key=lambda one: one.zone)
+    zones = path.parent / "zones"
+    assert (a.zone, a.file, a.address) == ("a.example", zones / "a", ("127.0.0.1", 5300))
+    assert a.reload == f"nsd-control -c {path} reload {{zone}}"
+    assert (b.zone, b.copied_from) == ("b.example", ("192.0.2.9",))
+    assert (c.zone, c.file) == ("c.example", zones / "c/c.example.zone")
+
+
+def test_nsd_without_remote_control(write: Write) -> None:
+    path = write("remote-control:\n  control-enable: no\nzone:\n  name: a.b\n  zonefile: a\n")
+    (zone,) = nsd_zones(path)
+    assert zone.reload == "systemctl reload nsd"
+
+
+def test_knot(write: Write) -> None:
+    key = write(f"key:\n  - id: k\n    algorithm: hmac-sha256\n    secret: {SECRET}\n", "key.conf")
+    path = write(
+        "server:\n    listen: [ 0.0.0.0@5300, ::@5300 ]\n"
+        "include: key.conf\n"
+        "remote:\n  - id: first\n    address: 192.0.2.9@53\n"
+        "acl:\n  - id: change\n    key: k\n    action: [transfer, update]\n"
+        "  - id: copy\n    key: k\n    action: transfer\n"
+        'template:\n  - id: default\n    storage: "/zones"\n  - id: dynamic\n    acl: change\n'
+        "zone:\n  - domain: a.example\n    template: dynamic\n"
+        "  - domain: b.example.\n    acl: copy\n    file: b\n"
+        "  - domain: c.example\n    master: first\n"
+    )
+    a, b, c = knot_zones(path)
+    assert (a.zone, a.keys, a.address) == ("a.example", (key,), ("127.0.0.1", 5300))
+    assert SECRET not in repr(a)
+    assert (b.zone, b.keys, b.file) == ("b.example", (), Path("/zones/b"))
+    assert b.reload == f"knotc -c {path} zone-reload {{zone}}"
+    assert c.copied_from == ("192.0.2.9",)
+
+
+def test_powerdns(write: Write) -> None:
+    write('zone "a.example" { type native; file "/x"; };', "none.conf")
+    write('zone "a.example" { type master; file "/zones/a"; };', "named.conf")
+    write("launch+=bind\nbind-config=HERE/named.conf\n", "more/bind.conf")
+    path = write("launch=gmysql:main\ninclude-dir=HERE/more\nlocal-port=5300\n", "pdns.conf")
+    found = read_powerdns(path)
+    assert (found.address, found.has_database) == (("127.0.0.1", 5300), True)
+    assert not found.takes_updates
+    (zone,) = found.files
+    assert (zone.server, zone.file) == ("PowerDNS", Path("/zones/a"))
+    assert zone.reload == f"pdns_control --config-dir={path.parent} bind-reload-now {{zone}}"
+
+
+# ------------------------------------------------------------------------------------ the machine
+
+
+def process(proc: Path, pid: int, *words: str, network: str = "ours") -> None:
+    (proc / str(pid) / "ns").mkdir(parents=True)
+    (proc / str(pid) / "cmdline").write_bytes(b"\0".join(map(os.fsencode, words)) + b"\0")
+    (proc / str(pid) / "ns/net").symlink_to(network)
+
+
+@pytest.fixture
+def proc(tmp_path: Path) -> Path:
+    (tmp_path / "proc/self/ns").mkdir(parents=True)
+    (tmp_path / "proc/self/ns/net").symlink_to("ours")
+    return tmp_path / "proc"
+
+
+def test_running_servers_say_where_their_configuration_is(
+    write: Write, proc: Path, tmp_path: Path
+) -> None:
+    first = write('zone a.example { type master; file "/a"; };', "first")
+    other = write('zone b.example { type master; file "/b"; };', "other")
+    process(proc, 7, "/usr/sbin/named", "-f", "-c", str(first))
+    process(proc, 8, "/usr/sbin/named", "-c", str(other), network="that of a container")
+    process(proc, 9, "bash", "-c", "named")
+    machine = look_around(proc, tmp_path)
+    assert [zone.zone for zone in machine.zones] == ["a.example"]
+    assert machine.keepers("www.a.example") == machine.zones
+    assert machine.keepers("www.b.example") == []
+
+
+def test_where_no_server_runs_the_installed_ones_count(
+    write: Write, proc: Path, tmp_path: Path
+) -> None:
+    write("zone:\n  name: a.example\n  zonefile: a\n", "etc/nsd/nsd.conf")
+    assert [zone.zone for zone in look_around(proc, tmp_path).zones] == ["a.example"]
+
+
+def test_what_cannot_be_read_is_remembered(
+    write: Write, proc: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = write("")
+
+    def refuse(*arguments: object) -> bytes:
+        raise PermissionError(13, "Permission denied")
+
+    process(proc, 7, "named", "-c", str(path))
+    monkeypatch.setattr(kept_module, "read_file", refuse)
+    with pytest.raises(NotReadable):
+        list(named_zones(path))
+    (told,) = look_around(proc, tmp_path).troubles
+    assert told == f"{path} may not be read by this user: run sudo {sys.argv[0]} init"

@@ -1,0 +1,58 @@
+"""As process 1 of a container: signals arrive, the exit code is told, and orphans are reaped."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.patience import PATIENCE_S
+
+ALONE = ("unshare", "--user", "--map-root-user", "--pid", "--fork", "--mount-proc")
+WORK = """
+import os, signal, subprocess, sys, time
+from dnslb.cli.pid1 import stay_behind
+
+assert os.getpid() == 1
+stay_behind()
+assert os.getpid() != 1
+orphan = subprocess.check_output(["sh", "-c", "sleep 0.1 >/dev/null & echo $!"], text=True).strip()
+while os.path.exists(f"/proc/{orphan}"):
+    time.sleep(0.01)  # for ever, were it not reaped
+assert subprocess.run(["sh", "-c", "exit 3"]).returncode == 3
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(7))
+os.kill(1, signal.SIGTERM)
+time.sleep(60)
+"""
+
+
+@pytest.fixture(autouse=True)
+def namespaces() -> None:
+    tried = shutil.which("unshare") and subprocess.run([*ALONE, "true"], check=False).returncode
+    if tried != 0:
+        pytest.skip("no process namespace can be made here")
+
+
+def run(code: str, *words: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        [*ALONE, sys.executable, "-c", code, *words],
+        env={**os.environ, "PYTHONPATH": os.getcwd()},
+        capture_output=True,
+        text=True,
+        timeout=PATIENCE_S,
+        check=False,
+    )
+
+
+def test_it_passes_signals_on_and_reaps_what_others_leave() -> None:
+    done = run(WORK)
+    assert (done.returncode, done.stderr) == (7, "")
+
+
+def test_dnslb_ends_with_its_own_exit_code() -> None:
+    code = "from dnslb.cli.main import cli; cli()"
+    assert run(code, "--version").stdout.startswith("dnslb ")
+    assert run(code, "nonsense").returncode == 1

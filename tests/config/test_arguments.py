@@ -1,0 +1,257 @@
+"""Arguments as Go's flag package reads them, and the kinds of values."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dnslb.config.config import FLAGS, FLAGS_BY_KEY, FLAGS_BY_NAME, Config
+from dnslb.config.errors import ConfigProblems, Findings
+from dnslb.config.flag_types import Address
+from dnslb.config.load import IN_A_POD, load_config
+from dnslb.config.precedence import gather
+from dnslb.config.setting_values import Values
+from tests.config.loading import MINIMAL, Loader
+from tests.tidy import ROOT
+
+
+def read(*argv: str) -> tuple[Values, list[str], tuple[str, ...]]:
+    findings = Findings()
+    values = gather(argv, {}, findings)
+    return values, [str(problem) for problem in findings.problems], findings.warnings
+
+
+@pytest.mark.parametrize(
+    "argv", [("-port", "9"), ("--port", "9"), ("-port=9",), ("--port=9",), ("-port=1", "-port=9")]
+)
+def test_the_four_ways_to_give_a_value(argv: tuple[str, ...]) -> None:
+    values, told, _ = read(*argv)
+    assert values[Config.port] == 9
+    assert told == []
+
+
+@pytest.mark.parametrize(
+    ("argument", "value"),
+    [("-debug", True), ("--debug", True)]
+    + [(f"-debug={word}", True) for word in ("1", "t", "T", "true", "TRUE", "True")]
+    + [(f"-debug={word}", False) for word in ("0", "f", "F", "false", "FALSE", "False")],
+)
+def test_switches(argument: str, value: bool) -> None:
+    values, told, _ = read(argument, "-port=9")
+    assert values[Config.debug] is value
+    assert values[Config.port] == 9
+    assert told == []
+
+
+def test_a_value_behind_an_equals_sign_may_hold_others() -> None:
+    values, _, _ = read("-lb=x.example=http://192.0.2.1:80/a=b")
+    assert values[Config.lb] == ("x.example=http://192.0.2.1:80/a=b",)
+
+
+def test_what_is_repeated_adds_up() -> None:
+    values, told, warnings = read("-agent", "a", "-agent=b,c", "--agent", "d")
+    assert values[Config.agents] == ("a", "b", "c", "d")
+    assert (told, warnings) == ([], ())
+
+
+def test_what_is_given_twice_and_counts_once_is_warned_of() -> None:
+    _, _, warnings = read("-port=1", "-port=2")
+    assert warnings == ("-port: is given more than once: the last one counts",)
+
+
+@pytest.mark.parametrize(
+    ("argv", "told"),
+    [
+        (("-debug", "false"), "-debug: takes its value after '=': write -debug=false"),
+        (("-debug=maybe",), "-debug: expected true or false, found 'maybe'"),
+        (("-debug=",), "-debug: expected true or false, found nothing"),
+        (("-port",), "-port: needs a value: expected a whole number from 0 to 65535"),
+        (("-port", "-debug"), "-port: needs a value: expected a whole number from 0 to 65535"),
+        (("-port=",), "-port: expected a whole number from 0 to 65535, found nothing"),
+        (("---port=1",), "command line: expected a flag, found '---port=1'"),
+        (("-",), "command line: expected a flag, found '-'"),
+        (("--",), "command line: expected a flag, found '--'"),
+        (("",), "command line: expected a flag, found nothing"),
+        (("-=1",), "command line: expected a flag, found '-=1'"),
+        (("-bogus=1",), "command line: there is no flag '-bogus'"),
+        (("-agnet", "x"), "command line: there is no flag '-agnet'; did you mean -agent?"),
+        (("-Port=1",), "command line: there is no flag '-Port'; did you mean -port?"),
+    ],
+)
+def test_mistakes_leave_the_rest_readable(argv: tuple[str, ...], told: str) -> None:
+    values, problems, _ = read(*argv, "-listen=127.0.0.9")
+    assert problems == [told]
+    assert values[Config.listen] == "127.0.0.9"
+
+
+GOOD: list[tuple[str, str, object]] = [
+    ("port", "0", 0),
+    ("port", "65535", 65535),
+    ("report-max-age", "1m30s", 90.0),
+    ("instance-id", "identifier_1", "identifier_1"),
+    ("agent", "host.example.org", ("host.example.org",)),
+    ("listen", "::1", "::1"),
+    ("listen", "2001:DB8::1", "2001:db8::1"),
+    ("listen", "LocalHost", "localhost"),
+    ("healthd-listen", "0.0.0.0:443", Address("0.0.0.0", 443)),
+    ("healthd-listen", "[::]:443", Address("::", 443)),
+    ("raft-address", "localhost:3648", Address("localhost", 3648)),
+    ("bind-server", "192.0.2.53", Address("192.0.2.53", 53)),
+    ("bind-server", "2001:db8::53", Address("2001:db8::53", 53)),
+    ("bind-server", "[2001:db8::53]", Address("2001:db8::53", 53)),
+    ("bind-server", "[2001:db8::53]:5353", Address("2001:db8::53", 5353)),
+    ("bind-server", "ns.example:5353", Address("ns.example", 5353)),
+    ("bind-ownership", "off", False),
+    ("bind-ownership", "on", True),
+    ("bind-ownership", "true", True),
+    ("etcd", "http://a:1,https://[2001:db8::1]:2/", ("http://a:1", "https://[2001:db8::1]:2")),
+    ("etcd", " HTTP://a:1 , Https://b", ("http://a:1", "https://b")),
+    ("listen", " [2001:DB8::1]", "2001:db8::1"),
+    ("bind-server", " 192.0.2.53:5353 ", Address("192.0.2.53", 5353)),
+    ("file-dir", "/var/lib/zones", Path("/var/lib/zones")),
+    ("octodns-class", "octodns_bind.Rfc2136Provider", "octodns_bind.Rfc2136Provider"),
+    (
+        "file-zones",
+        "Example.org=/etc/x, b.example=y",
+        (("example.org", Path("/etc/x")), ("b.example", Path("y"))),
+    ),
+    # Legal for the Go program, too.
+    ("zone-sync-interval-upload", "7200", 7200.0),
+    ("zone-sync-interval-download", "604800", 604800.0),
+    ("etcd-interval-monitoring", "7200", 7200.0),
+    ("k8s-lock-name", "dnslb.eu-1", "dnslb.eu-1"),
+    ("k8s-lock-name", "a" * 63 + ".b" * 95, "a" * 63 + ".b" * 95),
+]
+
+
+@pytest.mark.parametrize(("name", "text", "value"), GOOD)
+def test_good_values(name: str, text: str, value: object) -> None:
+    values, told, _ = read(f"-{name}", text)
+    assert values[FLAGS_BY_NAME[name]] == value
+    assert told == []
+
+
+BAD = [
+    ("port", "65536"),
+    ("port", "-1"),
+    ("port", "8_0"),
+    ("port", "0x50"),
+    ("port", "\u0661"),
+    ("report-max-age", "0"),
+    ("report-max-age", "2h"),
+    ("report-max-age", "nan"),
+    ("election", "Raft"),
+    ("instance-id", "a/b"),
+    ("instance-id", ".."),
+    ("instance-id", "-a"),
+    ("instance-id", "a" * 64),
+    ("agent", "monitors"),
+    ("agent", "a,,b"),
+    ("listen", "256.1.1.1"),
+    ("listen", "a b"),
+    ("listen", "fe80::1%eth0"),
+    ("healthd-listen", ":443"),
+    ("healthd-listen", "443"),
+    ("healthd-listen", "192.0.2.1"),
+    ("healthd-listen", "2001:db8::1:443"),
+    ("healthd-listen", "192.0.2.1:65536"),
+    ("raft-address", "http://a:1"),
+    ("bind-server", "ns.example:"),
+    ("bind-server", ":53"),
+    ("bind-ownership", "maybe"),
+    ("etcd", "192.0.2.1:2379"),
+    ("etcd", "http://"),
+    ("etcd", "http://a:99999"),
+    ("etcd", "http://a/?q=1"),
+    ("file-dir", "a\nb"),
+    ("file-dir", "a\0b"),
+    ("file-zones", "example.org"),
+    ("file-zones", "example.org="),
+    ("octodns-class", "Provider"),
+    ("octodns-class", "os.system()"),
+    *(("k8s-lock-name", name) for name in ("Dnslb", "a..b", ".a", "a.", "a.-b", "a." * 126 + "bc")),
+    ("k8s-lock-namespace", "dns.eu"),
+    ("autodns-context", "four"),
+]
+
+
+@pytest.mark.parametrize(("name", "text"), BAD)
+def test_bad_values_say_what_was_expected_and_found(name: str, text: str) -> None:
+    values, told, _ = read(f"-{name}={text}")
+    (problem,) = told
+    assert problem.startswith(f"-{name}: expected ")
+    assert ", found " in problem
+    assert not values.is_known(FLAGS_BY_NAME[name])
+    assert values[FLAGS_BY_NAME[name]] == FLAGS_BY_NAME[name].default
+
+
+def test_a_password_in_a_url_is_not_shown() -> None:
+    for url in ("http://me:geheim@192.0.2.1:2379", "htp:/me:geheim@x"):
+        _, told, _ = read("-etcd", url)
+        assert told == [
+            "-etcd: expected a URL without user and password, which have flags of their own"
+        ]
+
+
+def test_a_long_value_is_shown_in_part() -> None:
+    _, told, _ = read("-port", "x" * 10_000)
+    assert len(told[0]) < 200
+
+
+def test_a_list_has_an_end() -> None:
+    _, told, _ = read("-agent", ",".join(f"a{i}" for i in range(1001)))
+    assert told == ["-agent: has more than 1000 entries"]
+
+
+def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
+    assert len(FLAGS_BY_NAME) == len(FLAGS)
+    assert len({flag.variable for flag in FLAGS}) == len(FLAGS)
+    assert len(FLAGS_BY_KEY) == len(FLAGS) - 1
+    assert FLAGS_BY_NAME["autodns-password"].variable == "AUTODNS_PASSWORD"
+    assert FLAGS_BY_NAME["k8s-lock-namespace"].variable == "K8S_LOCK_NAMESPACE"
+    for flag in FLAGS:
+        assert flag.belongs_to is None or flag.belongs_to[0] in FLAGS_BY_NAME
+
+
+def test_a_pod_of_the_go_program_s_chart_starts_with_what_the_guide_adds() -> None:
+    """Its probe asks the pod's own address at port 8080."""
+    added = ("-listen 0.0.0.0", "-election k8s", "-owner-id")
+    guide = (ROOT / "docs/migration.md").read_text()
+    assert [flag for flag in added if f"`{flag}`" not in guide] == []
+    etcd = ("-etcd", "http://etcd-0:2379", "-etcd", "http://etcd-1:2379")
+    agents = ("-agent", "foo", "-agent", "bar", "-agent", "baz")
+    lb = ("-lb", "www.example.org=http://192.0.2.1:80,tcp://192.0.2.2:81")
+    config = load_config(
+        ("-debug", *etcd, *agents, "-provider", "autodns", *lb, *" ".join(added).split(), "us"),
+        {
+            "AUTODNS_USERNAME": "robot",
+            "AUTODNS_PASSWORD": "secret",
+            "K8S_LOCK_NAMESPACE": "dns",
+            # A kubelet adds these for the chart's service.
+            "DNSLB_SERVICE_HOST": "10.0.0.1",
+            "DNSLB_PORT": "tcp://10.0.0.1:8080",
+            "HOME": "/",
+        },
+    )
+    assert (config.listen, config.port) == ("0.0.0.0", 8080)
+    assert config.agents == ("foo", "bar", "baz")
+    assert config.kubernetes is not None
+    assert (config.kubernetes.lock_namespace, config.kubernetes.lock_name) == ("dns", "dnslb")
+
+
+def test_in_a_pod_it_says_that_arguments_are_not_passed_on() -> None:
+    for environ, warned in (({}, False), ({IN_A_POD: "10.0.0.1"}, True)):
+        with pytest.raises(ConfigProblems) as raised:
+            load_config(["-lb=x.example=http://192.0.2.1:80"], environ)
+        assert any("kubectl exec" in warning for warning in raised.value.warnings) is warned
+
+
+def test_blanks_around_a_value_are_no_part_of_it(loader: Loader) -> None:
+    config = loader.load('agents = ["one "]', environ={"PORT": "8081\r", "OWNER_ID": " us\n"})
+    assert (config.port, config.owner_id, config.agents) == (8081, "us", ("one",))
+
+
+def test_a_dash_from_a_web_page_is_named(loader: Loader) -> None:
+    (problem,) = loader.problems(argv=[*MINIMAL, "\u2013port=80"])
+    assert "there is an en dash (U+2013), which looks like another" in problem

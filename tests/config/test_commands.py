@@ -1,0 +1,86 @@
+"""Endpoints that a command checks, as they are configured."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from tests.config.loading import MINIMAL, Loader
+from tests.config.test_reference import REFERENCE
+
+PLACE = 'dnslb.toml:2: lb."a.example"[0]: '
+
+
+def lb_of(endpoint: str) -> str:
+    return f'[lb]\n"a.example" = [{endpoint}]\n'
+
+
+def test_the_example_of_the_reference(loader: Loader) -> None:
+    examples = re.findall(r"```toml\n(.*?)```", REFERENCE.read_text(), re.DOTALL)
+    (example,) = (text for text in examples if "check_smtp" in text)
+    first, second = loader.load(example).loadbalancers[0].endpoints
+    assert first.address == "192.0.2.1"
+    assert first.monitor.arguments[1:] == ("-H", "192.0.2.1", "-p", "25")
+    assert second.address == "192.0.2.2"
+    assert second.monitor.arguments == ("/usr/local/bin/check_queue", "192.0.2.2")
+    assert second.label == "exec://192.0.2.2/usr/local/bin/check_queue {host}"
+
+
+@pytest.mark.parametrize(
+    ("endpoint", "sentence"),
+    [
+        (
+            '"exec:///bin/true"',
+            "'exec:///bin/true' is no command with its endpoint: expected exec:",
+        ),
+        (
+            '"exec://192.0.2.1"',
+            "'exec://192.0.2.1' is no command with its endpoint: expected exec:",
+        ),
+        ('"exec://192.0.2.1/bin/x {port}"', "{port} stands for nothing: expected exec:"),
+        (
+            '"exec://192.0.2.1/bin/x \'a"',
+            'the command "/bin/x \'a" cannot be split: No closing quotation',
+        ),
+        ('"exec://192.0.2.1/bin/x \\u0007 y"', "a command has at most 1024 characters"),
+    ],
+)
+def test_a_mistake_has_one_sentence(loader: Loader, endpoint: str, sentence: str) -> None:
+    (problem,) = loader.problems(lb_of(endpoint))
+    assert problem.startswith(f"{PLACE}{sentence}")
+
+
+def test_what_will_not_work_is_told(loader: Loader) -> None:
+    toml = lb_of('"exec://192.0.2.1/none/check", "exec://192.0.2.1/etc/passwd"')
+    told = loader.warnings(toml, argv=[*MINIMAL, "-agent", "one", "-agent", "a", "-agent", "b"])
+    for sentence in (
+        "'/none/check' cannot be run: no such file",
+        "'/etc/passwd' cannot be run: permission denied",
+        "there will be no verdict on endpoints with exec",
+    ):
+        assert any(sentence in line for line in told), told
+    assert not any("exec" in line for line in loader.warnings(lb_of('"exec://192.0.2.1/bin/true"')))
+
+
+@pytest.mark.parametrize("port", ["", ":25"])
+def test_a_command_for_all_addresses_of_a_name(loader: Loader, port: str) -> None:
+    toml = lb_of(f'"exec://mail.example.org{port}/bin/true {{host}} -f a@example.org"')
+    (lb,) = loader.load(toml).loadbalancers
+    (pattern,) = lb.configured
+    assert lb.sources[0].place == "mail.example.org"
+    assert pattern.monitor.path == "/bin/true {host} -f a@example.org"
+
+
+def test_exit_codes_are_those_of_commands(loader: Loader) -> None:
+    toml = """[lb."a.example"]
+    endpoints = ["exec://192.0.2.1/bin/true", "tcp://192.0.2.2:80", "http://192.0.2.3"]
+    dead-codes = [1, 3]
+    """
+    endpoints = loader.load(toml).loadbalancers[0].endpoints
+    assert [one.monitor.dead_codes for one in endpoints] == [(1, 3), (), ()]
+    useless = loader.warnings(toml.replace("exec://192.0.2.1/bin/true", "tcp://192.0.2.1:80"))
+    assert any("dead-codes: has no effect without a command" in line for line in useless)
+    assert any(
+        "0 to" in line or "1 to 255" in line for line in loader.problems(toml.replace("3", "0"))
+    )

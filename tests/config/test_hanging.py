@@ -1,0 +1,71 @@
+"""Files that never answer are mistakes like others: named with their place, in a bounded time."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli import config_convert as convert
+from dnslb.cli.check import main
+from dnslb.config import validation
+from dnslb.errors import DnslbError
+from dnslb.net import file_access
+from tests.config.loading import Loader
+
+BIND = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\n'
+HUNG = "no answer in time"
+
+
+@pytest.fixture(autouse=True)
+def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(file_access, "FILE_S_MAX", 0.2)
+
+
+@pytest.fixture
+def pipe(tmp_path: Path) -> Path:
+    os.mkfifo(tmp_path / "pipe")
+    return tmp_path / "pipe"
+
+
+@pytest.mark.parametrize(
+    ("toml", "place"),
+    [
+        (BIND + 'bind-key-file = "{}"', "bind-key-file"),
+        ('etcd = "http://127.0.0.1:2379"\netcd-user = "u"\netcd-password = "file:{}"', "etcd-pass"),
+        (
+            'provider = "octodns"\noctodns-class = "a.B"\n[octodns]\ntoken = "file:{}"',
+            "octodns.tok",
+        ),
+    ],
+)
+def test_a_file_that_the_configuration_names(
+    loader: Loader, pipe: Path, toml: str, place: str
+) -> None:
+    (told,) = [text for text in loader.problems(toml.format(pipe)) if HUNG in text]
+    assert place in told
+
+
+def test_the_configuration_itself(pipe: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main.run(["-cfg", str(pipe), "-election=singleton", "--offline"], {}) == 1
+    assert f"{pipe}: cannot be read: {HUNG}" in capsys.readouterr().err
+    with pytest.raises(DnslbError, match=HUNG):
+        convert.run(["convert", str(pipe)])
+
+
+def test_places_on_a_mount_that_hangs_cost_the_time_of_one(
+    loader: Loader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def hang(path: Path) -> str | None:
+        return file_access.read_file(tmp_path / "pipe", 1).decode()
+
+    os.mkfifo(tmp_path / "pipe")
+    monkeypatch.setattr(validation, "_why_unreadable", hang)
+    monkeypatch.setattr(validation, "_why_no_directory", hang)
+    keys = [
+        f"{part}-{file}" for part in ("etcd", "healthd", "raft") for file in ("ca", "crt", "key")
+    ]
+    toml = "\n".join(f'{key} = "/mnt/{key}"' for key in (*keys, "file-dir"))
+    told = [text for text in loader.problems(toml) if HUNG in text]
+    assert len(told) == 10

@@ -1,0 +1,177 @@
+"""What an http check sends and expects, as it is configured."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+import trustme
+
+from dnslb.config.http_options import HEADERS
+from dnslb.model.http_options import HttpOptions, Sourced
+from tests.config.loading import Loader
+from tests.config.test_reference import REFERENCE
+
+LB = '[lb."www.example.org"]\nendpoints = ["https://192.0.2.1"]\n'
+PLACE = 'dnslb.toml:3: lb."www.example.org"'
+TOKEN = {"TOKEN": "Bearer 1234"}
+
+
+def test_the_example_of_the_reference(loader: Loader) -> None:
+    examples = re.findall(r"```toml\n(.*?)```", REFERENCE.read_text(), re.DOTALL)
+    (example,) = (text for text in examples if "backend-ca.pem" in text)
+    pem = trustme.CA().cert_pem.bytes().decode()
+    (loader.directory / "backend-ca.pem").write_text(f"# Für uns\n{pem}")
+    (loader.directory / "health-token").write_text("1234\n")
+    config = loader.load(example.replace("/etc/dnslb", str(loader.directory)))
+    monitor = config.loadbalancers[0].endpoints[0].monitor
+    token = Sourced(f"file:{loader.directory}/health-token", "Bearer 1234")
+    assert monitor.expect == (200, 299, 429, 429)
+    assert monitor.http == HttpOptions(
+        headers=(("X-Probe", Sourced("dnslb", "dnslb")), ("Authorization", token)),
+        body='regex:"database": *"(ok|slow)"',
+        ca=Sourced(f"{loader.directory}/backend-ca.pem", pem.strip()),
+        server_name="backend.example.org",
+    )
+    assert {secret.reveal() for secret in config.secrets} == {"Bearer 1234", "1234"}
+
+
+@pytest.mark.parametrize(
+    ("written", "sentence"),
+    [
+        ('method = "PUT"', ".method: expected GET, HEAD, OPTIONS or POST, found 'PUT'"),
+        ('method = "HEAD"\nbody = "x"', ": the answer to HEAD has no body that could be searched"),
+        ("headers = 5", ".headers: expected a list, found 5"),
+        (
+            "headers = { X = 5 }",
+            f".headers: expected {HEADERS.expected}, found 5",
+        ),
+        ('headers = { "A B" = "x" }', ".headers: 'A B' is no name of a header"),
+        (
+            'headers = { Host = "x" }',
+            ".headers: the header Host cannot be set here: it is set by host-header",
+        ),
+        (
+            'headers = { authorization = "Bearer 1234" }',
+            ".headers: authorization is a secret: write env:NAME or file:PATH",
+        ),
+        (
+            'headers = { A = "env:NONE" }',
+            ".headers: A: the environment variable NONE that it names is not set, or empty",
+        ),
+        (
+            'headers = { A = "x\\ny" }',
+            ".headers: the value of the header A has characters it may not have",
+        ),
+        (
+            'body = "regex:(?P<a"',
+            ".body: this is no regular expression: missing >, unterminated name at position 4",
+        ),
+        (
+            'headers = { A = { env = "TOKEN" } }',
+            ".headers: 'A.env' is no name of a header",
+        ),
+        ('body = "regex:"', ".body: there is no expression behind regex:"),
+        ('ca = "none.pem"', ".ca: 'none.pem' cannot be read: No such file or directory"),
+        ('ca = "/dev/null"', ".ca: '/dev/null' contains no certificate in PEM"),
+        ('server-name = "a b"', ".server-name: expected an IP address or a host name, found 'a b'"),
+        (
+            "expect = [200, 299, 401]",
+            ".expect: expected two status codes such as [200, 299], found [200, 299, 401]",
+        ),
+    ],
+)
+def test_a_mistake_has_one_sentence(loader: Loader, written: str, sentence: str) -> None:
+    (problem,) = loader.problems(f"{LB}{written}", environ=TOKEN)
+    assert problem.replace("toml:1: ", "toml:3: ") == f"{PLACE}{sentence}"
+
+
+@pytest.mark.parametrize(
+    ("written", "header"),
+    [
+        ('user = "kim"\npassword = "env:PASSWORD"', "Basic a2ltOmNhZsOpOjE="),
+        ('user = "env:NAME"\npassword = "café:1"', "Basic a2ltOmNhZsOpOjE="),
+        ('token = "s3cret"', "Bearer s3cret"),
+        ('token = "Token s3cret"', "Token s3cret"),
+    ],
+)
+def test_a_login_is_a_header(loader: Loader, written: str, header: str) -> None:
+    environ = {"PASSWORD": "café:1", "NAME": "kim"}
+    config = loader.load(f'{LB}headers = {{ X = "y" }}\n{written}', environ=environ)
+    monitor = config.loadbalancers[0].endpoints[0].monitor
+    assert monitor.http is not None
+    assert {name: value.value for name, value in monitor.http.headers} == {
+        "X": "y",
+        "Authorization": header,
+    }
+    secrets = {secret.reveal() for secret in config.secrets}
+    assert {header, header.partition(" ")[2]} <= secrets
+    assert "café:1" in secrets or "s3cret" in secrets
+    assert not any(text in repr(monitor) for text in secrets)
+
+
+@pytest.mark.parametrize(
+    ("written", "sentence"),
+    [
+        ('user = "kim"', "expected user and password, found no password"),
+        ('password = "s3cret"', "expected user and password, found no user"),
+        (
+            'user = "kim"\ntoken = "s3cret"',
+            "expected either a token or user and password, found both",
+        ),
+        (
+            'user = "a:b"\npassword = "s3cret"',
+            "user: a name with a colon cannot be sent (RFC 7617)",
+        ),
+        ('token = "s3cret"\nheaders = { authorization = "env:TOKEN" }', "a header is listed twice"),
+    ],
+)
+def test_half_a_login(loader: Loader, written: str, sentence: str) -> None:
+    [problem] = loader.problems(f"{LB}{written}", environ=TOKEN)
+    assert problem.endswith(f': lb."www.example.org": {sentence}')
+    [problem] = loader.problems(
+        f'[notify]\nwebhook = "https://a"\n{written}'.replace("headers", "webhook-headers"),
+        environ=TOKEN,
+    )
+    assert problem == f"dnslb.toml:1: notify: {sentence}"
+
+
+def test_checks_with_different_passwords_are_different_and_those_with_one_are_one(
+    loader: Loader,
+) -> None:
+    table = (
+        '[lb."{}.example.org"]\nendpoints = ["https://192.0.2.1"]\nuser = "kim"\npassword = "{}"\n'
+    )
+    config = loader.load("".join(map(table.format, "abc", ("s3cret-1", "s3cret-2", "s3cret-1"))))
+    one, two, three = (lb.endpoints[0].monitor for lb in config.loadbalancers)
+    assert one == three
+    assert one.id != two.id
+
+
+def test_a_secret_that_everybody_can_read(loader: Loader) -> None:
+    token = loader.directory / "token"
+    token.write_text("Bearer 1234")
+    for mode, is_open in ((0o644, True), (0o600, False)):
+        token.chmod(mode)
+        told = loader.warnings(f'{LB}headers = {{ A = "file:{token}" }}')
+        assert any("every user of this machine" in line for line in told) is is_open
+
+
+def test_it_means_nothing_to_other_checks(loader: Loader) -> None:
+    toml = LB.replace("https://192.0.2.1", "tcp://192.0.2.1:1") + 'headers = { A = "env:TOKEN" }'
+    assert f"{PLACE}.headers: has no effect without an HTTP check" in loader.warnings(
+        toml, environ=TOKEN
+    )
+    assert loader.load(toml, environ=TOKEN).loadbalancers[0].endpoints[0].monitor.http is None
+
+
+def test_a_certificate_that_was_cut_off_is_told_and_the_others_count(loader: Loader) -> None:
+    pem = trustme.CA().cert_pem.bytes().decode()
+    file = loader.directory / "ca.pem"
+    file.write_text(pem + pem[:100])
+    toml = f'{LB}ca = "{file}"'
+    monitor = loader.load(toml).loadbalancers[0].endpoints[0].monitor
+    assert monitor.http is not None
+    assert monitor.http.ca == Sourced(str(file), pem.strip())
+    [told] = [text for text in loader.warnings(toml) if "ca.pem" in text]
+    assert f"line {pem.count(chr(10)) + 1}: the certificate" in told

@@ -1,0 +1,523 @@
+"""Load balancers in their three forms, and every mistake in them with its place."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from dnslb.config import loadbalancers
+from dnslb.config.errors import ConfigProblems, found
+from dnslb.config.load import load_config
+from dnslb.config.table_keys import LB_KEYS, CheckKeys, HttpCheckKeys, RequestKeys
+from dnslb.errors import InvalidValue
+from dnslb.model.auto_checks import questions, to_visit, unlearned
+from dnslb.model.discovery import Target, with_found
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, Policy
+from tests.config.loading import MINIMAL, Loader
+
+LB = '[lb."www.example.org"]\n'
+ONE = 'endpoints = ["tcp://192.0.2.1:80"]\n'
+TTL = 'whole seconds from 1 to 86400, such as 60, "30s" or "5m"'
+PLACE = 'dnslb.toml:3: lb."www.example.org".'
+
+
+def endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoint:
+    monitor = Monitor.from_url(url)
+    return Endpoint(monitor, address or monitor.host, priority)
+
+
+def test_the_three_forms_mean_the_same(loader: Loader) -> None:
+    wanted = LoadBalancer(
+        "www.example.org",
+        (endpoint("http://192.0.2.1:80"), endpoint("tcp://[2001:db8::1]:443")),
+        Policy(returns_at_once=True, keeps_ttl=True),
+    )
+    urls = '["http://192.0.2.1:80", "tcp://[2001:db8:0::1]:443"]'
+    texts = "www.example.org=http://192.0.2.1:80,tcp://[2001:db8:0::1]:443"
+    for config in (
+        loader.load(f'[lb]\n"www.example.org" = {urls}'),
+        loader.load(f'[lb."WWW.example.org."]\nendpoints = {urls}'),
+        loader.load(argv=[*MINIMAL, "-lb", texts]),
+        loader.load(environ={"LB": texts}),
+    ):
+        assert config.loadbalancers == (wanted,)
+
+
+def test_an_address_alone_is_checked_as_visitors_use_the_name(loader: Loader) -> None:
+    servers = [to_visit("www.example.org", one) for one in ("192.0.2.1", "2001:db8::1")]
+    wanted = LoadBalancer(
+        "www.example.org",
+        questions(servers),
+        Policy(returns_at_once=True, keeps_ttl=True),
+        visits=unlearned(servers),
+    )
+    plain = '["192.0.2.1", "[2001:DB8::1]"]'
+    tables = '[{ address = "192.0.2.1" }, "2001:db8::1"]'
+    for config in (
+        loader.load(f'[lb]\n"www.example.org" = {plain}'),
+        loader.load('[lb]\n"www.example.org" = "192.0.2.1,2001:db8::1"'),
+        loader.load(f"{LB}endpoints = {tables}"),
+        loader.load(argv=[*MINIMAL, "-lb", "www.example.org=192.0.2.1,2001:db8::1"]),
+    ):
+        assert config.loadbalancers == (wanted,)
+
+
+def test_options_and_other_endpoints_beside_a_plain_address(loader: Loader) -> None:
+    toml = (
+        f'{LB}endpoints = [{{ address = "192.0.2.1", priority = 2 }}, "tcp://192.0.2.2:25"]\n'
+        'interval = "5s"\nexpect = [200, 204]\nsite = "fra"\n'
+    )
+    config = loader.load(toml)
+    (lb,) = config.loadbalancers
+    (server,) = lb.visits.servers
+    assert (server.priority, server.site) == (2, "fra")
+    assert (server.monitor.interval_s, server.monitor.expect) == (5.0, (200, 204))
+    assert lb.addresses == ("192.0.2.1", "192.0.2.2")
+    assert "timeout" not in "".join(config.warnings)
+    (problem,) = loader.problems(toml.replace("tcp://192.0.2.2:25", "192.0.2.1"))
+    assert problem.endswith("192.0.2.1 is listed twice")
+    other = loader.load(toml.replace("204", "205"))
+    assert other.digest != config.digest
+
+
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        ("smtp://192.0.2.1", "tcp://192.0.2.1:25"),
+        ("SSH://[2001:db8::1]", "tcp://[2001:db8::1]:22"),
+        ("postgresql://192.0.2.1:6432", "tcp://192.0.2.1:6432"),
+    ],
+)
+def test_protocols_with_a_usual_port_are_tcp(loader: Loader, written: str, meant: str) -> None:
+    (lb,) = loader.load(f'{LB}endpoints = ["{written}"]').loadbalancers
+    assert lb.endpoints == (endpoint(meant),)
+
+
+def test_a_host_name_and_other_places_stand_for_endpoints(loader: Loader) -> None:
+    toml = (
+        f'{LB}endpoints = ["https://LB.example", "http://lb.example:81", "tcp://192.0.2.9:1",'
+        ' "exec://lb.example/bin/true {host}"]\n'
+        'endpoints-from = ["/etc/web.json", "srv://_https._tcp.a.example/up"]\nsite = "fra"\n'
+    )
+    (lb,) = loader.load(toml).loadbalancers
+    assert [one.address for one in lb.endpoints] == ["192.0.2.9"]
+    found = {
+        "lb.example": (Target("192.0.2.1", name="lb.example"),),
+        "/etc/web.json": (Target("192.0.2.2", 82, "http", "/x"), Target("192.0.2.3", 83, "tcp")),
+        "srv://_https._tcp.a.example": (Target("192.0.2.4", 84, name="b.example"),),
+    }
+    (whole,) = with_found((lb,), found)
+    assert {(one.label, one.monitor.host_header, one.site) for one in whole.found} == {
+        ("https://192.0.2.1:443", "lb.example", "fra"),
+        ("http://192.0.2.1:81", "lb.example:81", "fra"),
+        ("exec://192.0.2.1/bin/true {host}", None, "fra"),
+        ("http://192.0.2.2:82/x", None, "fra"),
+        ("tcp://192.0.2.3:83", None, "fra"),
+        ("https://192.0.2.4:84/up", "b.example:84", "fra"),
+    }
+
+
+@pytest.mark.parametrize(
+    ("written", "sentence"),
+    [
+        ('"web.json"', "expected the absolute path of a file"),
+        ("[]", "found an empty list"),
+        ('["/a", "/a"]', "a place is listed twice"),
+        ('"srv://a..b"', "is no DNS name"),
+        ("7", "found 7"),
+    ],
+)
+def test_wrong_places_get_one_sentence(loader: Loader, written: str, sentence: str) -> None:
+    (problem,) = loader.problems(f"{LB}endpoints-from = {written}")
+    assert "endpoints-from" in problem
+    assert sentence in problem
+
+
+def test_a_name_is_no_endpoint_of_itself(loader: Loader) -> None:
+    (problem,) = loader.problems(f'{LB}endpoints = ["https://www.example.org"]')
+    assert "www.example.org cannot be an endpoint of itself" in problem
+
+
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        ('"HTTP://192.0.2.1:80"', "http://192.0.2.1:80"),
+        ('" https://192.0.2.1/ready\t"', "https://192.0.2.1:443/ready"),
+        ('"http://[2001:DB8:0::1]"', "http://[2001:db8::1]:80"),
+        ('{ monitor = "Tcp://192.0.2.1:1", address = " [2001:DB8::1]" }', "tcp://192.0.2.1:1"),
+    ],
+)
+def test_an_endpoint_in_other_spellings(loader: Loader, written: str, meant: str) -> None:
+    toml = f'{LB}endpoints = [{written}]\nhost-header = "x"\nfallback = ["[2001:DB8::1]"]'
+    (lb,) = loader.load(toml).loadbalancers
+    (found,) = lb.endpoints
+    is_http = meant.startswith("http")
+    assert found.monitor == Monitor.from_url(meant, host_header="x" if is_http else None)
+    assert found.address == (found.monitor.host if is_http else "2001:db8::1")
+    assert lb.policy.fallback == ("2001:db8::1",)
+
+
+def test_blanks_between_endpoints_on_the_command_line(loader: Loader) -> None:
+    texts = " a.example = HTTP://192.0.2.1, tcp://192.0.2.2:1 b.example=tcp://192.0.2.3:1"
+    config = loader.load(argv=[*MINIMAL, "-lb", texts])
+    assert {lb.name: [e.label for e in lb.endpoints] for lb in config.loadbalancers} == {
+        "a.example": ["http://192.0.2.1:80", "tcp://192.0.2.2:1"],
+        "b.example": ["tcp://192.0.2.3:1"],
+    }
+
+
+def test_the_order_is_that_of_the_file(loader: Loader) -> None:
+    config = loader.load('[lb]\n"b.example" = ["tcp://192.0.2.1:1"]\n[lb."a.example"]\n' + ONE)
+    assert [lb.name for lb in config.loadbalancers] == ["b.example", "a.example"]
+
+
+def test_names_beyond_ascii_are_those_that_dns_has(loader: Loader) -> None:
+    toml = """
+        [lb."www.straße.example"]
+        endpoints = ["http://192.0.2.1:80"]
+        host-header = "straße.example:81"
+        [lb."www.strasse.example"]
+        endpoints = ["http://192.0.2.1:80"]
+    """
+    one, other = loader.load(toml).loadbalancers
+    assert one.name == "www.xn--strae-oqa.example"
+    assert one.endpoints[0].monitor.host_header == "xn--strae-oqa.example:81"
+    assert other.name == "www.strasse.example"
+
+
+def test_every_option_arrives(loader: Loader) -> None:
+    toml = """
+        [lb."www.example.org"]
+        endpoints = [
+            "https://192.0.2.1:443/a,b",
+            { monitor = "tcp://10.1.0.2:8081", address = "2001:DB8::2", priority = 7, site = "B" },
+        ]
+        site = "fra"
+        ttl = 30
+        interval = "500ms"
+        timeout = 0.25
+        host-header = "api.example.org"
+        expect = [200, 204]
+        rise = 3
+        fall = 4
+        hold = false
+        up-after = "1m"
+        down-after = 5
+        when-all-down = "fallback"
+        fallback = ["192.0.2.9"]
+        min-published = 2
+        max-withdraw = "40%"
+    """
+    (lb,) = loader.load(toml).loadbalancers
+    times = {"interval_s": 0.5, "timeout_s": 0.25, "rise": 3, "fall": 4, "hold": False}
+    https = Monitor.from_url(
+        "https://192.0.2.1:443/a,b", host_header="api.example.org", expect=(200, 204), **times
+    )
+    tcp = Monitor.from_url("tcp://10.1.0.2:8081", **times)
+    assert lb.endpoints == (
+        Endpoint(https, "192.0.2.1", site="fra"),
+        Endpoint(tcp, "2001:db8::2", 7, "b"),
+    )
+    assert lb.policy == Policy(30, 60, 5, "fallback", ("192.0.2.9",), 2, 0.4)
+
+
+def test_what_only_http_knows_does_not_part_equal_tcp_checks(loader: Loader) -> None:
+    toml = 'endpoints = ["tcp://192.0.2.1:80", "http://192.0.2.2:80"]\nhost-header = "x"'
+    (lb,) = loader.load(LB + toml).loadbalancers
+    assert lb.endpoints[0].monitor == Monitor.from_url("tcp://192.0.2.1:80")
+    assert lb.endpoints[1].monitor.host_header == "x"
+
+
+@pytest.mark.parametrize(
+    ("toml", "told"),
+    [
+        ('"ttl"= "soon"', f"ttl: expected {TTL}, found 'soon'"),
+        ("ttl = true", f"ttl: expected {TTL}, found true"),
+        ("ttl = 1.5", f"ttl: expected {TTL}, found 1.5"),
+        ("expect = [200]", "expect: expected two status codes such as [200, 299], found [200]"),
+        ("expect = [299, 200]", "expect: expected two status codes such as [200, 299]"),
+        ("expect = 200", "expect: expected a list, found 200"),
+        ("expect = [99, 200]", "expect[0]: expected a whole number from 100 to 599, found 99"),
+        ('host-header = "a b"', "host-header: expected a host name"),
+        ("when-all-down = 'panic'", "when-all-down: expected keep, all, fallback or none"),
+        ('fallback = ["192.0.2"]', "fallback[0]: expected an IP address or a host name, found"),
+        ('fallback = ["::1", "::1"]', "fallback: an address is listed twice"),
+        ("min-published = 2", "min-published: min-published 2 is more than the 1 addresses of"),
+        ('min-published = "150%"', "min-published: expected a percentage from 0% to 100%"),
+        ("min-published = 0.5", "min-published: expected a whole number from 0 to 1000, or a"),
+        ("max-withdraw = 0.5", "max-withdraw: expected a percentage from 0% to 100%"),
+        ("interval = 0", "interval: expected a duration from 100ms to 1h, found 0"),
+        ("rise = 0", "rise: expected a whole number from 1 to 100, found 0"),
+        ('site = "a b"', "site: a site is a name such as fra"),
+        ("riese = 2", "riese: a load balancer has no such key; did you mean rise?"),
+    ],
+)
+def test_wrong_options(loader: Loader, toml: str, told: str) -> None:
+    (problem,) = loader.problems(LB + ONE + toml)
+    assert problem.startswith(PLACE + told)
+
+
+@pytest.mark.parametrize(
+    "url",
+    ["http://me:geheim@192.0.2.1:80/", "tcp://geheim@192.0.2.1:80", "http://me:1/geheim@x:80"],
+)
+def test_a_login_in_an_endpoint_is_refused_without_repeating_it(loader: Loader, url: str) -> None:
+    (problem,) = loader.problems(f'{LB}endpoints = ["{url}"]')
+    assert 'user = "NAME" and password = "file:PATH"' in problem
+    assert "geheim" not in problem
+    assert "geheim" not in found(url)
+
+
+def test_a_path_may_have_an_at_sign(loader: Loader) -> None:
+    (lb,) = loader.load(f'{LB}endpoints = ["http://192.0.2.1:80/@up"]').loadbalancers
+    assert lb.endpoints[0].monitor.path == "/@up"
+
+
+def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
+    def least(text: str) -> object:
+        (lb,) = loader.load(LB + ONE + text).loadbalancers
+        return lb.policy.min_published
+
+    assert repr(least("min-published = 1")) == "1"
+    assert repr(least('min-published = "50%"')) == "0.5"
+    assert repr(least('min-published = "100%"')) == "1.0"
+
+
+@pytest.mark.parametrize(
+    ("item", "told"),
+    [
+        ('""', "'' is no endpoint: expected protocol://address:port"),
+        ('"192.0.2.1:80"', "'192.0.2.1:80' is no endpoint: expected"),
+        (
+            '"gopher://192.0.2.1:70"',
+            "'gopher://192.0.2.1:70': 'gopher' is none of tcp, http, https, exec, none",
+        ),
+        ('"http://example.300:80"', "'example.300' is no IPv4 or IPv6 address"),
+        ('"http://a..example:80"', "'a..example' is no DNS name: '' is no valid label"),
+        ('"http://192.0.2.1:0"', "port 0 is not between 1 and 65535"),
+        ('"tcp://192.0.2.1:80/x"', "a path means nothing to tcp"),
+        ('"http://192.0.2.1:80/a b"', "path '/a b' has characters that no request may carry"),
+        (f'"http://192.0.2.1:80/{"x" * 4000}"', "an endpoint's URL has at most 2048 characters"),
+        ('"tcp://192.0.2.1"', "'tcp://192.0.2.1' has no port: write tcp://192.0.2.1:PORT"),
+        ("5", 'expected an endpoint such as "192.0.2.1" or "tcp://192.0.2.1:443", or a table'),
+        ("{}", 'expected monitor = "protocol://address:port", found none'),
+        ("{ monitor = 5 }", 'expected monitor = "protocol://address:port", found 5'),
+        ('{ monitor = "tcp://192.0.2.1:1", address = 5 }', "expected address to be an IP address"),
+        ('{ monitor = "tcp://192.0.2.1:1", address = "x" }', "'x' is no IPv4 or IPv6 address"),
+        ('{ monitor = "tcp://192.0.2.1:1", priority = -1 }', "priority -1 is not between 0 and"),
+        ('{ monitor = "tcp://192.0.2.1:1", priority = true }', "expected priority to be a whole"),
+        ('{ monitor = "tcp://192.0.2.1:1", site = 1 }', "expected site to be the name of a site"),
+        ('{ monitor = "tcp://192.0.2.1:1", site = "" }', "a site is a name such as fra"),
+        ('{ monitor = "tcp://192.0.2.1:1", prio = 1 }', "an endpoint has no key 'prio'; did you"),
+        ('"tcp://192.0.2.9:1"', "tcp://192.0.2.9:1 is listed twice"),
+    ],
+)
+def test_wrong_endpoints(loader: Loader, item: str, told: str) -> None:
+    toml = f'{LB}endpoints = ["tcp://192.0.2.9:1",\n{item}\n]\n'
+    (problem,) = loader.problems(toml)
+    assert problem.startswith(f"{PLACE}endpoints[1]: {told}")
+    assert len(problem) < 400
+
+
+@pytest.mark.parametrize(
+    ("toml", "told"),
+    [
+        (LB, 'dnslb.toml:1: lb."www.example.org": expected a list of endpoints, found none'),
+        (LB + "endpoints = []", "dnslb.toml:2: lb."),
+        (LB + 'endpoints = "tcp://192.0.2.1:80"', "dnslb.toml:2: lb."),
+        ('[lb]\n"x.example" = []', 'dnslb.toml:2: lb."x.example": expected a list of endpoints'),
+        ('[lb]\n"a b" = ["tcp://192.0.2.1:1"]', "dnslb.toml:2: lb.\"a b\": 'a b' is no DNS name"),
+        ('[lb]\n"" = ["tcp://192.0.2.1:1"]', 'dnslb.toml:2: lb."": a DNS name was expected'),
+        (f'[lb]\n{"x" * 2000} = ["tcp://192.0.2.1:1"]', "dnslb.toml:2: lb.xxx"),
+        ('[lb]\n"_dnslb.example" = ["tcp://192.0.2.1:1"]', 'dnslb.toml:2: lb."_dnslb.example": _d'),
+        (LB + ONE + "when-all-down = 'fallback'", 'dnslb.toml:1: lb."www.example.org": when-all-d'),
+    ],
+)
+def test_wrong_load_balancers(loader: Loader, toml: str, told: str) -> None:
+    (problem,) = loader.problems(toml)
+    assert problem.startswith(told)
+
+
+@pytest.mark.parametrize(
+    "toml",
+    [
+        '[lb]\nwww.example.org = ["tcp://192.0.2.1:1"]',
+        '[lb]\n[lb.www.example.org]\nttl = 5\nendpoints = ["tcp://192.0.2.1:1"]',
+    ],
+)
+def test_a_name_without_quotation_marks(loader: Loader, toml: str) -> None:
+    (problem,) = loader.problems(toml)
+    assert problem.startswith("dnslb.toml:2: lb.www.example.org: a name with dots stands in quot")
+    assert problem.endswith('write "www.example.org" = [...]')
+
+
+def test_tables_in_many_tables_are_no_names(loader: Loader) -> None:
+    assert "no such key" in loader.problems("[lb]\n" + "x." * 3000 + "y = []")[0]
+
+
+def test_mistakes_beside_a_wrong_name_are_told_too(loader: Loader) -> None:
+    toml = '[lb."a b"]\nendpoints = ["x"]\nttl = 0\n'
+    assert len(loader.problems(toml)) == 3
+
+
+@pytest.mark.parametrize(
+    "second", ['"X.example." = ["tcp://192.0.2.2:1"]', '[lb."x.EXAMPLE"]\nendpoints = []']
+)
+def test_one_name_in_two_spellings(loader: Loader, second: str) -> None:
+    told = loader.problems(f'[lb]\n"x.example" = ["tcp://192.0.2.1:1"]\n{second}')
+    assert told[0].endswith(
+        'load balancer x.example is configured twice; the other is dnslb.toml:2: lb."x.example"'
+    )
+
+
+@pytest.mark.parametrize("text", ["", "x", "x.example", "x.example=", "http://192.0.2.1:80"])
+def test_texts_that_are_no_load_balancer(loader: Loader, text: str) -> None:
+    (problem,) = loader.problems(argv=[*MINIMAL, f"-lb={text}"])
+    assert problem.startswith("-lb: expected ")
+
+
+def test_mistakes_on_the_command_line_name_the_load_balancer(loader: Loader) -> None:
+    argv = [*MINIMAL, "-lb=x.example=tcp://192.0.2.1", "-lb=y.example=none://192.0.2.1:1"]
+    told = loader.problems(argv=[*argv, "-lb=Y.example=none://192.0.2.2:1", "-lb=\x1b=tcp://::1"])
+    assert [problem.partition(": ")[0] for problem in told] == [
+        '-lb "x.example"',
+        '-lb "Y.example"',
+        '-lb "\\u001b"',
+        '-lb "\\u001b"',
+    ]
+
+
+def test_load_balancers_of_the_command_line_stand_instead_of_the_file_s(loader: Loader) -> None:
+    argv = [*MINIMAL, "-lb", "y.example=tcp://192.0.2.1:1"]
+    toml = '\n[lb]\n"x.example" = ["tcp://192.0.2.2:1"]'
+    assert [lb.name for lb in loader.load(toml, argv).loadbalancers] == ["y.example"]
+    assert "-lb: stands instead of all of dnslb.toml:2: lb" in loader.warnings(toml, argv)
+    assert len(loader.problems('[lb]\n"x.example" = ["x"]', argv)) == 1
+
+
+@pytest.mark.parametrize(
+    ("toml", "told"),
+    [
+        ("timeout = 2", "timeout: the timeout (2s) is longer than the interval (1s): an endpoint"),
+        ("interval = 0.5", "interval: the timeout (1s) is longer than the interval (500ms)"),
+        ('fallback = ["::1"]', 'fallback: has no effect while when-all-down is "keep"'),
+        ('host-header = "x"', "host-header: has no effect without an HTTP check"),
+        ("expect = [200, 200]", "expect: has no effect without an HTTP check"),
+    ],
+)
+def test_warnings(loader: Loader, toml: str, told: str) -> None:
+    warnings = loader.warnings(LB + ONE + toml)
+    assert [text for text in warnings if text.startswith(PLACE + told)]
+
+
+def test_no_more_endpoints_than_we_can_serve(
+    loader: Loader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 100)
+
+    def table(count: int) -> str:
+        names = (f'"x{i}.example" = ["tcp://192.0.2.1:1"]' for i in range(count))
+        return "[lb]\n" + "\n".join(names)
+
+    assert loader.load(table(100)).endpoints_total == 100
+    assert loader.problems(table(102)) == ["more than 100 endpoints are configured"]
+
+
+SAMPLES = [0, 1, 2, 59, 60, 61, 99, 100, 101, 1000, 1001, 3600, 3601, 86400, 86401]
+SAMPLES_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, SAMPLES)]
+
+
+@pytest.mark.parametrize(
+    "key",
+    sorted(
+        key
+        for key, option in LB_KEYS.items()
+        if option.owner is not RequestKeys
+        and key not in ("dead-codes", "expect", "fallback", "hold", "host-header", "site")
+    ),
+)
+def test_the_bounds_are_those_of_the_model(key: str) -> None:
+    """What the table accepts the model does not refuse, and the other way round."""
+    samples: list[tuple[str, object]] = [(str(n), n) for n in SAMPLES]
+    if LB_KEYS[key].kind.word == "D":
+        samples = [(f"{s:.3f}", s) for s in SAMPLES_S]
+    elif key in ("when-all-down", "failback"):
+        samples = [(word, word) for word in ("keep", "all", "none", "auto", "manual", "panic", "")]
+    elif key == "max-withdraw":
+        samples = [("0%", 0.0), ("50%", 0.5), ("100%", 1.0), ("100.5%", 1.005)]
+    answers = {text: (table_accepts(key, text), model_accepts(key, v)) for text, v in samples}
+    assert all(table == model for table, model in answers.values()), answers
+    assert {table for table, _ in answers.values()} == {True, False}, answers
+
+
+def table_accepts(key: str, text: str) -> bool:
+    try:
+        LB_KEYS[key].kind.read(text)
+    except ValueError:
+        return False
+    return True
+
+
+def model_accepts(key: str, value: object) -> bool:
+    fields: dict[str, Any] = {LB_KEYS[key].field_name: value}
+    try:
+        if LB_KEYS[key].owner in (CheckKeys, HttpCheckKeys):
+            Monitor.from_url("tcp://192.0.2.1:1", **fields)
+        else:
+            Policy(**fields)
+    except InvalidValue:
+        return False
+    return True
+
+
+def test_at_a_start_a_mistake_spoils_only_its_own_load_balancer(loader: Loader) -> None:
+    good = '[lb."www.example.org"]\nendpoints = ["tcp://192.0.2.1:80"]\n'
+    bad = (
+        '[lb."a.example.org"]\nendpoints = ["tcp://192.0.2.1:99999"]\nttl = 0\n',
+        '[lb."b.example.org"]\nendpoints = ["tcp://192.0.2.1:80"]\nmin-published = 2\n',
+        '[lb."c.example.org"]\nendpoints = ["http://192.0.2.1"]\ntoken = "env:NONE"\n',
+        '[lb]\n"d.example.org" = 80\n',
+    )
+    loader.file.write_text("".join((bad[0], good, *bad[1:])))
+    argv = ["-cfg", str(loader.file), *MINIMAL]
+    config = load_config(argv, {}, at_start=True)
+    faults = {lb.name: lb.fault for lb in config.loadbalancers if lb.fault}
+    assert list(faults) == [f"{name}.example.org" for name in "abcd"]
+    assert [lb.name for lb in config.loadbalancers if lb.endpoints] == ["www.example.org"]
+    assert faults["a.example.org"].endswith(f"ttl: expected {TTL}, found 0")
+    assert len(config.faults) == len(loader.problems(argv=argv)) == 5
+
+
+@pytest.mark.parametrize(
+    "toml",
+    [
+        '[lb]\n"a b" = ["tcp://192.0.2.1:80"]',
+        '[lb]\nwww.example.org = ["tcp://192.0.2.1:80"]',
+        '[lb]\n"a.example.org" = ["tcp://192.0.2.1:80"]\n"A.example.org" = ["tcp://192.0.2.2:80"]',
+        'report-max-age = 0\n[lb]\n"a.example.org" = ["tcp://192.0.2.1:99999"]',
+        "[lb",
+    ],
+)
+def test_other_mistakes_prevent_a_start(loader: Loader, toml: str) -> None:
+    loader.file.write_text(toml)
+    argv = ["-cfg", str(loader.file), *MINIMAL]
+    assert loader.problems(argv=argv)
+    with pytest.raises(ConfigProblems):
+        load_config(argv, {}, at_start=True)
+
+
+def test_what_hardly_anybody_means_is_told_with_its_mend(loader: Loader) -> None:
+    www = '[lb."www.example.org"]\nendpoints = ["http://127.0.0.1:8080"]\n'
+    api = (
+        '[lb."api.example.org"]\n'
+        'endpoints = [{ monitor = "http://www.example.org", address = "192.0.2.1" }]\n'
+    )
+    follows = '[lb."shop.example.org"]\nendpoints = ["https://www.example.org"]\n'
+    warnings = loader.warnings(www + api + follows)
+    found = sorted(line for line in warnings if line.startswith("lb."))
+    assert len(found) == 2
+    assert found[0].startswith('lb."api.example.org": the check of 192.0.2.1 for api.example.org')
+    assert "instead of www.example.org" in found[0]
+    assert found[1].startswith('lb."www.example.org": www.example.org is published with 127.0.0.1')
+    assert 'address = "192.0.2.1"' in found[1]

@@ -1,0 +1,119 @@
+"""The table [notify]: each mistake is named at its place, and no secret with it."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+from tests.config.loading import Loader
+
+KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
+URL = "expected a URL such as https://host/path"
+
+
+@pytest.mark.parametrize(
+    ("table", "problem"),
+    [
+        ("notify = 1", "dnslb.toml:1: notify: expected a table [notify], found 1"),
+        ("[notify]", "dnslb.toml:1: notify: expected a command, a webhook or a heartbeat"),
+        (
+            '[notify]\ncommand = "a"\nwebhook = "https://a"',
+            "dnslb.toml:1: notify: expected either a command or a webhook",
+        ),
+        (
+            '[notify]\ncomand = "a"',
+            "dnslb.toml:2: notify.comand: there is no such key; did you mean command?",
+        ),
+        (
+            '[notify]\ncommand = "a \'b"',
+            ('dnslb.toml:2: notify.command: expected a command and its arguments, found "a \'b"'),
+        ),
+        ('[notify]\nwebhook = "https://kim:s3cret@"', f"dnslb.toml:2: notify.webhook: {URL}"),
+        ('[notify]\nwebhook = "https://[s3cret"', f"dnslb.toml:2: notify.webhook: {URL}"),
+        ('[notify]\nheartbeat = "https://a:s3cret/"', f"dnslb.toml:2: notify.heartbeat: {URL}"),
+        ('[notify]\nwebhook = "hooks.example.org/s3cret"', f"dnslb.toml:2: notify.webhook: {URL}"),
+        ('[notify]\nwebhook = "https://a/s3 cret?x"', f"dnslb.toml:2: notify.webhook: {URL}"),
+        (
+            '[notify]\nwebhook = "https://a"\nwebhook-secret = "s3cret"',
+            (
+                "dnslb.toml:3: notify.webhook-secret: expected 24 to 64 bytes in base64, as "
+                "`openssl rand -base64 32` makes them"
+            ),
+        ),
+    ],
+)
+def test_a_mistake_has_one_sentence(loader: Loader, table: str, problem: str) -> None:
+    problems = loader.problems(table)
+    assert problem in problems
+    assert not any("s3cret" in one for one in problems)
+
+
+def test_a_header_is_named_without_its_value(loader: Loader) -> None:
+    table = '[notify]\nwebhook = "https://a"\nwebhook-headers = '
+    for value, sentence in (
+        ('{ Authorization = "Bearer s3cret" }', "Authorization is a secret: write env:NAME"),
+        ('{ "X Y" = "s3cret" }', "'X Y' is no name of a header"),
+        ('{ Authorization = "env:TOKEN" }', "has characters it may not have"),
+    ):
+        problems = loader.problems(table + value, environ={"TOKEN": "s3cret\x01"})
+        assert any("notify.webhook-headers: " in one and sentence in one for one in problems)
+        assert not any("s3cret" in one for one in problems)
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "https://kim:p%40ss@a.example.org:8443",
+        "https://a.example.org/1@2/IncomingWebhook/3",
+        "https://a.example.org?status=up&msg=OK&ping=",
+    ],
+)
+def test_urls_as_receivers_have_them(loader: Loader, url: str) -> None:
+    config = loader.load(f'[notify]\nwebhook = "{url}"\nheartbeat = "{url}"')
+    assert config.notify is not None
+    assert config.notify.receiver == "the webhook at a.example.org"
+    assert config.notify.heartbeat_receiver == "the heartbeat at a.example.org"
+
+
+def test_a_webhook_is_a_secret(loader: Loader) -> None:
+    table = (
+        f'[notify]\nwebhook = "env:HOOK"\nwebhook-secret = "whsec_{KEY}"\nheartbeat = "env:HOOK"\n'
+        'webhook-headers = { X-Key = "env:HOOK" }'
+    )
+    config = loader.load(table, environ={"HOOK": "https://a.example.org/s3cret?t=1"})
+    assert config.notify is not None
+    assert config.notify.receiver == "the webhook at a.example.org"
+    assert config.notify.key is not None
+    assert set(config.notify.secrets) <= set(config.secrets)
+    assert "s3cret" not in repr(config)
+
+
+@pytest.mark.parametrize(
+    ("table", "warning"),
+    [
+        ('command = "/nowhere/x y"', "notify.command: there is no program '/nowhere/x' to run"),
+        (
+            f'command = "sh"\nwebhook-secret = "{KEY}"',
+            "notify.webhook-secret: has no effect without webhook",
+        ),
+        (
+            'webhook = "http://a.example.org/"',
+            ("notify.webhook: everybody on the way can read what is sent; https was expected"),
+        ),
+    ],
+)
+def test_dns_is_looked_after_even_if_nobody_can_be_told(
+    loader: Loader, table: str, warning: str
+) -> None:
+    loader.file.touch()
+    os.chmod(loader.file, 0o600)
+    (found,) = (one for one in loader.warnings(f"[notify]\n{table}") if "notify" in one)
+    assert found.endswith(warning)
+
+
+def test_a_webhook_may_have_no_headers(loader: Loader) -> None:
+    text = '[notify]\nwebhook = "https://alerts.example.org/x"\nwebhook-headers = {}\n'
+    notify = loader.load(text).notify
+    assert notify is not None
+    assert notify.webhook_headers == ()

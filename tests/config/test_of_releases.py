@@ -1,0 +1,244 @@
+"""A configuration that was written for release 0.1.0, with all of its keys, is taken as it is."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dnslb.decide.state.active_config import prints_of
+from tests.config.loading import Loader
+
+GENERAL = """
+instance-identifier = "m1"
+agents = ["m1", "ams-1", "waw-1"]
+owner-id = "tests"
+zone-sync-interval-upload = "1s"
+zone-sync-interval-download = 300
+listen = "127.0.0.1"
+port = 0
+control-socket = "s.sock"
+control-group = "root"
+state-dir = "state"
+report-max-age = 45
+adopt-existing = true
+drift = "report"
+verify-servers = ["127.0.0.1:5353"]
+verify-timeout = "1m"
+dry-run = false
+debug = true
+json-logging = true
+dump-http = true
+"""
+ELECTIONS = {
+    "singleton": "",
+    "raft": """
+raft-address = "localhost:3648"
+raft-listen = "127.0.0.1:3648"
+raft-dir = "."
+raft-bootstrap = true
+raft-new-epoch = true
+raft-profile = "wan"
+raft-ca = "some.file"
+raft-crt = "some.file"
+raft-key = "some.file"
+raft-insecure = false
+""",
+    "k8s": """
+k8s-kubeconfig = "some.file"
+k8s-lock-name = "dnslb"
+k8s-lock-namespace = "dns"
+k8s-lease-duration = 15
+k8s-renew-deadline = 10
+k8s-retry-period = 2
+""",
+}
+PROVIDERS = {
+    "file": """
+file-dir = "."
+file-reload-command = "rndc reload"
+file-shared = true
+""",
+    "bind": """
+bind-server = "127.0.0.1:5353"
+bind-key-file = "tsig.key"
+bind-ownership = "on"
+""",
+    "autodns": """
+autodns-username = "u"
+autodns-password = "p"
+autodns-context = 4
+autodns-url = "http://127.0.0.1:1/v1"
+""",
+    "octodns": 'octodns-class = "octodns.provider.yaml.YamlProvider"',
+}
+SOURCES = {
+    "healthd": """
+healthd-listen = "127.0.0.1:0"
+healthd-ca = "some.file"
+healthd-crt = "some.file"
+healthd-key = "some.file"
+""",
+    "etcd": """
+etcd = ["https://127.0.0.1:2379"]
+etcd-api = "v3"
+etcd-interval-monitoring = 30
+etcd-ca = "some.file"
+etcd-crt = "some.file"
+etcd-key = "some.file"
+etcd-user = "u"
+etcd-password = "secret"
+""",
+}
+TABLES = """
+[lb]
+"api.example.org" = ["https://192.0.2.1:443", "none://192.0.2.2:443"]
+"münchen.example" = ["tcp://192.0.2.1:443"]
+[lb."www.example.org"]
+endpoints = [
+  "http://192.0.2.1:80",
+  { monitor = "http://10.1.0.2:8081/ready", address = "192.0.2.2", priority = 1 },
+]
+ttl = 60
+interval = 1
+timeout = "1s"
+host-header = "www.example.org:80"
+expect = [200, 399]
+rise = 2
+fall = 2
+up-after = 3
+down-after = 0
+when-all-down = "fallback"
+fallback = ["192.0.2.9"]
+min-published = 2
+max-withdraw = "50%"
+[guard]
+max-withdraw-total = "50%"
+window = 60
+"""
+OCTODNS = """
+[octodns]
+directory = "."
+dnslb-zones = ["example.org"]
+dnslb-accept-writes = "zone"
+dnslb-ownership = true
+"""
+
+
+OF_0_1_0 = """
+[lb."www.example.org"]
+endpoints = [
+  "https://192.0.2.1:443",
+  { monitor = "http://10.1.0.2:8081/ready", address = "192.0.2.2", priority = 1 },
+]
+ttl = 30
+interval = 5
+timeout = "2s"
+host-header = "www.example.org:80"
+expect = [200, 399]
+rise = 3
+fall = 3
+up-after = 4
+down-after = 1
+when-all-down = "fallback"
+fallback = ["192.0.2.9"]
+min-published = 2
+max-withdraw = "50%"
+[guard]
+max-withdraw-total = "40%"
+window = 70
+"""
+OF_0_2_0 = """
+[lb."www.example.org"]
+endpoints = [
+  "https://192.0.2.1:443",
+  { monitor = "exec:///bin/true {host}", address = "192.0.2.2", site = "ams" },
+]
+endpoints-from = "srv://_http._tcp.web.example.org"
+site = "fra"
+method = "POST"
+headers = { X-Probe = "dnslb" }
+body = "ok"
+server-name = "backend.example.org"
+failback = "manual"
+"""
+
+
+@pytest.mark.parametrize(
+    ("text", "digest", "prints"),
+    [
+        (
+            OF_0_1_0,
+            "f375f893d1e10022",
+            "cb682ce922632701073c7aa1643026a9d5bea949b0956d4f70b825991b3e",
+        ),
+        (
+            OF_0_2_0,
+            "61716e051ccc02a7",
+            "6a2f6913922e5d6bc21b30a328975731f43896e58f3dba1f57b0956d4f70",
+        ),
+    ],
+)
+def test_members_of_those_releases_compute_the_same_digests(
+    loader: Loader, text: str, digest: str, prints: str
+) -> None:
+    """Else a cluster that is upgraded member by member would hold changes for an approval."""
+    raft = ("-election", "raft", "-raft-address", "127.0.0.1:1", "-raft-dir", "/")
+    config = loader.load(text, raft)
+    (lb,) = config.loadbalancers
+    assert (config.digest, prints_of(lb).hex()) == (digest, prints)
+
+
+@pytest.mark.parametrize(
+    ("provider", "place"),
+    [
+        ('"file"\nfile-dir = "/"', "65abaa7527ded8ec"),
+        (
+            '"bind"\nowner-id = "o"\nbind-server = "192.0.2.53"\nbind-key-file = "KEY"',
+            "a8c31343754f4b8d",
+        ),
+        (
+            '"autodns"\nowner-id = "o"\nautodns-username = "u"\nautodns-password = "p"',
+            "561cd0e980a0c1c0",
+        ),
+        (
+            (
+                '"octodns"\nowner-id = "o"\n'
+                'octodns-class = "octodns.provider.yaml.YamlProvider"\n[octodns]\ndirectory = "/"'
+            ),
+            "78ee79a8ec374c16",
+        ),
+    ],
+)
+def test_dns_is_written_where_0_2_0_wrote_it(
+    loader: Loader, tmp_path: Path, provider: str, place: str
+) -> None:
+    """Else all records would be a first contact after the upgrade."""
+    key = tmp_path / "key"
+    key.write_text('key "k" { algorithm hmac-sha256; secret "YQ=="; };')
+    key.chmod(0o600)
+    assert loader.load(f"provider = {provider.replace('KEY', str(key))}\n").place == place
+
+
+@pytest.mark.parametrize("source", SOURCES)
+@pytest.mark.parametrize("provider", PROVIDERS)
+@pytest.mark.parametrize("election", ELECTIONS)
+def test_all_keys(
+    election: str,
+    provider: str,
+    source: str,
+    loader: Loader,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("some.file").write_text("")
+    key = Path("tsig.key")
+    key.write_text('key "k" { algorithm hmac-sha256; secret "YWJjZGVmZ2hpamtsbW5vcHFyc3R1dnd4"; };')
+    key.chmod(0o600)
+    text = f'election = "{election}"\nprovider = "{provider}"\n{GENERAL}{ELECTIONS[election]}'
+    text += PROVIDERS[provider] + SOURCES[source] + "\n" + TABLES
+    text += OCTODNS if provider == "octodns" else ""
+    config = loader.load(text, ())
+    assert (config.election, config.provider) == (election, provider)
+    assert len(config.loadbalancers) == 3

@@ -1,0 +1,129 @@
+"""The tables ``[provider.NAME]``. Zones that several of them keep: `test_config_views.py`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dnslb.daemon.reload import change_of_providers, differences_needing_restart
+from dnslb.model.records import Capabilities
+from tests.config.loading import Loader
+
+LBS = (
+    '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n"db.corp.example" = ["tcp://192.0.2.2:80"]\n'
+)
+INTERNAL = '[provider.internal]\ntype = "file"\nfile-dir = "{0}"\nzones = ["corp.example"]\n'
+PUBLIC = (
+    '[provider.public]\ntype = "autodns"\nautodns-username = "u"\n'
+    'autodns-password = "env:AUTODNS_PASSWORD"\nverify-servers = "192.0.2.53"\n'
+)
+ENVIRON = {"AUTODNS_PASSWORD": "geheim"}
+
+
+def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path: Path) -> None:
+    toml = f'owner-id = "o"\n{LBS}{INTERNAL.format(tmp_path)}{PUBLIC}'
+    config = loader.load(toml, environ=ENVIRON)
+    assert config.provider_text == "internal (file), public (autodns)"
+    internal, public = config.by_provider
+    assert (internal.file is not None, internal.autodns, internal.verify.servers) == (
+        True,
+        None,
+        (),
+    )
+    assert public.autodns is not None
+    assert public.autodns.password.reveal() == "geheim"
+    assert [str(server) for server in public.verify.servers] == ["192.0.2.53:53"]
+    assert [lb.name for lb in internal.loadbalancers] == ["db.corp.example"]
+    assert [lb.name for lb in public.loadbalancers] == ["www.example.org"]
+    assert "geheim" in [secret.reveal() for secret in config.secrets]
+    assert not any("provider" in warning for warning in config.warnings)
+    settings = config.to_settings(
+        tuple(one.to_provider(Capabilities()) for one in (internal, public))
+    )
+    found = {n: settings.provider_of(n).name for n in ("corp.example", "a.b.corp.example", "org")}
+    assert found == {"corp.example": "internal", "a.b.corp.example": "internal", "org": "public"}
+
+
+@pytest.mark.parametrize(
+    ("toml", "told"),
+    [
+        ("provider = {}", "1: provider: expected at least one table, such as [provider.internal]"),
+        ('[provider]\ntype = "file"', "2: provider.type: expected a table for each provider, such"),
+        ('[provider."a b"]\ntype = "file"', '1: provider."a b": expected as the name of a prov'),
+        ("[provider.a]", "1: provider.a.type: must be given: expected autodns, bind, file, oct"),
+        ('[provider.a]\ntype = "fil"', "2: provider.a.type: expected autodns, bind, file, octo"),
+        ('[provider.a]\ntype = "file"', "1: provider.a.file-dir: must be given with provider file"),
+        (
+            '[provider.a]\ntype = "file"\nfile-dir = "{0}/no"',
+            "3: provider.a.file-dir: expected a directory that is there, found",
+        ),
+        ('[provider.a]\ntype = "bind"', "1: provider.a.bind-key-file: must be given with provid"),
+        (
+            (
+                'owner-id = "o"\n[provider.a]\ntype = "bind"\nbind-server = "::1"\n'
+                'bind-key-file = "{0}/no"'
+            ),
+            "5: provider.a.bind-key-file: ",
+        ),
+        (
+            f"{INTERNAL}file-dri = 1",
+            "5: provider.internal.file-dri: a provider has no such key; di",
+        ),
+        (
+            f"{INTERNAL}port = 1",
+            "5: provider.internal.port: belongs above the first line with a [t",
+        ),
+        (f"{LBS}{INTERNAL}", '2: lb."www.example.org": is in no zone of any provider: add its'),
+    ],
+)
+def test_a_mistake_is_told_with_its_place(
+    loader: Loader, tmp_path: Path, toml: str, told: str
+) -> None:
+    problems = loader.problems(toml.replace("{0}", str(tmp_path)))
+    assert any(problem.startswith(f"dnslb.toml:{told}") for problem in problems), problems
+
+
+def test_one_place_belongs_to_one_provider(loader: Loader, tmp_path: Path) -> None:
+    toml = f'{INTERNAL}[provider.b]\ntype = "file"\nfile-dir = "{{0}}"'.format(tmp_path)
+    (problem,) = loader.problems(toml)
+    assert problem == (
+        "dnslb.toml:5: provider.b: writes where internal does: one of them is enough for all zones"
+    )
+
+
+def test_what_has_no_effect_is_told(loader: Loader, tmp_path: Path) -> None:
+    flat = 'verify-servers = "off"\nfile-shared = true\n'
+    toml = f"{flat}{INTERNAL.format(tmp_path)}bind-ownership = false\n"
+    told = loader.warnings(toml, environ=ENVIRON)
+    beside = "has no effect beside [provider.NAME]: write it into one of these tables"
+    assert f"dnslb.toml:1: verify-servers: {beside}" in told
+    assert f"dnslb.toml:2: file-shared: {beside}" in told
+    place = "dnslb.toml:7: provider.internal.bind-ownership"
+    assert f'{place}: has no effect without type = "bind"' in told
+    assert not any("AUTODNS_PASSWORD" in text for text in told)
+
+
+def test_the_flag_stands_instead_of_the_tables(loader: Loader, tmp_path: Path) -> None:
+    argv = ["-election=singleton", "-provider=file", f"-file-dir={tmp_path}"]
+    config = loader.load(INTERNAL.format(tmp_path), argv)
+    assert (config.provider, config.providers) == ("file", ())
+    assert any("stands instead of all of" in text for text in config.warnings)
+
+
+def test_a_reload_can_change_the_zones_and_tells_what_it_cannot(
+    loader: Loader, tmp_path: Path
+) -> None:
+    toml = INTERNAL.format(tmp_path)
+    before = loader.load(toml)
+    after = loader.load(toml.replace("corp.example", "lab.example") + "file-shared = true")
+    (told,) = differences_needing_restart(before, after)
+    assert told.startswith("provider.internal.file-shared has changed from off to on: ")
+    assert change_of_providers(before, after) is None
+    more = loader.load(toml + toml.replace("internal", "b").replace(str(tmp_path), "/tmp"))
+    assert change_of_providers(before, more) is None
+    assert change_of_providers(more, before) is None
+    other = loader.load(f'owner-id = "o"\n{PUBLIC.replace("public", "internal")}', environ=ENVIRON)
+    assert change_of_providers(before, other) == (
+        "the providers were internal (file) and are to be internal (autodns), which takes a restart"
+    )

@@ -1,0 +1,64 @@
+"""The recipes of docs/recipes.md and the configuration of the README have no mistakes, and the
+commands make what dnslb reads."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+
+import pytest
+import trustme
+
+from dnslb.config.target_file import read_targets
+from tests.config.loading import Loader
+from tests.tidy import ROOT
+
+PAGE = (ROOT / "docs/recipes.md").read_text()
+RECIPES = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
+OF_THIS_MACHINE = ("no -provider is configured", "grpc_health_probe", "every user of this machine")
+"""Warnings about what the page does not show, or what is not installed here."""
+
+
+def test_there_are_recipes() -> None:
+    assert len(RECIPES) >= 10
+
+
+@pytest.mark.parametrize("recipe", RECIPES, ids=map(str, range(len(RECIPES))))
+def test_a_recipe_is_a_whole_configuration(loader: Loader, recipe: str) -> None:
+    (loader.directory / "intern-password").write_text("s3cret\n")
+    warnings = loader.warnings(recipe.replace("/etc/dnslb", str(loader.directory)))
+    assert [one for one in warnings if not any(text in one for text in OF_THIS_MACHINE)] == []
+
+
+def test_the_configuration_of_the_readme(loader: Loader) -> None:
+    found = re.findall(r"```toml\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+    (whole,) = (one for one in found if "provider" in one)
+    key = 'key "dnslb-key" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
+    (loader.directory / "dnslb.key").write_text(key)
+    trustme.CA().cert_pem.write_to_path(str(loader.directory / "our-ca.pem"))
+    for place in ("/etc/bind", "/etc/ssl"):
+        whole = whole.replace(place, str(loader.directory))
+    warnings = loader.warnings(whole, ["-instance-id", "one"])
+    assert [one for one in warnings if not any(text in one for text in OF_THIS_MACHINE)] == []
+
+
+def test_the_command_for_docker_writes_a_list(loader: Loader) -> None:
+    """Two containers; the second one has two networks."""
+    docker = loader.directory / "docker"
+    docker.write_text(
+        "#!/bin/sh\n"
+        'if [ "$1" = ps ]; then echo a; echo b; exit; fi\n'
+        "printf '%s\\n' '{\"targets\": [\"http://192.0.2.1/\"]}' ''\n"
+        "printf '%s\\n' '{\"targets\": [\"http://192.0.2.2/\"]}'"
+        " '{\"targets\": [\"http://192.0.2.3/\"]}' ''\n"
+    )
+    docker.chmod(0o755)
+    (script,) = (
+        text for text in re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL) if "docker" in text
+    )
+    path = f"{loader.directory}:{os.environ['PATH']}"
+    script = script.replace("/etc/dnslb", str(loader.directory))
+    subprocess.run(["sh", "-c", script], env={"PATH": path}, check=True)
+    found = read_targets(str(loader.directory / "web.json"))
+    assert [target.target.host for target in found] == ["192.0.2.1", "192.0.2.2", "192.0.2.3"]

@@ -1,0 +1,188 @@
+"""One zone at several providers: an address for each view, or the same ones at two services."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dnslb.config.config import Config
+from dnslb.config.load import load_config
+from dnslb.config.target_file import parse_targets
+from dnslb.errors import InvalidValue
+from dnslb.model.records import Capabilities
+from tests.config.loading import MINIMAL, Loader
+
+TABLE = '[provider.{0}]\ntype = "file"\nfile-dir = "{1}/{0}"\nzones = ["example.org"]\n'
+
+
+@pytest.fixture
+def tables(tmp_path: Path) -> str:
+    for name in ("outside", "inside"):
+        (tmp_path / name).mkdir()
+    return "".join(TABLE.format(name, tmp_path) for name in ("outside", "inside"))
+
+
+def published(config: Config) -> dict[str, dict[str, tuple[str, ...]]]:
+    return {
+        one.provider_name: {lb.name: lb.addresses for lb in one.loadbalancers}
+        for one in config.by_provider
+    }
+
+
+def test_each_view_has_an_address_of_its_own_and_one_health(loader: Loader, tables: str) -> None:
+    config = loader.load(
+        f"""{tables}
+        [lb]
+        "www.example.org" = [
+          {{ monitor = "tcp://10.0.0.1:80", address = {{ inside = "10.0.0.1", outside = "::9" }} }},
+          {{ monitor = "tcp://10.0.0.2:80", address = {{ inside = "10.0.0.2" }} }},
+          "tcp://192.0.2.3:80",
+        ]
+        """
+    )
+    assert published(config) == {
+        "outside": {"www.example.org@outside": ("::9", "192.0.2.3")},
+        "inside": {"www.example.org@inside": ("10.0.0.1", "10.0.0.2", "192.0.2.3")},
+    }
+    settings = config.to_settings([one.to_provider(Capabilities()) for one in config.by_provider])
+    assert len(settings.monitors) == 3
+    places = {n: settings.provider_of(n).name for n in ("example.org", "a.example.org@inside")}
+    assert places == {"example.org": "", "a.example.org@inside": "inside"}
+
+
+def test_a_view_without_an_address_does_not_have_the_name(loader: Loader, tables: str) -> None:
+    server = '{ monitor = "tcp://10.0.0.1:80", address = { inside = "10.0.0.1" } }'
+    config = loader.load(f'{tables}[lb]\n"www.example.org" = [{server}]\n')
+    assert published(config) == {
+        "outside": {},
+        "inside": {"www.example.org@inside": ("10.0.0.1",)},
+    }
+
+
+def test_two_services_without_zones_both_have_all_names(loader: Loader, tables: str) -> None:
+    config = loader.load(
+        tables.replace("zones =", "# ") + '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
+    )
+    assert published(config) == {
+        "outside": {"www.example.org@outside": ("192.0.2.1",)},
+        "inside": {"www.example.org@inside": ("192.0.2.1",)},
+    }
+
+
+def test_servers_are_visited_by_the_name_that_visitors_use(loader: Loader, tables: str) -> None:
+    config = loader.load(f'{tables}[lb]\n"www.example.org" = ["192.0.2.1"]\n')
+    hosts = {e.monitor.host_header for lb in config.loadbalancers for e in lb.endpoints}
+    assert hosts == {"www.example.org"}
+    assert {n for names in config.to_settings().monitors.names for n in names} == {
+        "www.example.org"
+    }
+
+
+@pytest.mark.parametrize(
+    ("address", "told"),
+    [
+        (
+            '{ insid = "10.0.0.1" }',
+            "this name is kept by inside, outside, found 'insid'; did you mean inside?",
+        ),
+        ("{}", "expected addresses by provider (inside, outside), found none"),
+        ('{ inside = "10.0.0" }', "[0]: '10.0.0' is no IPv4 or IPv6 address"),
+    ],
+)
+def test_a_wrong_address_is_told_once(loader: Loader, tables: str, address: str, told: str) -> None:
+    lb = f'[lb]\n"www.example.org" = [{{ monitor = "tcp://10.0.0.1:80", address = {address} }}]\n'
+    (problem,) = loader.problems(tables + lb)
+    assert told in problem
+
+
+def test_addresses_by_provider_need_providers(loader: Loader) -> None:
+    (problem,) = loader.problems(
+        '[lb]\n"www.example.org" = [{ monitor = "tcp://10.0.0.1:80", address = { a = "::1" } }]\n'
+    )
+    assert "addresses by provider need tables such as [provider.inside]" in problem
+
+
+def test_a_mistake_at_the_start_freezes_the_name_in_each_view(loader: Loader, tables: str) -> None:
+    lbs = '[lb]\n"a.example.org" = ["tcp://192.0.2.1"]\n"b.example.org" = ["tcp://192.0.2.1:1"]\n'
+    loader.file.write_text(tables + lbs)
+    config = load_config(["-cfg", str(loader.file), *MINIMAL], {}, at_start=True)
+    faulty = [lb.name for lb in config.loadbalancers if lb.fault]
+    assert faulty == ["a.example.org@inside", "a.example.org@outside"]
+    assert len(config.faults) == 1
+
+
+def test_each_view_may_have_a_fallback_of_its_own_also_by_name(loader: Loader, tables: str) -> None:
+    config = loader.load(
+        f"""{tables}
+        [lb."www.example.org"]
+        endpoints = ["tcp://192.0.2.1:80"]
+        when-all-down = "fallback"
+        fallback = {{ inside = ["10.0.0.9", "Sorry.example"], outside = ["192.0.2.9"] }}
+        """
+    )
+    policies = [lb.policy for lb in config.loadbalancers]
+    assert [(one.fallback, one.fallback_names) for one in policies] == [
+        (("10.0.0.9",), ("sorry.example",)),
+        (("192.0.2.9",), ()),
+    ]
+
+
+def test_the_order_of_the_tables_means_nothing(loader: Loader, tables: str) -> None:
+    lb = '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
+    outside, inside = (f"[provider.{one}" for one in tables.split("[provider.")[1:])
+    assert loader.load(outside + inside + lb).digest == loader.load(inside + outside + lb).digest
+
+
+def test_a_login_is_one_check_however_many_providers_there_are(loader: Loader, tables: str) -> None:
+    lb = '[lb."www.example.org"]\nendpoints = ["http://192.0.2.1:80"]\ntoken = "secret"\n'
+    alone = loader.load(tables.partition("[provider.inside]")[0] + lb)
+    assert loader.load(tables + lb).to_settings().monitors.monitors == (
+        alone.to_settings().monitors.monitors
+    )
+
+
+def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> None:
+    config = loader.load(
+        f"""{tables}
+        [lb."www.example.org"]
+        endpoints-from = {{ inside = "/in.json", outside = ["/out.json"] }}
+        [lb."lan.example.org"]
+        endpoints-from = {{ inside = "/in.json" }}
+        [lb."api.example.org"]
+        endpoints = [{{ monitor = "tcp://10.0.0.2:80", address = {{ inside = "10.0.0.2" }} }}]
+        endpoints-from = "/out.json"
+        """
+    )
+    group = '[{"targets": ["10.0.0.1:80"], "labels": {"address": "%s"}}]'
+    found = {
+        file: tuple(one.target for one in parse_targets(file, group % address))
+        for file, address in (("/in.json", "10.0.0.1"), ("/out.json", "192.0.2.1"))
+    }
+    settings = config.to_settings().with_found(found, {})
+    assert {lb.name: lb.addresses for lb in settings.loadbalancers} == {
+        "www.example.org@inside": ("10.0.0.1",),
+        "www.example.org@outside": ("192.0.2.1",),
+        "lan.example.org@inside": ("10.0.0.1",),
+        "api.example.org@inside": ("10.0.0.2", "192.0.2.1"),
+        "api.example.org@outside": ("192.0.2.1",),
+    }
+    assert len(settings.monitors) == 2
+
+
+@pytest.mark.parametrize(
+    ("places", "told"),
+    [
+        ('{ insid = "/a.json" }', "did you mean inside?"),
+        ("{}", "expected places by provider (inside, outside), found none"),
+        ('{ outside = "a.json" }', "expected the absolute path of a file"),
+    ],
+)
+def test_a_wrong_file_is_told_once(loader: Loader, tables: str, places: str, told: str) -> None:
+    (problem,) = loader.problems(f'{tables}[lb."www.example.org"]\nendpoints-from = {places}\n')
+    assert told in problem
+
+
+def test_addresses_by_provider_in_one_file_are_refused_with_the_way_that_works() -> None:
+    with pytest.raises(InvalidValue, match="endpoints-from"):
+        parse_targets("/a", '[{"targets": ["10.0.0.1:80"], "labels": {"address": {"a": "::1"}}}]')
