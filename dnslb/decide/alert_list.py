@@ -1,6 +1,7 @@
-"""The list of what people should know: which rows are in it, and since when each has been true.
+"""Maintains the list of active alerts, and the time at which each one began.
 
-Decides nothing. The rows of thousands of names and zones are made anew only when these change.
+Nothing here affects DNS. There can be thousands of names and zones, so the alerts of each are
+rebuilt only when it changes.
 """
 
 from __future__ import annotations
@@ -19,19 +20,20 @@ from dnslb.model.instant import Now
 from dnslb.model.status import Attention, LoadBalancerView, urgency
 
 _KIND_MAX = 100
-"""Rows of one kind that are listed by name."""
+"""The maximum number of alerts of one kind that are listed individually."""
 
 
 class AttentionList:
-    """``zones_due``: when the trouble of a zone gets more severe."""
+    """Collects the alerts of all load balancers, zones and held changes into one sorted list."""
 
     def __init__(self) -> None:
+        # When each failing zone's alert escalates to critical.
         self.zones_due = Schedule()
         self._names = _RowBook()
         self._visitors = _RowBook()
         self._zones = _RowBook()
         self._failing: dict[str, dict[str, FailureStreak]] = {}
-        """Zones by provider, the oldest trouble first."""
+        """The failing zones of each provider, with the oldest failure first."""
         self._deaths = DeathBook()
         self._unready = readiness.ReadinessAlerts()
         self._questions_basis: object = None
@@ -43,13 +45,15 @@ class AttentionList:
         self._listed: tuple[Attention, ...] = ()
 
     def put_name(self, name: str, view: LoadBalancerView | None, settings: Settings) -> None:
-        """Replaces what is known of a load balancer; None: it left the configuration."""
+        """Replace the alerts of a load balancer, or remove them if ``view`` is None."""
         self._names.put(name, () if view is None else wording.of_loadbalancer(view, settings))
         self._deaths.put(name, view)
 
     def put_visitors(self, name: str, note: tuple[str, str] | None) -> None:
-        """``note``: how a name with plain addresses is not as visitors expect it, and what to do
-        about that."""
+        """Set or clear the alert about the auto-detected check of a name.
+
+        ``note`` is the alert's text and its next step, or None if there is no problem.
+        """
         self._visitors.put(name, () if note is None else (wording.of_visitors(name, *note),))
 
     def put_zone(
@@ -60,7 +64,10 @@ class AttentionList:
         settings: Settings,
         now: Now,
     ) -> None:
-        """``planned``: why its plan leaves names alone."""
+        """Replace the alerts of a zone, or remove them if ``zone`` is None.
+
+        ``planned`` has the planner's alerts about names in the zone that it leaves unchanged.
+        """
         provider = settings.provider_of(name)
         trouble = None if zone is None else zone.trouble
         for known, failing in self._failing.items():
@@ -88,8 +95,12 @@ class AttentionList:
         *,
         waits_for_agents: bool,
     ) -> tuple[Attention, ...]:
-        """All rows, worst first, then oldest first. ``others``: what is true now beside names,
-        zones and held changes. ``waits_for_agents``: verdicts may be missing only for a moment."""
+        """Return all active alerts, sorted by severity and then by age.
+
+        ``others`` has the alerts that are not about names, zones or held changes. While
+        ``waits_for_agents`` is true, agents may just be starting, so unknown health is only
+        informational.
+        """
         visitors = self._visitors.listed()
         noted = {row.subject for row in visitors}
         names = [r for r in self._names.listed() if r.kind != "unknown" or r.subject not in noted]
@@ -101,7 +112,7 @@ class AttentionList:
         if settings.providers:
             others += self._of_questions(history, settings)
         rows = [*names, *visitors, *self._zones.listed(), *_capped(others, self._since)]
-        # Made anew only when something changed: thousands of changes may be held for hours.
+        # Group alerts by outage only after a change: thousands of changes may be held for hours.
         basis = (self._deaths.revision, history.revision, settings.guard, rows)
         if basis != self._outages_basis:
             self._outages_basis = basis
@@ -109,6 +120,7 @@ class AttentionList:
         return self._dated(self._with_outages, now)
 
     def _of_questions(self, history: ChangeHistory, settings: Settings) -> list[Attention]:
+        """Return the alerts for held changes, cached until the history or settings change."""
         basis = (history.revision, settings)
         if basis != self._questions_basis:
             self._questions_basis = basis
@@ -116,7 +128,7 @@ class AttentionList:
         return self._questions
 
     def _dated(self, rows: list[Attention], now: Now) -> tuple[Attention, ...]:
-        """With since when each has been true, found by its kind and subject."""
+        """Return the alerts in order, each dated by when its kind and subject first appeared."""
         if rows == self._undated:
             return self._listed
         self._undated = rows
@@ -131,15 +143,17 @@ class AttentionList:
 
 
 class _RowBook:
-    """The rows of thousands of load balancers or zones, from which those to be shown are found
-    without looking at all."""
+    """An index of the alerts of load balancers or zones, by kind and owner.
+
+    It finds the alerts to list without scanning thousands of owners.
+    """
 
     def __init__(self) -> None:
         self._kinds: dict[str, tuple[str, ...]] = {}
         self._rows: dict[str, dict[str, list[Attention]]] = {}
 
     def put(self, owner: str, rows: Iterable[Attention]) -> None:
-        """Replaces all rows of ``owner``."""
+        """Replace all alerts of the load balancer or zone ``owner``."""
         found: dict[str, list[Attention]] = {}
         for row in rows:
             found.setdefault(row.kind, []).append(row)
@@ -152,11 +166,11 @@ class _RowBook:
             self._rows.setdefault(kind, {})[owner] = alike
 
     def count(self, kind: str) -> int:
-        """How many load balancers or zones have rows of this kind."""
+        """Return how many load balancers or zones have an alert of this kind."""
         return len(self._rows.get(kind, ()))
 
     def listed(self) -> list[Attention]:
-        """Of each kind at most some `_KIND_MAX` by name, the rest as a number."""
+        """Return the alerts of up to `_KIND_MAX` owners per kind, and a count of the others."""
         listed: list[Attention] = []
         for rows in self._rows.values():
             listed += chain.from_iterable(islice(rows.values(), _KIND_MAX))
@@ -167,10 +181,11 @@ class _RowBook:
 
 
 def _capped(rows: Iterable[Attention], shown: Container[tuple[str, str]]) -> list[Attention]:
-    """Return at most `_KIND_MAX` rows of each kind, and one that counts the rest.
+    """Return at most `_KIND_MAX` alerts of each kind, plus one alert that counts the rest.
 
-    ``shown``: kind and subject of the rows listed last time. They keep their places, because an
-    alert that leaves the list is logged as resolved."""
+    ``shown`` has the kind and subject of the alerts that were listed last time. They take priority,
+    because an alert that leaves the list is logged as resolved.
+    """
     kinds: dict[str, list[Attention]] = {}
     for row in rows:
         kinds.setdefault(row.kind, []).append(row)

@@ -1,4 +1,4 @@
-"""Changes of DNS that wait for a person: what is asked, and why."""
+"""Describes held changes: DNS changes that wait for an operator's approval, and why."""
 
 from __future__ import annotations
 
@@ -24,14 +24,18 @@ _CAUSES: Mapping[QuestionKind, Cause] = {"drift": "drift", "configuration": "con
 
 
 class Question(NamedTuple):
-    """``change``: what approving it alone would change, and why it waits; `approve` and `drop` take
-    its id. ``addresses``: those that it is about. ``dropped_by``: who decided to leave DNS as it
-    is."""
+    """A DNS change that is held until an operator approves it."""
 
     kind: QuestionKind
     change: ChangeView
+    """The effect of approving only this change, and the reason for holding it.
+
+    The ``approve`` and ``drop`` commands take its id.
+    """
     addresses: frozenset[str]
+    """The addresses that the change is about."""
     dropped_by: str | None = None
+    """The operator who rejected the change, if one did."""
 
     @property
     def id(self) -> str:
@@ -42,9 +46,10 @@ class Question(NamedTuple):
         return self.change.key.name
 
     def to_view(self, created_wall: float) -> ChangeView:
-        """The change as people see it in the list of all changes."""
+        """Return the held change as it appears in the list of changes."""
         if self.dropped_by is None:
-            # After a mass failure there are thousands, and nearly all of them are right already.
+            # Avoid a copy: after a mass failure there are thousands, nearly all with the right
+            # time.
             is_dated = self.change.created_wall == created_wall
             return self.change if is_dated else replace(self.change, created_wall=created_wall)
         reason = f"{self.change.reason}; {self.dropped_by} decided to leave it"
@@ -63,7 +68,7 @@ def _question(
     sentence: str,
     since_wall: float = 0.0,
 ) -> Question:
-    """``since_wall``: 0 if it is asked since it is listed."""
+    """Build a held change. If ``since_wall`` is 0, its age counts from when it is first listed."""
     change = ChangeView(
         id=id_,
         zone=zone,
@@ -80,7 +85,7 @@ def _question(
 
 
 def needs_approval(zone: str, d: Difference, kind: QuestionKind) -> Question:
-    """An RRset that is not changed before a person approves it."""
+    """Build the held change for an unmanaged or externally changed RRset."""
     shown = [*(f"- {v}" for v in d.before), *(f"+ {v}" for v in d.wanted), f"ttl {d.ttl}"]
     before, wanted = phrases.listed(d.before), phrases.listed(d.wanted)
     if d.existing is not None and d.before == d.wanted:
@@ -105,7 +110,7 @@ def needs_approval(zone: str, d: Difference, kind: QuestionKind) -> Question:
 
 
 def shadows_wildcard(zone: str, different: Sequence[Difference], wildcard: Wildcard) -> Question:
-    """Ask about the first records at a name that ``wildcard`` answers for, in both families."""
+    """Build the held change for a name's first A and AAAA records, which shadow ``wildcard``."""
     key, ttl = different[0].key, different[0].ttl
     name, wanted = plain_name(key.name), [value for d in different for value in d.wanted]
     branch = wildcard.branch(name)
@@ -127,7 +132,7 @@ def shadows_wildcard(zone: str, different: Sequence[Difference], wildcard: Wildc
 def beyond_budget(
     zone: str, d: Difference, kept: frozenset[str], episode: Episode, now: Now
 ) -> Question:
-    """Withdrawals that the guard holds."""
+    """Build the held change for the addresses in ``kept``, which exceed the withdrawal limit."""
     id_ = held_id("withdrawal", zone, d.key, kept, episode.number)
     sentence = (
         f"withdrawing {phrases.listed(sorted(kept))} from {d.key} would go beyond what may "
@@ -141,7 +146,7 @@ def beyond_budget(
 
 
 def returned(zone: str, lb: LoadBalancer, address: str, existing: RRset | None) -> Question:
-    """An address that lives again, and returns only when a person approves it."""
+    """Build the held change for a recovered address that awaits manual failback."""
     id_, key = return_id(lb.name, address), RRsetKey(lb.name, rtype_of(address))
     before = existing.values if existing else ()
     sentence = f"{lb.name}: {phrases.awaiting_approval([address])}"
@@ -151,8 +156,11 @@ def returned(zone: str, lb: LoadBalancer, address: str, existing: RRset | None) 
 
 
 def by_configuration(zone: str, parts: Sequence[tuple[Difference, Difference]]) -> Question:
-    """What only our configuration would change at one name, both address families together.
-    ``parts``: of each RRset the part that needs no approval, and the whole difference."""
+    """Build the held change for what only this leader's configuration would change at a name.
+
+    It covers both address families. ``parts`` has a pair for each RRset: the part of the difference
+    that needs no approval, and the whole difference.
+    """
     flowing = {value for part, _ in parts for value in part.wanted}
     wanted = {value for _, whole in parts for value in whole.wanted}
     key, ttl = parts[0][1].key, parts[0][1].ttl
@@ -173,7 +181,7 @@ def by_configuration(zone: str, parts: Sequence[tuple[Difference, Difference]]) 
 
 
 def with_drops(questions: Iterable[Question], operator: OperatorState) -> list[Question]:
-    """The same, with who decided to leave DNS as it is."""
+    """Return the held changes, with ``dropped_by`` set on those that an operator rejected."""
     dropped = operator.dropped
     return [
         question._replace(dropped_by=dropped[question.id].by)

@@ -1,7 +1,7 @@
-"""The changes that operators see: pending, held, applying, applied, published or failed.
+"""Tracks DNS changes for display: pending, held, applying, applied, published or failed.
 
-Open changes are listed anew in each round, and keep their id and age while they stay the same.
-Finished ones are kept in a bounded list.
+Open changes are listed again by each plan, and keep their id and age while they stay the same.
+Finished changes are kept in a bounded list.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from dnslb.model.records import Change, Expected, Failure, Plan
 from dnslb.model.status import ChangeState, ChangeView
 
 FailingFor = Callable[[ChangeView, Now], float | None]
-"""Returns for how many seconds the addresses that a change withdraws have failed, if they have."""
+"""A callback that returns how long a change's withdrawn addresses have been failing, or None."""
 DONE_MAX = 200
-"""Finished changes that are kept. Each one is listed at least once, for the journal."""
+"""The number of finished changes to keep; each is still listed once, for the journal."""
 
 
 def change_id(zone: str, change: Change) -> str:
-    """Eight hexadecimal digits over zone, RRset, before and after."""
+    """Return a change's id: eight hex digits hashed from zone, RRset, old and new values."""
     before = change.before.values if change.before else ()
     after = change.after.values if change.after else ()
     ttl = change.after.ttl if change.after else 0
@@ -44,7 +44,7 @@ def to_view(
     error: str | None = None,
     applied_wall: float | None = None,
 ) -> ChangeView:
-    """A change that needs no person, as people see it. ``id_``: its `change_id`."""
+    """Build the status view of a change that needs no approval; ``id_`` is its `change_id`."""
     before, after = change.before, change.after
     return ChangeView(
         id=id_,
@@ -66,37 +66,47 @@ def to_view(
 
 
 class _Zone:
-    """Open changes of one zone. ``remembered``: ids whose age or failures are known.
-    ``is_planned``: it is ours to write."""
+    """The unfinished changes of one zone."""
 
     def __init__(self) -> None:
+        # Whether this instance currently plans and writes the zone.
         self.is_planned = False
+        # The changes that are pending or held.
         self.open: list[ChangeView] = []
+        # The changes that are being written, by plan id.
         self.applying: dict[str, list[ChangeView]] = {}
+        # The ids of the changes whose age or failures `ChangeHistory` tracks.
         self.remembered: set[str] = set()
 
     @property
     def sent(self) -> set[str]:
+        """The ids of the changes that are being written."""
         return {view.id for views in self.applying.values() for view in views}
 
 
 class ChangeHistory:
-    """Open and finished changes."""
+    """The open and recently finished DNS changes of all zones, as the status shows them."""
 
     def __init__(self, failing_for_s: FailingFor) -> None:
         self._failing_for_s = failing_for_s
         self._done: list[ChangeView] = []
         self._unlisted = 0
-        """How many of them `views` has not returned yet."""
+        """The number of finished changes that `views` has not returned yet."""
         self._zones: dict[str, _Zone] = {}
+        # The wall-clock time at which each open change was first listed, by id.
         self._born: dict[str, float] = {}
+        # The monotonic time at which each open change was decided, by id.
         self._decided: dict[str, float] = {}
         self.held: dict[str, Question] = {}
+        # The number of failed attempts and the last error of each open change, by id.
         self.failures: dict[str, tuple[int, str]] = {}
         self.revision = 0
 
     def record_plan(self, zone: str, plan: ZonePlan, blocked: str | None, now: Now) -> None:
-        """Replaces the open changes of ``zone``. ``blocked``: why nothing is sent now."""
+        """Replace the open changes of ``zone`` with those of a new plan.
+
+        ``blocked`` is the reason why nothing can be sent now, or None.
+        """
         here = self._zones.setdefault(zone, _Zone())
         here.is_planned = True
         sent = here.sent
@@ -125,7 +135,7 @@ class ChangeHistory:
         now: Now,
         plan_id: str | None = None,
     ) -> ChangeView:
-        """``plan_id``: of the plan that is being written with it, if any."""
+        """Build the view of an open change; ``plan_id`` is set if it is being written."""
         id_ = change_id(zone, change)
         here.remembered.add(id_)
         self._decided.setdefault(id_, now.mono)
@@ -147,7 +157,7 @@ class ChangeHistory:
             self.held.pop(view.id, None)
 
     def sent(self, plan: Plan, now: Now) -> None:
-        """The plan is being written."""
+        """Mark the changes of a plan as being written."""
         here = self._zones.setdefault(plan.zone, _Zone())
         here.applying[plan.id] = [
             self._row(here, plan.zone, change, None, now, plan.id) for change in plan.changes
@@ -155,24 +165,24 @@ class ChangeHistory:
         self.revision += 1
 
     def _end(self, plan: Plan) -> list[ChangeView]:
-        """The rows of a plan whose write has ended."""
+        """Remove and return the changes of a plan whose write has ended."""
         here = self._zones.get(plan.zone)
         return [] if here is None else here.applying.pop(plan.id, [])
 
     def superseded(self, plan: Plan) -> None:
-        """The plan was not sent; the next round lists what is still wanted."""
+        """Discard a plan that was not sent; the next plan lists what is still needed."""
         if self._end(plan):
             self.revision += 1
 
     def applied(self, plan: Plan, now: Now) -> list[ChangeView]:
-        """The provider accepted it; returns the finished rows."""
+        """Mark the changes of a plan that the provider accepted as applied, and return them."""
         rows = [self._finished(view, view.attempts + 1, now) for view in self._end(plan)]
         self._add_done(rows)
         self.revision += 1
         return rows
 
     def found(self, zone: str, made: Iterable[Unanswered], now: Now) -> None:
-        """Changes whose answer was lost are in DNS."""
+        """Mark changes as applied that a read found in DNS after their response was lost."""
         here = self._zones.setdefault(zone, _Zone())
         rows = [self._row(here, zone, change, None, now, plan_id) for change, plan_id, _ in made]
         ids = {row.id for row in rows}
@@ -201,7 +211,7 @@ class ChangeHistory:
         )
 
     def failed(self, plan: Plan, failure: Failure) -> None:
-        """The write failed; its changes stay pending, with the error."""
+        """Record a failed write; its changes stay pending and show the error."""
         pending: dict[str, ChangeView] = {}
         for view in self._end(plan):
             attempts = self.failures.get(view.id, (0, ""))[0] + 1
@@ -216,14 +226,14 @@ class ChangeHistory:
         self.revision += 1
 
     def _add_failed(self, view: ChangeView) -> None:
-        """In place of the try before, so that many of them push nothing else out."""
+        """Add a failed attempt, replacing the previous one so that retries evict no history."""
         before = (view.id, "failed", view.attempts - 1)
         self._done = [one for one in self._done if (one.id, one.state, one.attempts) != before]
         self._done.append(view)
         del self._done[: -max(DONE_MAX, self._unlisted)]
 
     def published(self, seen: Iterable[Expected], now: Now) -> None:
-        """All name servers that were asked answer these."""
+        """Mark changes as published once all queried name servers return them."""
         keys = {(e.plan_id, e.key, e.applied_wall) for e in seen}
         if not keys:
             return
@@ -233,7 +243,7 @@ class ChangeHistory:
                 self.revision += 1
 
     def forget_zones(self, zones: Iterable[str]) -> None:
-        """Zones that are not ours any more have no open changes."""
+        """Drop the open changes of zones that this instance no longer writes."""
         for zone in zones:
             if (here := self._zones.get(zone)) is None:
                 continue
@@ -243,7 +253,7 @@ class ChangeHistory:
             self.revision += 1
 
     def _prune(self, zone: str, here: _Zone) -> None:
-        """Forgets ages and failures of changes that are not wanted any more, or were made."""
+        """Forget the ages and failures of changes that are finished or no longer needed."""
         gone = here.remembered - {view.id for view in here.open} - here.sent
         for i, view in enumerate(self._done if gone else ()):
             if view.state == "failed" and view.id in gone:
@@ -257,7 +267,7 @@ class ChangeHistory:
             del self._zones[zone]
 
     def views(self) -> tuple[ChangeView, ...]:
-        """Open ones first, then the finished ones, newest first."""
+        """Return all changes: first the unfinished ones, then the finished ones, newest first."""
         zones = self._zones.values()
         open_rows = [view for here in zones for view in here.open]
         applying = [view for here in zones for views in here.applying.values() for view in views]

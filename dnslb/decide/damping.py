@@ -1,4 +1,4 @@
-"""Flap damping: how long a health state must last before an address follows it."""
+"""Flap damping: how long a health state must last before it takes effect for an address."""
 
 from __future__ import annotations
 
@@ -15,14 +15,18 @@ from dnslb.model.loadbalancer import (
 from dnslb.model.stored_state import Flaps
 
 UP_AFTER_S_MAX = 300.0
+"""Flapping never raises the wait before an address is published above this."""
 FLAP_WINDOW_S = 600.0
-"""So long a quiet time halves the wait."""
+"""Each period of this length without a flap halves the wait."""
 FLAP_S = 300.0
-"""A death so soon after a return is a flap; within `FLAP_WINDOW_S` where `up-after` is set."""
+"""A failure this soon after a recovery is a flap; `FLAP_WINDOW_S` applies if `up-after` is set."""
 STEADY_S = 3600.0
+"""How long a failure counts towards `WAITS_S`."""
 WAITS_S = (0.0, 0.0, 0.5, 1.0, 2.0, UP_AFTER_S)
-"""By the number of deaths within `STEADY_S`: how long an address waits that has not flapped, unless
-`up-after` is set."""
+"""The wait before a recovered address is published, by its failures within `STEADY_S`.
+
+It applies only if the address has not flapped and `up-after` is not set.
+"""
 _DEATHS_MAX = len(WAITS_S) - 1
 
 Standing = Literal["living", "dead", "unknown"]
@@ -30,40 +34,55 @@ Standing = Literal["living", "dead", "unknown"]
 
 @dataclass(slots=True)
 class FlapDamper:
-    """How long the verdict on one address must stand before the address counts as living or dead.
+    """Delays the health transitions of one address, so that flapping does not reach DNS.
 
-    `up-after` doubles with each flap, up to five minutes, and halves after each ten quiet minutes.
-    A flap is a loss soon after a return; the first publication is not a return. Without a flap, an
-    address waits only if it has died several times within the hour. An unknown verdict is neither:
-    the address keeps what it was settled to (`safety.md` 4.7).
+    The damper has two states. ``state`` is the agents' current majority, set by `turn`. ``settled``
+    is the state in effect, which `settle` advances once ``state`` has lasted long enough:
 
-    ``rose_mono``: when the present or last life began; None once it has ended. ``is_ordered``: an
-    operator's order is on the address. ``is_planned``: it died under one, which says nothing about
-    the server.
+    - To "dead" after the address has been down for `down-after`.
+    - To "living" after it has been up for `up_after_s`, or at once if it is still in DNS.
+    - Never while ``state`` is unknown: the address keeps its settled state (`safety.md` 4.7).
+
+    A flap is a failure soon after a recovery; the first publication is not a recovery. Each flap
+    doubles `up-after`, up to five minutes, and each ten minutes without one halve it. By default,
+    an address that has not flapped waits only if it failed several times within the hour. Failures
+    during an override are planned, and count as neither.
     """
 
     state: VerdictState = "unknown"
+    """The agents' current majority on the address."""
     since_mono: float = 0.0
+    """When ``state`` began, moved forward by any stall of the event loop."""
     since_wall: float = 0.0
     settled: Literal["living", "dead"] | None = None
+    """The state in effect; None until the first state has lasted long enough."""
     lived_mono: float = float("-inf")
+    """When the address was last known to be healthy."""
     returned_mono: float | None = None
+    """When the address last recovered; None once it has failed again."""
     flaps: int = 0
+    """The flap count as of ``flaps_changed_mono``; `flap_count` applies the decay."""
     flaps_changed_mono: float = 0.0
     deaths_mono: tuple[float, ...] = ()
+    """The times of the most recent failures, oldest first."""
     rose_mono: float | None = None
+    """When the current up period began; None after the address goes down."""
     is_ordered: bool = False
+    """Whether an operator's override is active on the address."""
     is_planned: bool = False
+    """Whether the last failure happened during an override, as in maintenance."""
 
     def flap_count(self, mono: float) -> int:
-        """Flaps that still weigh, after what the quiet minutes took off."""
+        """Return the flap count, reduced by one for each `FLAP_WINDOW_S` since the last flap."""
         quiet = int(max(0.0, mono - self.flaps_changed_mono) // FLAP_WINDOW_S)
         return max(0, self.flaps - quiet)
 
     def death_count(self, mono: float) -> int:
+        """Return how often the address failed within the last `STEADY_S`."""
         return sum([mono - died_mono < STEADY_S for died_mono in self.deaths_mono])
 
     def up_after_s(self, policy: Policy, mono: float) -> float:
+        """Return how long the address must be up before it counts as healthy."""
         flaps = self.flap_count(mono)
         returns = self.settled == "dead" and not self.is_ordered
         if policy.returns_at_once and returns and not flaps:
@@ -73,8 +92,11 @@ class FlapDamper:
         return max(base, min(doubled, UP_AFTER_S_MAX))
 
     def turn(self, state: VerdictState, now: Now, *, is_ordered: bool = False) -> bool:
-        """Sets the verdict; says whether it is another one. ``is_ordered``: as the attribute, which
-        says how it was until now."""
+        """Set the agents' majority state, and return whether it changed.
+
+        ``is_ordered`` says whether an override is active now; the attribute of that name still has
+        the previous value.
+        """
         if state == self.state:
             return False
         if state == "up" and self.rose_mono is None:
@@ -88,21 +110,23 @@ class FlapDamper:
         return True
 
     def _note_death(self, rose_mono: float, mono: float) -> None:
-        if not self.deaths_mono or self.deaths_mono[-1] <= rose_mono:  # else the leader told it
+        # Otherwise `restore` counted it.
+        if not self.deaths_mono or self.deaths_mono[-1] <= rose_mono:
             self.deaths_mono = (*self.deaths_mono, mono)[-_DEATHS_MAX:]
         if self.settled == "dead" and (flaps := self.flap_count(mono)):
-            # It died again while it waited to return: that was no quiet time.
+            # It failed again while waiting to be published, so restart the decay of its flaps.
             self.flaps, self.flaps_changed_mono = flaps, mono
 
     def stand_still(self, seconds: float, now: Now) -> None:
-        """Our event loop stood still: for that long nobody saw whether "down" still stands."""
+        """Exclude an event loop stall from the time that the address has been down."""
         if self.state == "down" and self.settled != "dead":
             self.since_mono = min(now.mono, self.since_mono + seconds)
 
     def settle(self, policy: Policy, published: bool, now: Now) -> float | None:
-        """Settles a verdict that has stood long enough; returns when the next look is due.
+        """Put the current state into effect if it has lasted long enough.
 
-        An address that is already in DNS counts as living as soon as it is up.
+        Return the time at which to call again, or None if no transition is pending. An address that
+        is already in DNS counts as healthy as soon as it is up.
         """
         if self.state == "up":
             if self.settled != "living":
@@ -123,6 +147,7 @@ class FlapDamper:
         return None
 
     def _lose(self, policy: Policy, mono: float) -> None:
+        """Record that a healthy address failed, and count a flap if it had just recovered."""
         self.lived_mono = self.since_mono
         if self.is_planned:
             return
@@ -134,14 +159,16 @@ class FlapDamper:
 
     @property
     def standing(self) -> Standing:
-        """What the address counts as now."""
+        """The damped state of the address; unknown while the agents have no majority."""
         if self.state == "unknown" or self.settled is None:
             return "unknown"
         return self.settled
 
     def waiting_s(self, policy: Policy, mono: float) -> float | None:
-        """How long the verdict must stand in all before it counts; None when it does, or when
-        there is no verdict."""
+        """Return the total time that the current state must last before it takes effect.
+
+        Return None if it is already in effect, or is unknown.
+        """
         if self.state == "up" and self.settled != "living":
             return self.up_after_s(policy, mono)
         if self.state == "down" and self.settled != "dead":
@@ -150,11 +177,11 @@ class FlapDamper:
 
     @property
     def has_history(self) -> bool:
-        """Whether `to_flaps` may have something to tell. Most addresses that are dead died once."""
+        """Whether `to_flaps` may return anything; a shortcut, as most addresses fail only once."""
         return bool(self.flaps) or self.returned_mono is not None or len(self.deaths_mono) > 1
 
     def to_flaps(self, mono: float) -> Flaps | None:
-        """For the checkpoint; None when there is nothing worth remembering."""
+        """Return the flap history to store in the checkpoint, or None if there is none."""
         if not self.has_history:
             return None
         returned = self.returned_mono
@@ -171,8 +198,10 @@ class FlapDamper:
         return Flaps(-deaths, returned_age_s, max(0.0, mono - self.deaths_mono[-1]))
 
     def restore(self, flaps: Flaps, older_s: float, mono: float) -> None:
-        """Adopts what was stored ``older_s`` seconds ago, where that counts more flaps or deaths
-        than this process has seen."""
+        """Merge in flap history that was stored ``older_s`` seconds ago.
+
+        Stored counts are used only where they are at least as high as this process's own.
+        """
         changed_mono = mono - flaps.changed_age_s - older_s
         unseen = min(abs(flaps.count), _DEATHS_MAX) - self.death_count(mono - older_s)
         if unseen > 0:
@@ -182,7 +211,7 @@ class FlapDamper:
         if remembered.flap_count(mono) >= self.flap_count(mono):
             self.flaps, self.flaps_changed_mono = remembered.flaps, changed_mono
             if flaps.returned_age_s is None and changed_mono > (self.returned_mono or math.inf):
-                # The leader saw the end of this return first, so the flap is counted.
+                # The leader saw the failure first, so its flap count already includes it.
                 self.returned_mono = None
         if flaps.returned_age_s is not None and self.settled != "dead":
             returned_mono = mono - flaps.returned_age_s - older_s
@@ -190,5 +219,5 @@ class FlapDamper:
 
 
 def _flaps_max(policy: Policy) -> int:
-    """With more flaps `up-after` would not be longer, only halve later."""
+    """Return the flap count at which `up-after` reaches its cap; more would only delay decay."""
     return max(1, math.ceil(math.log2(UP_AFTER_S_MAX / max(policy.up_after_s, 0.1))))

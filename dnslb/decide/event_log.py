@@ -1,4 +1,4 @@
-"""What happened, for the event log, and counters since the start."""
+"""Collects the controller's event log entries and counters."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ from dnslb.model.records import Failure
 from dnslb.model.status import LogEntry
 
 _REFUSAL_AGAIN_S = 300.0
+"""The minimum time between two log entries for the same repeated refusal."""
 
 
 class Journal:
-    """What happened: entries for the event log, and counters since the start, keyed ``name`` or
-    ``name:label``."""
+    """Buffers event log entries until the end of a pass, and counts events since startup."""
 
     def __init__(self) -> None:
+        # The counters, keyed by ``name`` or ``name:label``.
         self.counters: dict[str, float] = {}
         self._entries: list[LogEntry] = []
         self._refusals: dict[str, float] = {}
@@ -29,7 +30,7 @@ class Journal:
     def log_failure(
         self, kind: str, message: str, failure: Failure, now: Now, **fields: object
     ) -> None:
-        """A refusal that is tried again every few seconds has one entry in `_REFUSAL_AGAIN_S`."""
+        """Log a provider failure; a frequently retried refusal only once per `_REFUSAL_AGAIN_S`."""
         if failure.kind == "refused" and failure.refused_s_max is not None:
             oldest_mono = now.mono - _REFUSAL_AGAIN_S
             self._refusals = {m: at for m, at in self._refusals.items() if at > oldest_mono}
@@ -39,6 +40,6 @@ class Journal:
         self.log(kind, message, now, **fields)
 
     def drain(self) -> list[Action]:
-        """The entries since the last call."""
+        """Return the entries logged since the last call, as `Log` actions."""
         entries, self._entries = self._entries, []
         return [Log(entry) for entry in entries]

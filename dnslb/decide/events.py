@@ -1,6 +1,7 @@
-"""The events that the controller receives, and the actions that it returns.
+"""Defines the events that the controller receives and the actions that it returns.
 
-`dnslb.daemon` carries the actions out. Most are answered by an event, which is named with them.
+`dnslb.daemon` executes the actions. Most actions produce a result event, which their docstring
+names.
 """
 
 from __future__ import annotations
@@ -31,27 +32,29 @@ from dnslb.model.stored_state import StateChange, StoredState
 
 @dataclass(frozen=True, slots=True)
 class SettingsChanged:
-    """A configuration is in force: the first one, or a reload."""
+    """Event: a configuration was loaded, at startup or by a reload."""
 
     settings: Settings
 
 
 @dataclass(frozen=True, slots=True)
 class MembersCompared:
-    """The members of the cluster compared their configurations. ``digest``: of the one that all
-    voters have; "" if they differ, or one was not heard."""
+    """Event: the members of the cluster compared their configurations."""
 
     digest: str
+    """The digest that all voters share; "" if they differ or one is unreachable."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReportArrived:
+    """Event: an agent's health report arrived."""
+
     report: Report
 
 
 @dataclass(frozen=True, slots=True)
 class LoopStalled:
-    """Our own event loop stood still, until ``ended_mono``."""
+    """Event: this process's event loop was blocked for ``stalled_s``, until ``ended_mono``."""
 
     stalled_s: float
     ended_mono: float = math.inf
@@ -59,23 +62,23 @@ class LoopStalled:
 
 @dataclass(frozen=True, slots=True)
 class LeaseChanged:
-    """The right to write was gained, prolonged or lost (None)."""
+    """Event: the lease that permits DNS writes was acquired, renewed or lost (None)."""
 
     lease: Lease | None
 
 
 @dataclass(frozen=True, slots=True)
 class StateLoaded:
-    """The store's state at start, or as another member changed it. ``guard_age_s``: how long
-    ago its guard memory was composed."""
+    """Event: the stored state was loaded at startup, or changed by another member."""
 
     state: StoredState
     guard_age_s: float
+    """The age of the withdrawal guard's snapshot in that state."""
 
 
 @dataclass(frozen=True, slots=True)
 class Committed:
-    """A `Commit` action is durable; ``state`` is the store's state with it applied."""
+    """Event: a `Commit` is durable; ``state`` is the stored state that includes it."""
 
     ticket: int
     state: StoredState
@@ -83,80 +86,87 @@ class Committed:
 
 @dataclass(frozen=True, slots=True)
 class CommitFailed:
-    """A `Commit` failed. ``uncertain``: it may be in force all the same."""
+    """Event: a `Commit` failed."""
 
     ticket: int
     sentence: str
     uncertain: bool = False
+    """Whether the commit may have been stored despite the error."""
 
 
 @dataclass(frozen=True, slots=True)
 class ZoneFound:
-    """Which zone serves ``name``; None: the provider knows no zone for it."""
+    """Event: the provider looked up the zone that contains ``name``."""
 
     name: str
     result: str | Failure | None
+    """The zone's name, the failure, or None if the provider has no such zone."""
 
 
 @dataclass(frozen=True, slots=True)
 class FenceTaken:
-    """A `TakeFence` action is done; ``failure``: why the marker of the zone is not ours;
-    ``names``: those that it listed before."""
+    """Event: a `TakeFence` action has finished."""
 
     zone: str
     token: FencingToken
     failure: Failure | None = None
+    """Why the zone's ownership marker could not be claimed; None on success."""
     names: tuple[str, ...] = ()
+    """The names that the marker listed before it was claimed."""
 
 
 @dataclass(frozen=True, slots=True)
 class MarkerRead:
-    """A `ReadMarker` action is done: the token in the marker, None without one, or why it could
-    not be read."""
+    """Event: a `ReadMarker` action has finished."""
 
     zone: str
     token: FencingToken | None
+    """The fencing token in the zone's ownership marker; None if there is no marker."""
     failure: Failure | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class ZoneRead:
+    """Event: a `ReadZone` action has finished, with the records or a failure."""
+
     outcome: ReadOutcome
 
 
 @dataclass(frozen=True, slots=True)
 class ZonesTouched:
-    """The provider noticed that these zones may hold something else than what was read."""
+    """Event: the provider noticed that these zones may have changed since they were read."""
 
     zones: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class WriteEnded:
+    """Event: an `Apply` action has finished, with a receipt or a failure."""
+
     outcome: WriteOutcome
 
 
 @dataclass(frozen=True, slots=True)
 class PublicationChecked:
-    """What the name servers of a zone answer now, and which of them lag."""
+    """Event: the verifier reports which changes a zone's name servers return, and which lag."""
 
     sighting: Sighting
 
 
 ZoneAnswer = ZoneFound | FenceTaken | MarkerRead | ZoneRead | WriteEnded | PublicationChecked
-"""Results from the provider and the verifier; after a change, thousands of zones answer at once."""
+"""A result from a provider or the verifier; thousands can arrive at once after a change."""
 
 
 @dataclass(frozen=True, slots=True)
 class ZonesAnswered:
-    """Several answers, in the order of their arrival, that are handled in one step."""
+    """Event: a batch of zone results, in order of arrival, to be handled in one pass."""
 
     answers: tuple[ZoneAnswer, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class CommandGiven:
-    """An operator's command; answered by an `Answer` with the same ticket."""
+    """Event: an operator sent a command; the response is an `Answer` with the same ticket."""
 
     ticket: int
     command: Command
@@ -164,14 +174,14 @@ class CommandGiven:
 
 @dataclass(frozen=True, slots=True)
 class EndpointsFound:
-    """The newest answer of some places where endpoints are found."""
+    """Event: one or more discovery sources returned their current endpoints."""
 
     found: Found
 
 
 @dataclass(frozen=True, slots=True)
 class Woke:
-    """The instant of `deadline` has come; nothing else is new."""
+    """Event: the time returned by `Controller.deadline` has been reached."""
 
 
 Event = (
@@ -199,50 +209,58 @@ Event = (
 
 @dataclass(frozen=True, slots=True)
 class FindZones:
-    """Ask the provider which zone serves each name; one `ZoneFound` for each."""
+    """Action: look up the zone of each name at the provider; each yields a `ZoneFound`."""
 
     names: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class TakeFence:
-    """Put this token into the marker of a zone, before the zone is read under it; answered by
-    `FenceTaken`. ``names``: to be listed there, as far as there is room."""
+    """Action: write our fencing token to a zone's ownership marker; yields `FenceTaken`.
+
+    This precedes reading the zone under that token.
+    """
 
     zone: str
     token: FencingToken
     names: tuple[str, ...] = ()
+    """The names to list in the marker, as many as fit."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReadMarker:
-    """Read the marker of a zone, without a change; answered by `MarkerRead`."""
+    """Action: read a zone's ownership marker without changing it; yields `MarkerRead`."""
 
     zone: str
 
 
 @dataclass(frozen=True, slots=True)
 class ReadZone:
-    """Read these names of a zone; answered by `ZoneRead`. ``scan``: all of them have been read
-    before and nothing waits for it, so it may take its time."""
+    """Action: read the records of these names in a zone; yields `ZoneRead`."""
 
     zone: str
     names: frozenset[str]
     scan: bool = False
+    """Whether this is a periodic re-read that nothing waits for, so it may be slow."""
 
 
 @dataclass(frozen=True, slots=True)
 class Apply:
-    """Write this plan through the lease gate; answered by `WriteEnded`. A newer plan for the
-    same zone replaces one that has not begun."""
+    """Action: write this plan to DNS if the lease still holds; yields `WriteEnded`.
+
+    A newer plan for the same zone replaces one that has not started.
+    """
 
     plan: Plan
 
 
 @dataclass(frozen=True, slots=True)
 class Verify:
-    """Ask the servers of a zone until they answer this. Replaces the earlier expectations for the
-    zone. Answered by `PublicationChecked` whenever the result changes."""
+    """Action: query a zone's name servers until they return the expected records.
+
+    It replaces the zone's earlier expectations, and yields `PublicationChecked` whenever the result
+    changes.
+    """
 
     zone: str
     expected: Mapping[RRsetKey, Expected]
@@ -250,24 +268,29 @@ class Verify:
 
 @dataclass(frozen=True, slots=True)
 class Recall:
-    """Drop the plan for this zone, if it has not passed the lease gate; it is answered as not
-    sent."""
+    """Action: cancel a zone's queued plan, unless it has already passed the lease check.
+
+    A cancelled plan is reported as not sent.
+    """
 
     zone: str
 
 
 @dataclass(frozen=True, slots=True)
 class KeepMonitorList:
-    """Keep this monitor list where agents fetch it, through the lease gate, until the next such
-    action. ``token`` None: another instance does it."""
+    """Action: keep this monitor list published for the agents, while the lease holds.
+
+    It stays in effect until the next such action.
+    """
 
     monitors: MonitorList
     token: FencingToken | None
+    """The lease's fencing token; None if another instance publishes the list."""
 
 
 @dataclass(frozen=True, slots=True)
 class UseEndpoints:
-    """Check these endpoints, too, from now on, and plain addresses in these ways."""
+    """Action: start checking these discovered endpoints and using these auto-detected checks."""
 
     found: Found
     ways: Ways
@@ -275,14 +298,14 @@ class UseEndpoints:
 
 @dataclass(frozen=True, slots=True)
 class UseNames:
-    """Zones and load balancers are called as in these settings from now on."""
+    """Action: refer to zones and load balancers by their names in these settings from now on."""
 
     settings: Settings
 
 
 @dataclass(frozen=True, slots=True)
 class Commit:
-    """Make these changes durable, in this order; answered by `Committed` or `CommitFailed`."""
+    """Action: store these state changes durably, in order; yields `Committed` or `CommitFailed`."""
 
     ticket: int
     changes: tuple[StateChange, ...]
@@ -290,31 +313,38 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """The result of a `CommandGiven`: in force (and for which load balancers and addresses), or
-    refused and why; ``details`` are further sentences, one a line."""
+    """Action: respond to the `CommandGiven` event that has the same ticket."""
 
     ticket: int
     ok: bool
     sentence: str
+    """What the command did, or why it was refused."""
     lbs: tuple[str, ...] = ()
+    """The load balancers that the command affects."""
     addresses: tuple[str, ...] = ()
+    """The addresses that the command affects."""
     details: tuple[str, ...] = ()
+    """Additional lines of explanation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Resign:
-    """Give the lease up, because another writer holds the marker of a zone."""
+    """Action: give up the lease, because another writer holds a zone's ownership marker."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True)
 class Log:
+    """Action: append an entry to the event log."""
+
     entry: LogEntry
 
 
 @dataclass(frozen=True, slots=True)
 class PublishStatus:
+    """Action: publish a new status to the control API, the metrics and the journal."""
+
     status: Status
 
 

@@ -1,4 +1,4 @@
-"""Tracks since when the agents have seen each monitor fail, to measure failover times.
+"""Tracks when the agents first saw each monitor fail, to measure failover times.
 
 An agent reports its first failed check as a message while its vote is still up. Agents of older
 releases report only the vote "down". No decision depends on these times.
@@ -19,7 +19,7 @@ class FirstFailures:
     def __init__(self) -> None:
         self._report: Report | None = None
         self._since_mono: dict[int, float] = {}
-        """By index in the monitor list of `_report`."""
+        """The start of each run of failures, by index in the monitor list of `_report`."""
 
     def add_report(self, report: Report, seen_mono: float) -> None:
         before, self._report = self._report, report
@@ -45,7 +45,7 @@ class FirstFailures:
 
 
 def first_failure(agents: Iterable[FirstFailures], monitor: Monitor, quorum: int) -> float | None:
-    """Return the first failed check of the present outage, or None if too few agents report one.
+    """Return the time of an outage's first failed check, or None if too few agents report one.
 
     An agent that failed more than one check cycle before the majority has a problem of its own, and
     does not count.

@@ -1,6 +1,6 @@
-"""Changes of DNS that only the stored state tells of, since another instance wrote them.
+"""Derives the DNS changes that another instance made by comparing stored checkpoints.
 
-Before each write, the leader stores what it is about to write, and all instances learn that.
+The leader stores each intended write before sending it, and all instances receive that state.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dnslb.model.stored_state import Checkpoint, Owned
 
 
 def rewritten(before: Checkpoint, after: Checkpoint) -> dict[RRsetKey, Owned | None]:
-    """RRsets that have other values now; None: they are not ours any more."""
+    """Return the owned RRsets whose values differ, with None for those no longer owned."""
     old, new = before.owned, after.owned
     changed = {key: one for key, one in new.items() if old.get(key) is not one}
     found: dict[RRsetKey, Owned | None] = {
@@ -27,11 +27,14 @@ def rewritten(before: Checkpoint, after: Checkpoint) -> dict[RRsetKey, Owned | N
 def changes_between(
     before: Checkpoint, after: Checkpoint, wall: float, why: str
 ) -> Iterator[ChangeView]:
-    """``wall``: when this instance learnt of them. ``why``: what their reasons say."""
+    """Yield the DNS changes between two checkpoints, as applied changes.
+
+    ``wall`` is when this instance learned of them, and ``why`` is the reason to show.
+    """
     for key, owned in rewritten(before, after).items():
         known = before.owned.get(key)
         if owned is None or (known is None and owned.intended is None):
-            continue  # adopted or released, which changes nothing in DNS
+            continue  # Adopting or releasing an RRset changes nothing in DNS.
         old = owned.values if owned.intended is not None or known is None else known.newest
         yield _change(key, owned, old, wall, why)
 

@@ -1,6 +1,6 @@
-"""What operators read: sentences about what was decided and why.
+"""Formats the text that explains health states, changes and lagging servers to operators.
 
-Decides nothing.
+Nothing here affects DNS.
 """
 
 from __future__ import annotations
@@ -17,16 +17,16 @@ from dnslb.model.records import Lag, steps
 _ORDER_LENGTH_MAX = 120
 _ORDERS_TOLD = 3
 _NO_KEY = "KEY REFUSED"
-"""`Lag.rcode` of a server that refuses our key."""
+"""The `Lag.rcode` of a server that rejects our TSIG key."""
 _NO_TCP = "TRUNCATED"
-"""`Lag.rcode` of a server that answers by UDP that it takes TCP, and does not answer by TCP."""
+"""The `Lag.rcode` of a server that truncates its UDP response and is unreachable over TCP."""
 _ADDRESSES_TOLD = 3
 DONE = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
-"""What an order does, by its kind."""
+"""The past participle for each kind of override."""
 
 
 def verdict(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
-    """``2 of 3 agents say down (connection refused)``."""
+    """Describe the agents' votes, e.g. ``2 of 3 agents report down (connection refused)``."""
     total = seen.ups + seen.downs + seen.unknowns
     if total == 0:
         return "no agents are configured, so nothing is known"
@@ -50,9 +50,10 @@ def endpoint(
     waiting_s: float | None,
     flaps: int,
 ) -> str:
-    """The state of one endpoint in one sentence. It has no ages, so it stays the same meanwhile.
+    """Describe the state of one endpoint.
 
-    ``waiting_s``: how long the verdict must stand before it counts, where it does not yet.
+    The text contains no ages, so it changes only when the state does. ``waiting_s`` is how long the
+    state must last before it takes effect, or None if it is in effect.
     """
     text = verdict(seen, index, vote_details)
     if override is not None:
@@ -69,6 +70,7 @@ AWAITS_APPROVAL = "it lives again, and stays out of DNS until a person approves 
 
 
 def awaiting_approval(addresses: Sequence[str]) -> str:
+    """Describe recovered addresses that await manual failback."""
     verb, it = ("lives", "it") if len(addresses) == 1 else ("live", "they")
     stays = "stays" if len(addresses) == 1 else "stay"
     return (
@@ -78,7 +80,7 @@ def awaiting_approval(addresses: Sequence[str]) -> str:
 
 
 def spoken(override: Override) -> str:
-    """``drained by kim: disk swap``."""
+    """Describe an override and its expiry, e.g. ``drained by kim: disk swap (until ...)``."""
     text = f"{DONE[override.kind]} by {override.by}: {override.reason}"
     if override.expires_wall is not None:
         text += f" (until {instant(override.expires_wall)})"
@@ -86,20 +88,23 @@ def spoken(override: Override) -> str:
 
 
 def ordered(override: Override, *, ended: bool = False) -> str:
-    """``drained by kim: disk swap``, of bounded length; ``ended``: it holds no more."""
+    """Describe an override briefly, for a change's reason; ``ended`` if it is no longer active."""
     text = f"{DONE[override.kind]} by {override.by}: {override.reason}"
     text = text if len(text) <= _ORDER_LENGTH_MAX else f"{text[: _ORDER_LENGTH_MAX - 1]}…"
     return f"no longer {text}" if ended else text
 
 
 def paused(pause: Pause) -> str:
-    """Why a change waits."""
+    """Describe the pause that delays a change."""
     return f"paused by {pause.by}: {pause.reason}"
 
 
 def by_orders(orders: Mapping[str, str], changed: int, why: str) -> str:
-    """``drained by kim: disk swap; 1 of 2 addresses live``; each order once. ``orders``: by
-    address; those of them are named where not all of the ``changed`` addresses have the same."""
+    """Prefix the reason ``why`` with the overrides that caused a change, each listed once.
+
+    ``orders`` maps addresses to descriptions of their overrides. The addresses are named unless all
+    ``changed`` addresses have the same override.
+    """
     addresses: dict[str, list[str]] = {}
     for address, text in orders.items():
         addresses.setdefault(text, []).append(address)
@@ -120,14 +125,14 @@ RAISES_SERIAL = (
 WAY_TO_THE_STORE = (
     "put right what the sentence names; dnslb then goes on by itself, within a minute"
 )
-"""After the reason why something could not be stored."""
+"""The next step for any failure to write the state store."""
 
 
 UNANSWERED = "done, but the answer to this write was lost"
 
 
 def change(added: Sequence[str], withdrawn: Sequence[str], why: str) -> str:
-    """``adds 192.0.2.1, withdraws 192.0.2.2: 1 of 2 addresses live``."""
+    """Describe a change, e.g. ``adds 192.0.2.1, withdraws 192.0.2.2: REASON``."""
     parts = []
     if added:
         parts.append(f"adds {listed(added)}")
@@ -137,8 +142,10 @@ def change(added: Sequence[str], withdrawn: Sequence[str], why: str) -> str:
 
 
 def edited(there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False) -> str:
-    """What somebody else made of an RRset: `` to 198.51.100.1``; of many addresses only those that
-    differ: ``: it has 198.51.100.7 and not 192.0.2.1``."""
+    """Describe an external edit of an RRset, as a suffix such as `` to 198.51.100.1``.
+
+    For a large RRset, only the addresses that differ from ``wanted`` are listed.
+    """
     verb = "had" if is_past else "has"
     more = [address for address in there if address not in wanted]
     less = [address for address in wanted if address not in there]
@@ -153,8 +160,7 @@ def edited(there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False
 
 
 def of_lag(lag: Lag) -> str:
-    """``ns2.example.org (192.0.2.53) answers 192.0.2.2 (TTL 60) for www.example.org A; missing
-    there: www.example.org A, since ...``."""
+    """Describe a lagging name server: its response, the records it lacks, and since when."""
     names = listed(lag.names, len(lag.names))
     if lag.count > len(lag.names):
         names += f" and {lag.count - len(lag.names)} more"
@@ -174,7 +180,7 @@ def of_lag(lag: Lag) -> str:
 
 
 def way_to_the_newest(lag: Lag, provider: str) -> str:
-    """What to do about a server that has other records. ``provider``: its kind."""
+    """Return the next step for a lagging name server; ``provider`` is the provider's kind."""
     if lag.rcode == _NO_TCP:
         return "let the firewalls pass DNS over TCP (port 53), which long answers need"
     if lag.rcode == _NO_KEY:
@@ -211,7 +217,7 @@ def way_to_the_newest(lag: Lag, provider: str) -> str:
             "whom to ask by -verify-servers"
         )
     if lag.serials is not None and behind == 0:
-        if provider == "bind":  # it raises the serial by itself
+        if provider == "bind":  # BIND increments the serial itself.
             return (
                 "see from where that server has the zone: maybe from another primary or view; if "
                 "from the right one, run rndc retransfer for the zone there"
@@ -226,7 +232,7 @@ def way_to_the_newest(lag: Lag, provider: str) -> str:
 
 
 def way_to_a_zone(name: str, provider: str | None) -> str:
-    """What to do where the provider has no zone for a name."""
+    """Return the next step for a name whose zone does not exist at the provider."""
     if provider == "bind":
         return (
             "set -bind-server to the primary of its zone, create the zone there, or look into "
@@ -243,19 +249,19 @@ def way_to_a_zone(name: str, provider: str | None) -> str:
 
 
 def listed(values: Sequence[str], most: int = 6) -> str:
-    """At most ``most`` values by name, the rest as a number."""
+    """Join up to ``most`` values with commas, and summarize the rest as "and N more"."""
     if len(values) <= most:
         return ", ".join(values) if values else "nothing"
     return f"{', '.join(values[:most])} and {len(values) - most} more"
 
 
 def published(addresses: Sequence[str] | None) -> str:
-    """What stands at a name. Where nothing does, a wildcard may answer."""
+    """List the addresses at a name, or say that it has no record (a wildcard may still match)."""
     return listed(addresses or ("no record of its own",))
 
 
 def are(things: Sized) -> str:
-    """The verb for so many."""
+    """Return "is" or "are" to agree with the number of ``things``."""
     return "is" if len(things) == 1 else "are"
 
 
@@ -264,5 +270,5 @@ def plural(count: int, noun: str) -> str:
 
 
 def instant(wall: float) -> str:
-    """RFC 3339 in UTC, to the second."""
+    """Format a wall-clock time as RFC 3339 in UTC, to the second."""
     return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

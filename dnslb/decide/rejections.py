@@ -1,8 +1,9 @@
 """Decides when the rejection of a held change (`dnslbctl drop`) lapses.
 
-Held changes are not stored: each lease holder finds them again by planning. So a change that is
-missing from the list is gone only if its load balancer was planned with a health state for every
-endpoint. Until then, as after a start or a leader change, the rejection stays (`safety.md` 4.6).
+Held changes are not stored: each lease holder finds them again by planning. A change that is
+missing from the list is therefore gone only if its load balancer was planned with a health state
+for every endpoint. Until then, as after a restart or a leader change, the rejection stays
+(`safety.md` 4.6).
 """
 
 from __future__ import annotations
@@ -21,12 +22,12 @@ def lapsed_rejections(
     unevaluated: Backlog,
     context: StepContext,
 ) -> list[str]:
-    """Return the ids of the rejected changes that are known not to be held any more."""
+    """Return the ids of the rejected changes that are known to be no longer held."""
     if not operator.dropped or context.gate.waits:
         return []
 
     def is_known(name: str, kind: str) -> bool:
-        """Return whether the held changes of this kind are all listed for a load balancer."""
+        """Return whether a load balancer's list of held changes of this kind is complete."""
         balancer = context.balancers.get(name)
         if balancer is None:
             return True
@@ -47,7 +48,8 @@ def lapsed_rejections(
         ):
             return True
         if kind == "configuration" and not writer.active_configuration.is_agreed:
-            # Only the member with the other configuration holds it, and that one may lead again.
+            # Only the member with the different configuration holds this change, and that member
+            # may become the leader again.
             return False
         return is_known(name, kind)
 

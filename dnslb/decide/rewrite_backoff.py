@@ -22,11 +22,11 @@ QUIET_S = 900.0
 
 
 def can_wait(d: Difference, held: AbstractSet[str]) -> bool:
-    """Return whether a drifted RRset only needs a repair, which may be delayed.
+    """Return whether rewriting a drifted RRset is only a repair, which may be delayed.
 
-    It needs more if it is gone, if one of our own addresses has to leave, or if an address is to be
-    published that we had not published before the edit. ``held``: addresses that the guard keeps
-    in DNS anyway.
+    The write is urgent if the RRset is gone, if one of our own addresses must be withdrawn, or if
+    it adds an address that we had not published before the edit. ``held`` has the addresses that
+    the guard keeps in DNS anyway.
     """
     if d.existing is None or d.owned is None:
         return False
@@ -36,17 +36,19 @@ def can_wait(d: Difference, held: AbstractSet[str]) -> bool:
 
 
 class _Streak(NamedTuple):
+    """The number of consecutive external edits of an RRset, and the time of the last one."""
+
     edits: int
     last_mono: float
 
 
 class RewriteWatch:
-    """Counts the edits of each RRset that were not ours."""
+    """Counts the external edits of each RRset, and computes the back-off for repairing it."""
 
     def __init__(self) -> None:
         self._streaks: dict[RRsetKey, _Streak] = {}
         self._seen: dict[RRsetKey, RRset | None] = {}
-        """The edit that was counted last, until it is undone."""
+        """The last counted edit of each RRset, kept until that edit is reverted."""
 
     def note_drift(self, key: RRsetKey, existing: RRset | None, mono: float) -> None:
         """Count a drifted RRset as an edit, unless it has been counted already."""
@@ -58,7 +60,7 @@ class RewriteWatch:
         self._streaks[key] = _Streak(before + 1, mono)
 
     def note_undone(self, key: RRsetKey) -> None:
-        """Note that the RRset was rewritten or is as wanted, so the same drift is a new edit."""
+        """Record that the RRset is correct again, so the same drift will count as a new edit."""
         self._seen.pop(key, None)
 
     def forgive(self, names: Collection[str]) -> None:
@@ -67,7 +69,7 @@ class RewriteWatch:
             del self._streaks[key]
 
     def contested_until(self, key: RRsetKey, mono: float) -> float | None:
-        """Return until when the RRset is contested without a new edit; None if it is not."""
+        """Return when the RRset stops being contested if no edit follows; None if it is not now."""
         streak = self._streaks.get(key)
         if streak is None or streak.edits < _EDITS_CONTESTED:
             return None
@@ -75,7 +77,7 @@ class RewriteWatch:
         return until_mono if mono < until_mono else None
 
     def wait_until(self, key: RRsetKey) -> float:
-        """Return the instant from which the RRset may be repaired."""
+        """Return the earliest time at which the RRset may be repaired."""
         streak = self._streaks.get(key)
         if streak is None or streak.edits < _EDITS_CONTESTED:
             return float("-inf")

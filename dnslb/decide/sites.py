@@ -1,4 +1,4 @@
-"""Sites in decisions: what lives at each, and which of them may leave DNS as a whole."""
+"""Counts the addresses of each site, and detects a failed site that may be withdrawn entirely."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dnslb.model.stored_state import Member
 def counts_of(
     sites: Mapping[str, str], candidates: Iterable[Candidate]
 ) -> Mapping[str, SiteCounts]:
-    """``sites``: the site of each address that has one."""
+    """Count a load balancer's addresses per site; ``sites`` maps addresses to their sites."""
     found: dict[str, SiteCounts] = {}
     for c in candidates if sites else ():
         if (site := sites.get(c.address)) is not None:
@@ -28,12 +28,12 @@ def counts_of(
 
 
 class SiteLosses:
-    """What each site lost within one window, with what is to be withdrawn now.
+    """Counts each site's withdrawals in the guard's window, including those now planned.
 
-    One site that fails is an ordinary event, so its addresses may leave whatever their share is.
-    If another one has lost more than `max-withdraw-total` of its own addresses, too, it is no such
-    event, and the agents may be wrong (`safety.md` 4.4). Endpoints without a site count like one
-    more site, which never leaves as a whole.
+    The failure of one site is an ordinary event, so its addresses are exempt from the withdrawal
+    limit. If a second site has also lost more than `max-withdraw-total` of its addresses, the
+    agents may be wrong, and no site is exempt (`safety.md` 4.4). Endpoints without a site count as
+    one more site, which is never exempt.
     """
 
     def __init__(self, settings: Settings, lost: set[Member]) -> None:
@@ -44,7 +44,7 @@ class SiteLosses:
         self._lost.update(members)
 
     def failed(self) -> str | None:
-        """The site that may leave as a whole, if there is one."""
+        """Return the site that is exempt from the withdrawal limit, or None."""
         sizes, share = self._settings.site_sizes, self._settings.guard.max_withdraw_total
         lost = Counter(map(self._settings.site_of, self._lost))
         worst = max(sorted(lost), key=lost.__getitem__, default="")

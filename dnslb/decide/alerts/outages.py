@@ -1,7 +1,7 @@
-"""Finds endpoints that died together, over all names, so that people see one outage and not each
-of its effects.
+"""Groups endpoints that failed at about the same time into outages, across all names.
 
-Deterministic. The work follows what changed, since thousands of names may die in one second.
+The operator then gets one alert per outage instead of one per effect. Updates are incremental,
+because thousands of names can fail within a second. The result is deterministic.
 """
 
 from __future__ import annotations
@@ -28,30 +28,36 @@ from dnslb.model.status import (
 )
 
 TOGETHER_S = 10.0
-"""What dies so soon after the last one belongs to the same outage."""
+"""A failure within this many seconds of an outage's latest failure joins that outage."""
 LASTS_S_MAX = 60.0
-"""What dies later after the first one begins another outage."""
+"""A failure more than this many seconds after an outage began starts a new outage."""
 _APPROVED_MAX = 100
-"""So many ids one command takes."""
+"""The maximum number of change ids that one ``dnslbctl approve`` command accepts."""
 _NAMED_MAX = 2
+"""The maximum number of load balancers that an outage alert mentions by name."""
 _TOLD_MAX = 100
-"""Of older outages people see the effects."""
+"""Only this many of the newest outages get an alert; older ones show as their effects."""
 _first = attrgetter("first_mono")
 
 Fate = Literal["withdrawn", "still in DNS", "not in DNS", "DNS state unknown"]
-"""Not in DNS: it was not there when it failed. Unknown: the name's records have not been read."""
+"""What happened in DNS to a failed address.
+
+"not in DNS" means that it was not published when it failed. "DNS state unknown" means that the
+name's records have not been read.
+"""
 
 
 class _Dead(NamedTuple):
-    """An address of one name. ``was_published``: when it died."""
+    """A failed address of one load balancer, and the outage that it belongs to."""
 
     outage: _Outage
     was_published: bool
+    """Whether the address was in DNS when it failed."""
     endpoints: int
 
 
 class _Loss(NamedTuple):
-    """What became of the endpoints of one address."""
+    """A failed address with its DNS status, its site and its number of endpoints."""
 
     fate: Fate
     site: str
@@ -61,21 +67,26 @@ class _Loss(NamedTuple):
 
 @dataclass(eq=False, slots=True)
 class _Outage:
-    """``first_mono``, ``newest_mono``: when endpoints of it died; -inf: before they were watched.
-    ``names``: what it took, by name, then the sums in endpoints. ``down``: those of which nothing
-    lives."""
+    """A group of addresses that failed at about the same time, with running totals."""
 
     subject: str
     first_mono: float
+    """The time of the first failure; -inf if the addresses were down from startup."""
     newest_mono: float
+    """The time of the latest failure."""
     names: dict[str, list[_Loss]] = field(default_factory=dict)
+    """The failed addresses of each load balancer."""
     fates: dict[str, int] = field(default_factory=dict)
+    """The number of failed endpoints by DNS status."""
     sites: dict[str, int] = field(default_factory=dict)
+    """The number of failed endpoints by site."""
     addresses: dict[str, int] = field(default_factory=dict)
+    """The number of failed endpoints by address."""
     down: dict[str, None] = field(default_factory=dict)
+    """The affected load balancers that have no healthy endpoint left, as an ordered set."""
 
     def put(self, name: str, losses: list[_Loss], *, down: bool) -> None:
-        """Replaces what it took of ``name``."""
+        """Replace the failed addresses of the load balancer ``name``, and update the totals."""
         self._count(self.names.pop(name, ()), -1)
         self._count(losses, 1)
         self.down.pop(name, None)
@@ -95,13 +106,13 @@ class _Outage:
         return sum(self.fates.values())
 
     def may_have(self, mono: float) -> bool:
-        """Whether what died then belongs to it."""
+        """Return whether a failure at time ``mono`` is close enough to belong to this outage."""
         latest = min(self.newest_mono + TOGETHER_S, self.first_mono + LASTS_S_MAX)
         return self.first_mono - TOGETHER_S <= mono <= latest
 
 
 def _add(counts: dict[str, int], key: str, number: int) -> None:
-    """Keeps no zeros, so that the length says how many there are."""
+    """Add to a counter, deleting it at zero so that ``len(counts)`` counts only present keys."""
     if left := counts.get(key, 0) + number:
         counts[key] = left
     else:
@@ -110,7 +121,7 @@ def _add(counts: dict[str, int], key: str, number: int) -> None:
 
 @dataclass(slots=True)
 class _Waiting:
-    """What waits for a person in one outage: ids, names and endpoints."""
+    """The held withdrawals of one outage: change ids, load balancers and endpoint count."""
 
     ids: list[str] = field(default_factory=list)
     names: set[str] = field(default_factory=set)
@@ -121,19 +132,20 @@ _NOTHING_WAITS = _Waiting()
 
 
 class DeathBook:
-    """All dead addresses, by the outage that took them. ``revision`` grows with each change."""
+    """Tracks all failed addresses, assigns each to an outage, and builds the outage alerts."""
 
     def __init__(self) -> None:
+        # Incremented on every change, so that callers can cache the alerts.
         self.revision = 0
         self._dead: dict[str, dict[str, _Dead]] = {}
         self._views: dict[str, LoadBalancerView] = {}
         self._total = 0
         self._outages: list[_Outage] = []
-        """By the first death."""
+        """The current outages, sorted by the time of their first failure."""
         self._subjects: set[str] = set()
 
     def put(self, name: str, view: LoadBalancerView | None) -> None:
-        """Replaces what is known of a load balancer; None: it left the configuration."""
+        """Update the failed addresses of a load balancer, or remove it if ``view`` is None."""
         before = self._views.pop(name, None)
         if view is not None:
             self._views[name] = view
@@ -166,7 +178,7 @@ class DeathBook:
                 self._subjects.remove(outage.subject)
 
     def _outage_of(self, name: str, death: Death) -> _Outage:
-        """The one that it belongs to, or a new one."""
+        """Return the outage that a failed address belongs to, creating one if necessary."""
         mono = death.at_mono
         if place := bisect(self._outages, mono + TOGETHER_S, key=_first):
             outage = self._outages[place - 1]
@@ -184,8 +196,11 @@ class DeathBook:
     def with_outages(
         self, rows: Iterable[Attention], held: Mapping[str, Question], settings: Settings
     ) -> list[Attention]:
-        """Adds one row for each of the newest outages, which is as severe as the worst of its
-        effects among ``rows``. ``held``: what waits for a person, by id."""
+        """Return the alerts in ``rows``, preceded by one alert for each of the newest outages.
+
+        Alerts that are effects of an outage are marked as part of it, and the outage gets the
+        highest of their severities. ``held`` has the held changes by id.
+        """
         waiting = self._waiting_in(held.values())
         outages = [
             self._to_row(outage, waiting.get(outage, _NOTHING_WAITS), settings)
@@ -208,7 +223,7 @@ class DeathBook:
         return [*(one._replace(severity=severities[one.subject]) for one in outages), *listed]
 
     def _told_by(self, row: Attention, held: Mapping[str, Question]) -> str | None:
-        """The subject of the outage of which this row shows an effect."""
+        """Return the subject of the outage that caused this alert, or None."""
         match row.kind:
             case "all-down" | "degraded" | "family-down":
                 return self._newest_of(row.subject)
@@ -222,13 +237,16 @@ class DeathBook:
         return None
 
     def _newest_of(self, name: str, addresses: Collection[str] = ()) -> str | None:
-        """The subject of the newest outage that took any of these addresses of ``name``, or of all
-        its addresses."""
+        """Return the subject of the newest outage that affects the load balancer ``name``.
+
+        If ``addresses`` is not empty, only outages of those addresses count.
+        """
         dead = self._dead.get(name, {})
         found = [one.outage for a, one in dead.items() if not addresses or a in addresses]
         return max(found, key=_first).subject if found else None
 
     def _waiting_in(self, held: Iterable[Question]) -> dict[_Outage, _Waiting]:
+        """Group the held withdrawals that have not been rejected by outage."""
         waiting: dict[_Outage, _Waiting] = {}
         for question in held:
             if question.kind != "withdrawal" or question.dropped_by is not None:
@@ -243,7 +261,7 @@ class DeathBook:
         return waiting
 
     def _to_row(self, outage: _Outage, waiting: _Waiting, settings: Settings) -> Attention:
-        """What matters most comes first, since a narrow terminal cuts the rest off."""
+        """Build an outage's alert, key facts first because narrow terminals truncate it."""
         what = self._what(outage)
         became = ", ".join(_became(outage, waiting, _limit(waiting, settings)))
         name, down = next(iter(outage.names)), [*outage.down]
@@ -269,7 +287,7 @@ class DeathBook:
         return Attention.new("info", OUTAGE, outage.subject, sentence, next_step)
 
     def _what(self, outage: _Outage) -> str:
-        """``12 of 40 endpoints died at once, all at site fra``."""
+        """Describe which endpoints failed, e.g. ``12 of 40 endpoints failed together``."""
         seen, names = outage.first_mono > -math.inf, len(outage.names)
         name, total = next(iter(outage.names)), self._total
         where = ""
@@ -289,13 +307,16 @@ class DeathBook:
 
 
 def _subjects(name: str, address: str) -> Iterator[str]:
-    """By what an outage may be called, best first: by whom it began with, since it can grow."""
+    """Yield possible alert subjects for a new outage, in order of preference.
+
+    They name the first failed address, so the subject stays the same when the outage grows.
+    """
     of = f"{address} of {name}"
     return chain((address, of), (f"{of} ({number})" for number in count(2)))
 
 
 def _basis(view: LoadBalancerView | None) -> tuple[object, ...]:
-    """What counts of it here."""
+    """Return the parts of a view that affect outages, for detecting changes."""
     if view is None:
         return ()
     counts = (view.living, view.total, view.state)
@@ -309,7 +330,10 @@ def _fate(death: Death, *, was_published: bool) -> Fate:
 
 
 def _became(outage: _Outage, waiting: _Waiting, limit: str) -> Iterator[str]:
-    """``20 withdrawn``, ``6 held (limit 50 % a minute)``; without numbers if all are alike."""
+    """Yield the DNS status of an outage's endpoints, e.g. ``20 withdrawn`` and ``6 held``.
+
+    The number is omitted if all endpoints have the same status.
+    """
     fates = {
         "withdrawn": outage.fates.get("withdrawn", 0),
         f"held{limit}": waiting.endpoints,
@@ -323,7 +347,7 @@ def _became(outage: _Outage, waiting: _Waiting, limit: str) -> Iterator[str]:
 
 
 def _limit(waiting: _Waiting, settings: Settings) -> str:
-    """Which share may leave DNS within what time, where it is the same for all that is held."""
+    """Describe the global withdrawal limit, or return "" if a held name has its own limit."""
     guard = settings.guard
     shares = {settings.by_name[n].policy.max_withdraw for n in waiting.names}
     if shares != {1.0}:
@@ -333,6 +357,7 @@ def _limit(waiting: _Waiting, settings: Settings) -> str:
 
 
 def _next(outage: _Outage, waiting: _Waiting) -> str:
+    """Return the next step for an outage: approve its held changes, or investigate."""
     if waiting.ids:
         ids, more = waiting.ids[:_APPROVED_MAX], len(waiting.ids) - _APPROVED_MAX
         it = "it" if len(ids) == 1 else "them"

@@ -1,4 +1,4 @@
-"""The alerts of the readiness check: names that could not fail over, with the cause and the fix."""
+"""Builds the readiness check's alerts: names that cannot fail over, with cause and fix."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.status import NOT_READY, Attention
 
 CAUSES_MAX = 10
-"""Causes that are listed for one zone; each of thousands of names may have its own."""
+"""The maximum number of causes listed per zone; each of thousands of names may have its own."""
 _RECHECK = "run dnslbctl sync to check again"
 
 
 class ReadinessAlerts:
-    """The alerts of each zone, rebuilt only when its blockers or the configuration change."""
+    """Caches each zone's readiness alerts until its blockers or the configuration change."""
 
     def __init__(self) -> None:
         self._built: dict[str, tuple[object, Settings, list[Attention], frozenset[str]]] = {}
@@ -44,7 +44,7 @@ class ReadinessAlerts:
 def names_by_blocker(
     blockers: Mapping[RRsetKey, Blocker], names: Container[str]
 ) -> dict[Blocker, list[str]]:
-    """Group the blocked ones among ``names`` by their blocker, in alphabetical order."""
+    """Group the blocked load balancers among ``names`` by blocker, in alphabetical order."""
     groups: dict[Blocker, dict[str, None]] = {}
     for key in sorted(blockers):
         if key.name in names:

@@ -1,5 +1,7 @@
-"""Finds attention rows that only show effects of what another row tells, so that people see one row
-for each cause."""
+"""Links alerts that are only symptoms to the alert for their root cause.
+
+The operator then sees one alert per cause.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +10,9 @@ from collections.abc import Iterable, Mapping
 from dnslb.model.status import OUTAGE, Attention, ZoneView
 
 ZONE_ERRORS = "zone-errors"
-"""The kind of the row about several zones of one provider that fail."""
+"""The alert kind for several failing zones at one provider."""
 DISAGREEMENTS = "disagreements"
-"""The kind of the row about several names on which the agents disagree."""
+"""The alert kind for several load balancers on which the agents disagree."""
 _CAUSES = frozenset(
     {
         *(OUTAGE, ZONE_ERRORS, DISAGREEMENTS, "no-quorum-of-agents", "agent-suspect"),
@@ -21,16 +23,19 @@ _CAUSES = frozenset(
 
 
 _NO_VERDICT = ("unknown", "disagreement")
-"""Kinds of rows about names of which the agents say too little."""
+"""The alert kinds for load balancers with endpoints that lack a majority vote."""
 
 
 def causes_in(rows: Iterable[Attention]) -> dict[str, Attention]:
-    """The rows that may tell of others, by what `Attention.part_of` calls them."""
+    """Return the alerts that can be root causes, keyed as `Attention.part_of` refers to them."""
     return {row.subject: row for row in rows if row.kind in _CAUSES and row.part_of is None}
 
 
 def with_causes(rows: Iterable[Attention], zones: Mapping[str, ZoneView]) -> list[Attention]:
-    """``zones``: by which rows about a zone find their provider."""
+    """Return the alerts, with `Attention.part_of` set on each one that has a root cause.
+
+    ``zones`` is used to look up the provider for an alert about a zone.
+    """
     rows = list(rows)
     subjects: dict[str, list[str]] = {}
     for row in rows:
@@ -51,8 +56,10 @@ def with_causes(rows: Iterable[Attention], zones: Mapping[str, ZoneView]) -> lis
 
 
 def _quoted(row: Attention, rejected: Mapping[str, str]) -> str | None:
-    """The provider whose rejected credentials are all that a row about a zone tells: nothing is
-    tried again by itself then."""
+    """Return the provider whose rejected credentials explain a zone's alert, or None.
+
+    dnslb does not retry with rejected credentials, so the zone alert's advice would be wrong.
+    """
     if not row.kind.startswith("zone-"):
         return None
     return next((subject for said, subject in rejected.items() if said in row.sentence), None)
@@ -61,6 +68,7 @@ def _quoted(row: Attention, rejected: Mapping[str, str]) -> str | None:
 def _cause_of(
     row: Attention, subjects: Mapping[str, list[str]], zones: Mapping[str, ZoneView]
 ) -> str | None:
+    """Return the subject of the alert that explains ``row``, or None."""
     silent = subjects.get("raft-silent", [])
     match row.kind:
         case "agent-silent" if row.subject in [*silent, *subjects.get("agent-refused", [])]:
@@ -79,7 +87,7 @@ def _cause_of(
             leaderless = _only(subjects.get("raft-no-leader", []))
             return row.subject if row.subject in silent else leaderless
         case "zone-error" | "zone-errors" | "zone-unknown" | "not-published":
-            # An instance that gave up the right to write tries nothing again by itself.
+            # An instance that was fenced out does not retry, so that is the cause to report.
             return _only(subjects.get("resigned", [])) or _failing(row, subjects, zones)
     return None
 
@@ -91,8 +99,11 @@ def _only(subjects: list[str]) -> str | None:
 def _failing(
     row: Attention, subjects: Mapping[str, list[str]], zones: Mapping[str, ZoneView]
 ) -> str | None:
-    """The file that name servers refuse, the DNS server that is silent, or else the provider whose
-    zones fail."""
+    """Return the subject of the root cause of a zone's alert, or None.
+
+    In order of preference, that is an invalid zone file, an unreachable DNS server, or a provider
+    with several failing zones.
+    """
     name = row.subject.partition(" at ")[0]
     if row.kind == "not-published" and name in subjects.get("broken-zone-file", ()):
         return name
@@ -107,5 +118,5 @@ def _failing(
 
 
 def called(provider: str) -> str:
-    """The subject of a row about all failing zones of a provider."""
+    """Return the subject of the alert that covers all failing zones of a provider."""
     return f"zones at {provider}" if provider else "zones"

@@ -1,6 +1,6 @@
-"""The words of each row of the attention list: what people should know, and the next step.
+"""Builds the controller's alerts: the severity, the text and the next step of each.
 
-Decides nothing.
+Nothing here affects DNS.
 """
 
 from __future__ import annotations
@@ -39,24 +39,29 @@ from dnslb.model.status import (
 )
 
 OF_ONE_NAME = frozenset({"cname", "drift", "rival-writer", "would-empty"})
-"""Kinds of rows that say why one name is left alone."""
+"""The alert kinds that explain why the planner leaves one name unchanged."""
 _OF_STATES = ("all-down", "degraded", "disagreement", "family-down", "unknown")
-"""Kinds about names whose endpoints are dead or unknown."""
+"""The alert kinds for load balancers with unhealthy or unknown endpoints."""
 _ENDLESS_S = 3600.0
-"""An order without an end becomes a warning after this time."""
+"""An override or pause without an expiry becomes a warning after this many seconds."""
 _ENDLESS_DRAIN_S = 7 * 86400.0
-"""The same for drains, which may well last."""
+"""A drain without an expiry becomes a warning only after a week, since long drains are normal."""
 _ENDS_SOON_SHARE = 0.1
 _ENDS_SOON_S_MIN, _ENDS_SOON_S_MAX = 45.0, 3600.0
-"""An override is told of before it ends: in its last tenth, and not earlier than the second of
-these. Where that is less than the first, nobody could act on it, and who ordered it still knows."""
+"""Bounds on the advance warning that an override will expire.
+
+The warning covers the last tenth of the override's duration, up to the maximum. If that is less
+than the minimum there is no warning: nobody could act in time, and the author still remembers.
+"""
 _ZONE_CRITICAL_AFTER_S = 300.0
+"""A provider failure that lasts this many seconds becomes critical."""
 _RESTORED_S = 3600.0
-"""So long people are told that dnslb put right what somebody else had changed."""
+"""How long an alert stays listed after dnslb has reverted an external change."""
 _SYNC = "put that right; dnslb tries again by itself, and at once after dnslbctl sync"
 
 
 def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attention]:
+    """Return the alerts about the health and configuration of one load balancer."""
     next_step = f"dnslbctl why {view.name}"
     lb = settings.by_name.get(view.name)
     if view.frozen is not None:
@@ -80,7 +85,7 @@ def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attentio
         text = f"{view.name} is down: {view.sentence}; in DNS now: {shown}"
         rows.append(Attention.new("critical", "all-down", view.name, text, next_step))
     elif view.unserved:
-        pass  # The row of the zone says why.
+        pass  # The zone's alert gives the reason.
     elif view.state == "unknown":
         text = f"{view.name}: {view.sentence}"
         rows.append(Attention.new("warning", "unknown", view.name, text, next_step))
@@ -110,15 +115,18 @@ def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attentio
 
 
 def of_visitors(name: str, sentence: str, next_step: str) -> Attention:
-    """A name with plain addresses is not as visitors expect it."""
+    """Return the alert for a problem with the auto-detected check of a name."""
     return Attention.new("warning", "visitors", name, sentence, next_step)
 
 
 def of_agents(
     agents: tuple[AgentView, ...], settings: Settings, started: bool, restarting: Collection[str]
 ) -> list[Attention]:
-    """``started``: agents have had the time to report once. ``restarting``: those that may be
-    back in a moment."""
+    """Return the alerts about agents: no quorum, not reporting, or suspect.
+
+    ``started`` is true once the agents have had time for their first report. ``restarting`` names
+    the agents that stopped reporting so recently that they may be restarting.
+    """
     rows, quorum = [], settings.quorum
     fresh = sum(agent.fresh for agent in agents)
     blind = sum(agent.is_disregarded and not _is_skewed(agent) for agent in agents)
@@ -164,7 +172,7 @@ def of_agents(
 
 
 def of_closed_gate(why: str, agents: Sequence[AgentView], settings: Settings) -> list[Attention]:
-    """Return the alert for a gate that stays closed although a quorum of agents reports."""
+    """Return the alert for a startup gate that stays closed although enough agents report."""
     fresh = [agent for agent in agents if agent.fresh]
     if len(fresh) < settings.quorum:
         return []  # `of_agents` reports this.
@@ -181,8 +189,8 @@ def _is_skewed(agent: AgentView) -> bool:
 
 
 def _way_to(agent: AgentView, *, is_anchor_seen: bool) -> str:
-    """What to do about an agent that does not count, or is suspect."""
-    # The Go program's healthd dates the reports that it writes to etcd.
+    """Return the next step for an agent that is suspect or whose votes are ignored."""
+    # Reports in etcd are timestamped by the Go healthd, so its clock matters too.
     is_dated = agent.report is not None and agent.report.via == "etcd"
     if _is_skewed(agent):
         clocks = f"the clock of the machine of {agent.name}{' and of its healthd' * is_dated}"
@@ -197,8 +205,10 @@ def _way_to(agent: AgentView, *, is_anchor_seen: bool) -> str:
 
 
 def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
-    """Whether it has checked all endpoints, and none of these checks proves anything. Anchors do
-    not count: its way to them may be another one."""
+    """Return whether the agent finished a round of checks, but every vote is unknown.
+
+    Anchors are ignored, because the agent may reach them by a different route.
+    """
     if agent.report is None or not agent.report.complete or UNKNOWN not in agent.votes:
         return False
     monitors, anchors = settings.monitors.monitors, settings.anchors
@@ -211,7 +221,7 @@ def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
 
 
 def _reason_of(agent: AgentView) -> str:
-    """What most of its unknown votes are due to, if it says so."""
+    """Return the reason that an agent gives most often for its unknown votes, or ""."""
     report = agent.report
     said = report.messages.items() if report is not None else ()
     reasons = Counter(text for i, text in said if report and report.votes[i] == UNKNOWN)
@@ -219,7 +229,7 @@ def _reason_of(agent: AgentView) -> str:
 
 
 def of_more(last: Attention, more: int) -> Attention:
-    """Stands for rows of one kind that are not listed."""
+    """Return a summary alert for ``more`` alerts of one kind that are not listed."""
     text = f"{more} more of this kind ({last.kind}), {last.subject} among them"
     step = "begin with those that are listed; then these follow"
     if last.kind.startswith("held-") or last.kind == "dropped":
@@ -230,12 +240,16 @@ def of_more(last: Attention, more: int) -> Attention:
 
 
 def of_disputes(names: int) -> Attention:
+    """Return the summary alert for several load balancers on which the agents disagree."""
     text = f"the agents disagree on endpoints of {names} names, so nothing changes there"
     return Attention.new("info", DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
 
 
 def of_questions(questions: Iterable[Question], settings: Settings) -> list[Attention]:
-    """One row for each; but one for all that waits to return at a site, or else to a name."""
+    """Return one alert for each held change.
+
+    Addresses that await manual failback share one alert per site or, without a site, per name.
+    """
     rows = []
     returning: dict[str, set[str]] = {}
     for question in questions:
@@ -265,7 +279,7 @@ def of_questions(questions: Iterable[Question], settings: Settings) -> list[Atte
 
 
 def of_sites(sites: Iterable[SiteView]) -> list[Attention]:
-    """One row for each site that is not as it should be."""
+    """Return an alert for each site that is down, degraded or overridden."""
     rows = []
     for name, names, counts, override in sites:
         where = phrases.plural(names, "name")
@@ -285,6 +299,7 @@ def of_sites(sites: Iterable[SiteView]) -> list[Attention]:
 
 
 def of_zone(zone: Zone, provider: str, now: Now) -> list[Attention]:
+    """Return the alert for a zone that cannot be read or written, if it is failing."""
     trouble = zone.trouble
     if trouble is None:
         return []
@@ -302,7 +317,7 @@ def of_zone(zone: Zone, provider: str, now: Now) -> list[Attention]:
 
 
 def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> list[Attention]:
-    """One row for each provider of which several zones fail."""
+    """Return one summary alert for each provider that has several failing zones."""
     rows = []
     for provider, zones in failing.items():
         if len(zones) > 1:
@@ -315,13 +330,13 @@ def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> 
 
 
 def escalates_in_s(zone: Zone, now: Now) -> float:
-    """Seconds until a trouble of this zone gets another severity; not above 0 when it has."""
+    """Return the seconds until a failing zone's alert becomes critical, or at most 0 if none."""
     trouble = zone.trouble
     return 0.0 if trouble is None else trouble.since_wall + _ZONE_CRITICAL_AFTER_S - now.wall
 
 
 def of_publication(zone: Zone, provider: str) -> list[Attention]:
-    """Name servers that are overdue, and zones without a server that can be asked."""
+    """Return alerts for a zone's overdue name servers, and for a zone that cannot be verified."""
     rows = [
         Attention.new(
             "warning" if lag.is_fault else "info",
@@ -341,6 +356,7 @@ def of_publication(zone: Zone, provider: str) -> list[Attention]:
 
 
 def of_unserved(name: str, provider: ProviderSettings) -> Attention:
+    """Return the alert for a name whose zone does not exist at the provider."""
     asked = f"provider {provider.name}" if provider.name else "the provider"
     return Attention.new(
         "critical",
@@ -354,7 +370,7 @@ def of_unserved(name: str, provider: ProviderSettings) -> Attention:
 def of_unasked(
     troubles: Mapping[str, FailureStreak], settings: Settings, now: Now
 ) -> list[Attention]:
-    """Names whose zone could not be searched: one row for each reason and provider."""
+    """Return alerts for names whose zone lookup failed, one per error and provider."""
     alike: dict[tuple[str, str], list[str]] = {}
     for name, trouble in troubles.items():
         alike.setdefault((trouble.error, settings.provider_of(name).name), []).append(name)
@@ -368,7 +384,7 @@ def of_unasked(
 
 
 def _severity(troubles: Iterable[FailureStreak], now: Now) -> Severity:
-    """Return the severity of provider failures: critical if they last, or if one is a refusal."""
+    """Return the severity of provider failures: critical if they persist or one is a refusal."""
     is_critical = any(
         one.is_refusal or now.wall - one.since_wall >= _ZONE_CRITICAL_AFTER_S for one in troubles
     )
@@ -376,9 +392,11 @@ def _severity(troubles: Iterable[FailureStreak], now: Now) -> Severity:
 
 
 def of_released(names: Iterable[str], operator: OperatorState, zones: Zones) -> list[Attention]:
+    """Return an alert for each name that has records of ours but is no longer configured."""
     rows = []
     for name in names:
-        # It may never have been there: the marker also lists names of others with our owner id.
+        # It may never have been configured here: the marker also lists the names of other instances
+        # with our owner id.
         text = f"{name} is not in the configuration; its records stay in DNS as they are"
         step = (
             f"dnslbctl release {name} to forget it; if no other dnslb keeps it, with --delete to "
@@ -395,7 +413,10 @@ def of_released(names: Iterable[str], operator: OperatorState, zones: Zones) -> 
 
 
 def of_restored(restored: Iterable[ChangeView], now: Now) -> list[Attention]:
-    """For some time, so that those who were not there learn of it."""
+    """Return an alert for each RRset where dnslb reverted an external change recently.
+
+    The alert stays for `_RESTORED_S`, so that operators who were not watching still see it.
+    """
     rows: dict[str, Attention] = {}
     for change in restored:
         assert change.applied_wall is not None
@@ -411,7 +432,7 @@ def of_restored(restored: Iterable[ChangeView], now: Now) -> list[Attention]:
 
 
 def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[Attention]:
-    """Pauses at once; overrides when `_told_wall` says so."""
+    """Return alerts for all pauses, and for overrides that expire soon or may be forgotten."""
     rows = []
     for pause in operator.pauses.values():
         where = pause.scope or "everything"
@@ -438,7 +459,10 @@ def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[A
 
 
 def _told_wall(order: Override | Pause) -> float:
-    """When it needs a warning: some time before it ends, or because it does not end."""
+    """Return when an override or pause becomes a warning, as wall-clock time.
+
+    That is shortly before it expires or, without an expiry, once it has been active for long.
+    """
     if order.expires_wall is not None:
         length_s = order.expires_wall - order.created_wall
         notice_s = min(_ENDS_SOON_S_MAX, _ENDS_SOON_SHARE * length_s)
@@ -448,14 +472,14 @@ def _told_wall(order: Override | Pause) -> float:
 
 
 def orders_due(operator: OperatorState, now: Now) -> float | None:
-    """Seconds until the next override or pause becomes a warning."""
+    """Return the seconds until the next override or pause becomes a warning, or None."""
     orders: list[Override | Pause] = [*operator.overrides.values(), *operator.pauses.values()]
     waits = [_told_wall(order) - now.wall for order in orders]
     return min((wait for wait in waits if wait > 0), default=None)
 
 
 def of_settings(settings: Settings) -> list[Attention]:
-    """Why this instance writes nothing."""
+    """Return an alert if the settings prevent all writes: a dry run, or no provider."""
     if not settings.providers and settings.loadbalancers:
         text = "no provider is configured, so verdicts are shown and nothing is published"
         return [Attention.new("info", NO_PROVIDER, "dnslb", text, "configure a provider")]
@@ -467,6 +491,7 @@ def of_settings(settings: Settings) -> list[Attention]:
 
 
 def of_resigned(why: str) -> Attention:
+    """Return the alert for an instance that stopped writing because it was fenced out."""
     return Attention.new(
         "critical",
         "resigned",
@@ -479,6 +504,7 @@ def of_resigned(why: str) -> Attention:
 
 
 def of_store(sentence: str) -> Attention:
+    """Return the alert for a state store that cannot be written."""
     return Attention.new(
         "critical",
         "state-store",
@@ -492,8 +518,10 @@ def of_store(sentence: str) -> Attention:
 
 
 def cname(name: str, target: str) -> Attention:
-    """No address may stand beside a CNAME (RFC 1034 3.6.2), and replacing a foreign one is
-    refused."""
+    """Return the alert for a load balancer whose name is a CNAME.
+
+    Address records cannot coexist with a CNAME (RFC 1034 3.6.2), and dnslb never replaces one.
+    """
     return Attention.new(
         "critical",
         "cname",
@@ -504,6 +532,7 @@ def cname(name: str, target: str) -> Attention:
 
 
 def drift(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> Attention:
+    """Return the alert for an external change that is left in place (``drift = report``)."""
     return Attention.new(
         "warning",
         "drift",
@@ -515,6 +544,7 @@ def drift(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> Attenti
 
 
 def rival(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> Attention:
+    """Return the alert for an RRset that another writer keeps changing."""
     how, then = "restores it, but waits up to 5 minutes each time", "dnslbctl sync"
     if dry_run:
         how, then = "does not restore it in a dry run", "start without -dry-run"
@@ -534,6 +564,7 @@ def rival(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> Attention:
 
 
 def would_empty(key: RRsetKey) -> Attention:
+    """Return the alert for a change that is skipped because it would leave no address."""
     return Attention.new(
         "warning",
         "would-empty",
@@ -544,6 +575,7 @@ def would_empty(key: RRsetKey) -> Attention:
 
 
 def refused(zone: str, why: PlanRefused) -> Attention:
+    """Return the alert for a plan that failed its final safety check, which indicates a bug."""
     return Attention.new(
         "warning",
         "plan-refused",
@@ -554,6 +586,7 @@ def refused(zone: str, why: PlanRefused) -> Attention:
 
 
 def not_deleted(key: RRsetKey, existing: RRset) -> Attention:
+    """Return the alert for a released RRset that is not deleted because it was changed."""
     return Attention.new(
         "warning",
         "drift",
