@@ -1,1 +1,1 @@
-"""Where DNS is written: one module per provider behind `dnslb.ports`."""
+"""DNS providers: one subpackage for each, implementing `dnslb.ports.Provider`."""

@@ -1,5 +1,7 @@
-"""Calls to a provider's HTTP API. Credentials go over TLS only, or to this machine, and appear in
-no error and no dump."""
+"""A client for the JSON HTTP APIs of DNS providers.
+
+Credentials are sent only over TLS or to loopback, and are redacted from errors and HTTP dumps.
+"""
 
 from __future__ import annotations
 
@@ -28,8 +30,11 @@ T = TypeVar("T")
 
 
 def checked_url(setting: str, text: str, example: str) -> str:
-    """``text`` without a slash at its end. Raises `ConfigError` for a URL that would send
-    credentials without encryption, except to this machine."""
+    """Validate the API URL ``text`` and return it without a trailing slash.
+
+    Raises `ConfigError` if the URL is malformed, contains credentials, or uses plain HTTP for a
+    host other than loopback.
+    """
     expected = ConfigError(f"{setting}: expected a URL like {example}")
     try:
         url = httpx.URL(text)
@@ -64,7 +69,7 @@ async def ask(
     may_connect: bool = True,
     on_sent: Callable[[], None] = lambda: None,
 ) -> HttpAnswer:
-    """As `HttpClient.ask`, and shows request and answer to ``dump``."""
+    """Send ``request``, and pass the redacted request and response to ``dump``."""
     if dump is not None:
         dump(redactor.request(request.method, str(request.url), request.headers, request.content))
     answer = await client.ask(
@@ -76,14 +81,14 @@ async def ask(
 
 
 CONNECT_S_MAX, READ_S_MAX, WRITE_S_MAX = 5.0, 20.0, 10.0
-"""After `WRITE_S_MAX` the outcome of a write counts as unknown."""
+"""Timeouts for connecting, reading and writing. A write that times out has an unknown outcome."""
 BODY_BYTES_MAX = 64 * 1024 * 1024
 CONNECTIONS_MAX = 8
 ERROR_LENGTH_MAX = 200
 
 
 class ErrorStatus(Exception):
-    """The HTTP status behind a `ProviderError` of `JsonApi`, attached as its cause."""
+    """The HTTP status of a failed `JsonApi` request, attached as the `ProviderError`'s cause."""
 
     def __init__(self, status: int) -> None:
         super().__init__(f"HTTP {status}")
@@ -91,18 +96,21 @@ class ErrorStatus(Exception):
 
 
 def status_of(error: ProviderError) -> int | None:
-    """Return the HTTP status for which `JsonApi` raised ``error``; None if there was none."""
+    """Return the HTTP status for which `JsonApi` raised ``error``, or None for other errors."""
     return error.__cause__.status if isinstance(error.__cause__, ErrorStatus) else None
 
 
 class JsonApi:
-    """An API that says by the HTTP status whether it did what was asked, and changes nothing if it
-    answers 4xx.
+    """A client for a JSON API that reports success or failure through the HTTP status.
 
-    ``who``: for sentences. ``url``: as `checked_url` returns it. ``credentials``: headers, made for
-    each call. ``renew``: reads them again after a 401, and returns whether they are others; it
-    blocks. ``advice``: what to do about a status. ``hang_up_advice``: the likely cause if the
-    server closes the connection without a response.
+    The API must leave everything unchanged when it returns a 4xx status.
+
+    - ``who``: the service's name, for error messages.
+    - ``url``: the base URL, as returned by `checked_url`.
+    - ``credentials``: returns the authentication headers; called for each request.
+    - ``renew``: reloads the credentials after a 401 and returns whether they changed. It may block.
+    - ``advice``: troubleshooting advice to add to the error message, by HTTP status.
+    - ``hang_up_advice``: the likely cause if the server closes the connection without a response.
     """
 
     def __init__(
@@ -128,7 +136,11 @@ class JsonApi:
         self._client: HttpClient | None = None
 
     async def read(self, path: str, what: str, kind: type[T]) -> T:
-        """``what``: for sentences, such as "reading example.org". Raises `ProviderError`."""
+        """GET ``path`` and decode the JSON response as ``kind``.
+
+        ``what`` names the operation in error messages, such as "reading example.org". Raises
+        `ProviderError` on any failure.
+        """
         answer = await self._call("GET", path, what)
         try:
             return msgspec.json.decode(answer.body, type=kind)
@@ -139,12 +151,17 @@ class JsonApi:
             ) from error
 
     async def write(self, method: str, path: str, what: str, body: object) -> None:
-        """Raises `OutcomeUnknown` if it may have been done, else another `ProviderError`."""
+        """Send a request that changes data, with ``body`` as JSON.
+
+        Raises `OutcomeUnknown` if the request failed but may have been applied, and another
+        `ProviderError` if it was certainly not applied.
+        """
         await self._call(method, path, what, msgspec.json.encode(body))
 
     async def _call(
         self, method: str, path: str, what: str, body: bytes | None = None
     ) -> HttpAnswer:
+        """Send a request, retrying once with reloaded credentials after a 401; raise unless 2xx."""
         answer = await self._ask(method, path, what, body)
         if answer.status == 401 and await trio.to_thread.run_sync(self._renew):
             answer = await self._ask(method, path, what, body)
@@ -179,6 +196,7 @@ class JsonApi:
             raise ProviderTemporary(f"{self._who} cannot be asked ({what}): {why}.") from error
 
     async def _opened(self) -> HttpClient:
+        """Return the HTTP client, creating it on first use."""
         if self._client is None:
             is_tls = self._url.startswith("https:")
             context = await trio.to_thread.run_sync(client_context, self._tls) if is_tls else None
@@ -193,7 +211,7 @@ class JsonApi:
 
     def _error(self, answer: HttpAnswer, what: str, *, writes: bool) -> ProviderError:
         said = f"{self._who} answered {what} with HTTP {answer.status}"
-        # Hidden before it is cut: half a secret would not be found.
+        # Redact before truncating: a secret that is cut in half would no longer be recognized.
         scrub = Scrubber(self._credentials().values())
         words = scrub(answer.body[: 4 * ERROR_LENGTH_MAX].decode(errors="replace"))
         if shown := " ".join(plain(words).split())[:ERROR_LENGTH_MAX]:

@@ -1,4 +1,4 @@
-"""What `-dump-http` shows of a provider's calls."""
+"""Formats a provider's HTTP requests and responses for `--dump-http`, without secrets."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dnslb.providers.redaction import HIDDEN, Scrubber
 
 Dump = Callable[[str], None]
-"""Gets one text for each request and each answer; it may have several lines."""
+"""A callback that receives each HTTP request and response as text, possibly of several lines."""
 
 BODY_LENGTH_MAX = 8192
 _SHOWN = frozenset(
@@ -29,8 +29,12 @@ _SHOWN = frozenset(
 
 
 class Redactor:
-    """Only known headers are shown, all others as ``***``. Then every secret is removed, in case
-    the server repeats it. ``secrets``: as plain text. ``private``: hides the bodies completely."""
+    """Renders HTTP requests and responses as text that is safe to log.
+
+    Headers that are not on the allowlist are shown as ``***``. The plain-text ``secrets`` are then
+    redacted everywhere, in case the server echoes them. With ``private``, bodies are hidden
+    entirely.
+    """
 
     def __init__(self, secrets: Iterable[str], *, private: bool = False) -> None:
         self._scrub = Scrubber(secrets)
@@ -43,7 +47,7 @@ class Redactor:
         return self._show(f"< {status}", headers, body)
 
     def clean(self, text: str) -> str:
-        """``text`` without the secrets."""
+        """Return ``text`` with all secrets redacted."""
         return self._scrub(text)
 
     def _show(self, first: str, headers: Mapping[str, str], body: bytes) -> str:
@@ -58,7 +62,7 @@ class Redactor:
         return "\n".join(plain(self.clean(line)) for line in lines)
 
     def _body(self, body: bytes) -> str:
-        # Cut only after the secrets were removed: a half one would not be found.
+        # Redact before truncating: a secret that is cut in half would no longer be recognized.
         text = self.clean(body.decode(errors="replace"))
         if len(text) <= BODY_LENGTH_MAX:
             return text
@@ -66,7 +70,7 @@ class Redactor:
 
 
 def plain(text: str) -> str:
-    """``text`` with visible codes for what cannot be printed."""
+    """Return ``text`` with unprintable characters replaced by hexadecimal escapes."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else f"\\x{ord(c):02x}" for c in text)

@@ -1,7 +1,8 @@
-"""The marker of a zone: the fencing token as text in a TXT record, and who may replace it. Pure.
+"""The format of a zone's ownership marker, and the rules for who may replace it. No I/O.
 
-It stands at ``_dnslb.<zone>`` and reads ``dnslb owner=example-eu epoch=1767225600 term=7
-nonce=9f1c2a``. Text that is no token is an error, never "no marker" (`safety.md` 2).
+The marker is a TXT record at ``_dnslb.<zone>`` that holds the writer's fencing token, for example
+``dnslb owner=example-eu epoch=1767225600 term=7 nonce=9f1c2a``. A record that cannot be parsed is
+an error; it is never treated as a missing marker (`safety.md` 2).
 """
 
 from __future__ import annotations
@@ -22,8 +23,8 @@ from dnslb.model.lease import FencingToken, Takeover, is_earlier_run
 from dnslb.model.names import marker_name, to_name
 
 TEXT_BYTES_MAX = 255
-"""One character-string of a TXT record (RFC 1035 3.3)."""
-# The most that still fits 63 bits, so that no reader of another kind trips over it.
+"""The maximum length of one string in a TXT record (RFC 1035 3.3)."""
+# At most 18 digits, so that the number fits a signed 64-bit integer in any other parser.
 _NUMBER = "(0|[1-9][0-9]{0,17})"
 _TOKEN = re.compile(
     rf"dnslb owner=([A-Za-z0-9._~%-]+) epoch={_NUMBER} term={_NUMBER} nonce=([A-Za-z0-9._~%-]+)"
@@ -38,11 +39,14 @@ _RESET = (
 
 
 def to_text(token: FencingToken, zone: str = "", names: Iterable[str] = ()) -> str:
-    """``token`` as one TXT string: printable ASCII without quotes or backslashes, so that no
-    zone file, API or log has to escape it. Raises `InvalidValue` when it is too long.
+    """Serialize ``token`` as the text of an ownership marker.
 
-    ``names``: ours in the zone, appended as ``~names~www~api`` as far as they fit, for an instance
-    whose state directory is new. Releases that know no such list read it as a part of the nonce.
+    The result is printable ASCII without quotes or backslashes, so no zone file, API or log has to
+    escape it. Raises `InvalidValue` if it does not fit into one TXT string.
+
+    ``names`` are the managed names in ``zone``. As many as fit are appended as ``~names~www~api``,
+    so that an instance with an empty state directory can recover them. Older releases parse this
+    list as part of the nonce.
     """
     owner, nonce = quote(token.owner_id, safe=""), quote(token.nonce, safe="")
     text = f"dnslb owner={owner} epoch={token.epoch} term={token.term} nonce={nonce}"
@@ -63,13 +67,16 @@ def to_text(token: FencingToken, zone: str = "", names: Iterable[str] = ()) -> s
 
 
 def from_text(text: str) -> FencingToken:
-    """The inverse of `to_text`; raises `InvalidValue` for anything that it would not write."""
+    """Parse the text of an ownership marker into its fencing token.
+
+    Raises `InvalidValue` for any text that `to_text` would not produce.
+    """
     found = _TOKEN.fullmatch(text)
     if found is not None:
         owner, epoch, term, nonce = found.groups()
         nonce, begin, listed = nonce.partition(_NAMES)
         token = FencingToken(unquote(owner), int(epoch), int(term), unquote(nonce))
-        # One token has one spelling: who compares texts and who compares tokens must agree.
+        # Accept only the canonical spelling, so that comparing texts and comparing tokens agree.
         if nonce and to_text(token) + begin + listed == text:
             return token
     shown = text if len(text) <= 80 else f"{text[:77]}..."
@@ -79,7 +86,7 @@ def from_text(text: str) -> FencingToken:
 
 
 def listed_names(zone: str, texts: Iterable[str]) -> tuple[str, ...]:
-    """The names that the markers of ``zone`` list."""
+    """Return the managed names that are listed in the ownership marker ``texts`` of ``zone``."""
     found = []
     for text in texts:
         for one in filter(None, text.partition(_NAMES)[2].split("~")):
@@ -89,13 +96,16 @@ def listed_names(zone: str, texts: Iterable[str]) -> tuple[str, ...]:
 
 
 def newest(zone: str, texts: Iterable[str]) -> FencingToken | None:
-    """The newest of the markers that stand in ``zone``; None when there is none. Raises
-    `ProviderRefusal` for what is no token, and when none tells whose the zone is."""
+    """Return the newest fencing token among the marker ``texts``, or None if there are none.
+
+    Raises `ProviderRefusal` if a text cannot be parsed, or if the markers conflict so that the
+    zone's owner is ambiguous.
+    """
     where = (
         f"at {marker_name(zone)} ('dnslb fence reset {zone} -cfg FILE' removes what stands there)"
     )
     tokens: set[FencingToken] = set()
-    # 'fence reset' compares what it has shown, and servers change the order of their answers.
+    # Sort for a stable error message: 'fence reset' compares it, and servers shuffle records.
     for text in sorted(texts):
         try:
             tokens.add(from_text(text))
@@ -119,18 +129,21 @@ def newest(zone: str, texts: Iterable[str]) -> FencingToken | None:
 
 
 def seen(zone: str, texts: Iterable[str]) -> FencingToken | None:
-    """As `newest`, but also None for what does not tell whose the zone is: taking the marker then
-    says why."""
+    """Return the newest fencing token like `newest`, but None for invalid or conflicting markers.
+
+    The error is reported later, when dnslb tries to acquire the marker.
+    """
     with suppress(ProviderRefusal):
         return newest(zone, texts)
     return None
 
 
 def check_write(zone: str, held: FencingToken | None, token: FencingToken) -> None:
-    """Whether ``token`` may write while the marker holds ``held``: only if they are the same.
+    """Raise unless the zone's ownership marker (``held``) contains exactly our ``token``.
 
-    Raises `ProviderRefusal` for a foreign owner id, `FenceLost` when a newer writer of ours took
-    it, `MarkerChanged` for anything else: `check_take` says whether it may be taken again.
+    Raises `ProviderRefusal` if the marker has another owner id, `FenceLost` if a newer writer with
+    our owner id holds it, and `MarkerChanged` for any other difference. In that last case
+    `check_take` decides whether the marker may be acquired again.
     """
     if held == token:
         return
@@ -158,11 +171,13 @@ def check_take(
     how: Takeover = Takeover(),
     listed: Collection[str] = (),
 ) -> None:
-    """Whether ``token`` may replace ``held``: only a higher (epoch, term) of the same owner id may,
-    the next run of a singleton, or an owner that a person told to adopt the zone. ``listed``: the
-    names that ``held`` stands with.
+    """Raise unless our ``token`` may replace ``held``, the token in the zone's ownership marker.
 
-    Raises `ProviderRefusal` for a foreign owner id, `FenceLost` when ours is not the newer one.
+    An existing marker may be replaced by a higher (epoch, term) with the same owner id, by the next
+    run of a single instance, or by another owner that the operator has told to adopt the zone.
+    ``listed`` are the names listed in the existing marker.
+
+    Raises `ProviderRefusal` for another owner id, and `FenceLost` if our token is not newer.
     """
     if held is None or held == token:
         return
@@ -197,9 +212,9 @@ def _told(held: FencingToken, token: FencingToken) -> str:
 
 
 def check_reset(zone: str, held: FencingToken | None, only: FencingToken | None) -> None:
-    """Whether ``held`` may be removed by who means ``only``; None means whatever stands there.
+    """Raise `ProviderConflict` if the marker to remove (``held``) is not the expected one.
 
-    Raises `ProviderConflict`.
+    ``only`` is the token that the caller expects; None allows removing any marker.
     """
     if only is not None and held is not None and held != only:
         raise ProviderConflict(

@@ -1,4 +1,4 @@
-"""Takes secrets out of texts that come from elsewhere, however they are written there. Pure."""
+"""Redacts secrets from external text, in plain form and in common encodings. No I/O."""
 
 from __future__ import annotations
 
@@ -16,16 +16,19 @@ _URL_SAFE = str.maketrans("+/", "-_")
 
 
 class Scrubber:
-    """``secrets``: as plain text."""
+    """A callable that replaces ``secrets``, and their encoded forms, with ``***`` in a text."""
 
     def __init__(self, secrets: Iterable[str]) -> None:
         spelled = {way for secret in secrets if secret for way in _spellings(secret)}
-        # The longest first: one may lie within another.
+        # Replace the longest first, because one secret may contain another.
         self._patterns = sorted(spelled, key=lambda way: (-len(way), way))
 
     def __call__(self, text: str, *, is_cut: bool = False) -> str:
-        """``is_cut``: there was other text before ``text``, which may begin in the middle of a
-        secret."""
+        """Return ``text`` with all secrets redacted.
+
+        Set ``is_cut`` if the start of the text was truncated, so that it may begin in the middle of
+        a secret.
+        """
         if is_cut:
             text = text[self._piece_length(text) :]
         for secret in self._patterns:
@@ -33,14 +36,17 @@ class Scrubber:
         return text
 
     def _piece_length(self, text: str) -> int:
-        """Of the longest end of a secret that ``text`` begins with."""
+        """Return the length of the longest suffix of a secret that ``text`` starts with."""
         lengths = range(min(len(text), max(map(len, self._patterns), default=0)), 0, -1)
         return next((n for n in lengths if any(s.endswith(text[:n]) for s in self._patterns)), 0)
 
 
 def _spellings(secret: str) -> Iterator[str]:
-    """As written, and as URLs, JSON, HTML and `repr` write it, also one within another; in base64
-    and hex; long texts, such as keys, by the line."""
+    """Yield the forms in which ``secret`` may appear in a text.
+
+    These are the secret itself; its URL, JSON, HTML and `repr` escapes, nested up to two deep; its
+    base64 and hex encodings; and the individual lines of a long secret such as a private key.
+    """
     once = {secret, *_escaped(secret)}
     yield from once
     for way in once:
@@ -66,8 +72,11 @@ def _escaped(text: str) -> Iterator[str]:
 
 
 def _within_base64(data: bytes) -> Iterator[str]:
-    """What stands in base64 of a longer text, such as ``user:password``, wherever it begins there:
-    the signs that hold nothing but ``data``."""
+    """Yield the substrings that encode ``data`` within the base64 of a longer text.
+
+    An example is the password in ``user:password``. All three byte alignments are covered, and
+    characters that also depend on neighbouring bytes are left out.
+    """
     for before in range(3):
         whole = b64encode(bytes(before) + data)
         inner = whole[-(-8 * before // 6) : 8 * (before + len(data)) // 6].decode()

@@ -1,7 +1,7 @@
-"""What a service says of a zone, as values, and what that means for the names asked for. Pure.
+"""Zone data returned by a DNS service, and its interpretation for the managed names. No I/O.
 
-What cannot be understood at one of our names, or means more than plain addresses, makes that name
-refused, never empty.
+A managed name with unparsable records, or with more than plain addresses (an alias or a
+delegation), is marked as blocked. It is never treated as having no records.
 """
 
 from __future__ import annotations
@@ -23,62 +23,66 @@ from dnslb.providers.readiness import at_names, refused_changes, trial_withdrawa
 VALUE_SHOWN_MAX = 60
 _ADDRESSES = ("A", "AAAA")
 _ALIASES = frozenset({"CNAME", "ALIAS", "LUA", "PROCEED", "PROCEED_MUC", "URLFWD"})
-"""What takes a name's addresses from elsewhere. All but the first are a service's own."""
+"""Record types that take a name's addresses from elsewhere. All but CNAME are vendor-specific."""
 
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """``name``: absolute, as `to_name` makes it. ``raw``: as the service gave it, if it wants that
-    back to remove the record."""
+    """One DNS record, as read from a service."""
 
     name: str
+    """The absolute name, normalized by `to_name`."""
     rtype: str
     ttl: int
     value: str
     raw: object = field(default=None, compare=False, repr=False)
+    """The service's original representation, for APIs that need it back to delete the record."""
 
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """``records``: all that stand at the names asked for. ``total``: how many the whole zone has.
-    ``refused``: names that cannot be written for a reason that only the service knows.
-    ``basis``: the service's own memory of this reading, handed back with a change."""
+    """The raw result of reading a zone from a service."""
 
     records: Sequence[Record]
+    """All records at the requested names."""
     total: int
+    """The number of records in the whole zone."""
     refused: Mapping[str, Blocker] = field(default_factory=dict)
+    """Names that cannot be written for a service-specific reason."""
     basis: object = field(default=None, compare=False, repr=False)
+    """Opaque service-specific data from this read, passed back to the service with a change."""
     unready: Blocker | None = None
-    """Why no name of the zone could fail over, although a write does no harm and is still tried."""
+    """A zone-wide reason why failover would not work. Writes are harmless and still attempted."""
     wildcards: Mapping[str, Wildcard] = field(default_factory=dict)
-    """What `find_wildcards` returns for the names asked for."""
+    """The wildcards that cover the requested names, as returned by `find_wildcards`."""
     proxied: frozenset[str] = frozenset()
-    """See `ZoneReading.proxied`."""
+    """The names whose traffic the service proxies; see `ZoneReading.proxied`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """The RRset ``key`` has the records ``present``, and is to have ``values``; none: it goes."""
+    """A change to one RRset: replace its ``present`` records with ``values``, or delete it if
+    empty.
+    """
 
     key: RRsetKey
     present: tuple[Record, ...]
     ttl: int
     values: tuple[str, ...]
     proxied: bool = False
-    """See `Change.proxied`."""
+    """Whether the name's records must be proxied by the service; see `Change.proxied`."""
 
 
 def names_to_read(zone: str, names: Iterable[str]) -> frozenset[str]:
-    """``names``, the marker's, and those where ``names`` may be cut off from the zone."""
+    """Return ``names``, the marker's name, and the ancestors at which a delegation could be."""
     cuts = {cut for name in names for cut in ancestors(name, zone)}
     return frozenset({*names, *cuts, marker_name(zone)})
 
 
 class View:
-    """The zone as it concerns us: at ``names``, and in its marker.
+    """A parsed snapshot of the relevant part of a zone: the records at ``names`` and the marker.
 
-    ``who``: the service, in sentences. ``refused``: names that cannot be written, and why.
-    ``cnames``: name → target, also for records of the service's own that lead elsewhere.
+    ``who`` is the service's name, for messages.
     """
 
     def __init__(self, who: str, zone: str, names: frozenset[str], contents: Contents) -> None:
@@ -86,7 +90,9 @@ class View:
         self.names = names
         self.contents = contents
         self.marker = RRsetKey(marker_name(zone), "TXT")
+        # The names that cannot be written, with the reason.
         self.refused: dict[str, Blocker] = {}
+        # The target of each name that has a CNAME or a vendor-specific alias record.
         self.cnames: dict[str, str] = {}
         self._who = who
         self._records: dict[RRsetKey, list[Record]] = {}
@@ -109,7 +115,7 @@ class View:
             return
         if rtype in _ADDRESSES:
             self._add_address(key, record)
-        elif rtype in _ALIASES or "/" in rtype:  # octoDNS writes Route53Provider/ALIAS
+        elif rtype in _ALIASES or "/" in rtype:  # such as octoDNS's Route53Provider/ALIAS
             self.cnames[name] = record.value.removesuffix(".") if rtype == "CNAME" else record.value
             if rtype != "CNAME":
                 self.refused[name] = Blocker(
@@ -119,6 +125,7 @@ class View:
                 )
 
     def _refuse_below(self, cut: str, why: str, but: str = "") -> None:
+        """Block all managed names at or below ``cut``, except for the name ``but``."""
         for name in self.names - {but}:
             if is_within(name, cut):
                 self.refused[name] = Blocker(
@@ -138,14 +145,16 @@ class View:
         self._keep(record, address)
 
     def _keep(self, record: Record, value: str) -> None:
-        """``value``: in canonical form."""
+        """Store ``record`` with its value replaced by the canonical form ``value``."""
         kept = record if value == record.value else replace(record, value=value)
         self._records.setdefault(RRsetKey(record.name, record.rtype), []).append(kept)
 
     @property
     def token(self) -> FencingToken | None:
-        """The newest marker; None if there is none. Raises `ProviderRefusal` if what stands there
-        does not tell whose the zone is."""
+        """The token of the newest ownership marker, or None if the zone has no marker.
+
+        Raises `ProviderRefusal` if the markers are invalid or conflict with each other.
+        """
         return marker.newest(self.zone, self.marker_texts)
 
     # ---------------------------------------------------------------------- before and after
@@ -154,8 +163,11 @@ class View:
         return Edit(key, tuple(self._records.get(key, ())), ttl, tuple(values))
 
     def edits(self, changes: Iterable[Change]) -> list[Edit]:
-        """Raises `ProviderRefusal` for names that cannot be written, and `ProviderConflict` if the
-        zone is not as the plan expects."""
+        """Convert the ``changes`` of a plan into edits of this zone's records.
+
+        Raises `ProviderRefusal` if a name is blocked, and `ProviderConflict` if the records differ
+        from what the plan expects.
+        """
         edits, changes = [], list(changes)
         self._check_proxied(changes)
         for change in changes:
@@ -180,7 +192,7 @@ class View:
                 raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
 
     def trial_withdrawals(self, names: Collection[str]) -> list[Change]:
-        """Return one withdrawal for each RRset at ``names``. A CNAME is reported as such."""
+        """Return a trial withdrawal for each RRset at ``names``, skipping names with a CNAME."""
         return [
             trial_withdrawal(rrset)
             for key, rrset in self.rrsets.items()
@@ -188,18 +200,22 @@ class View:
         ]
 
     def blockers(self, names: Collection[str]) -> dict[RRsetKey, Blocker]:
-        """Return the RRsets at ``names`` that could not fail over, as far as this view shows."""
+        """Return the RRsets at ``names`` that could not fail over, each with the reason."""
         unready = self.contents.unready
         found = {} if unready is None else at_names(names, unready)
         for name, blocker in self.refused.items():
-            if name in names:  # Also where there are no addresses to withdraw yet.
+            if name in names:  # Even if the name has no addresses to withdraw yet.
                 found |= at_names([name], blocker)
         trials = self.trial_withdrawals(names)
         return found | refused_changes(trials, lambda change: self.edits([change]))
 
     def receipt(self, changes: Sequence[Change], *, keeps_ttls: bool) -> Receipt:
-        """What stands after a write, if that is what was wanted. The service may have set another
-        TTL, which a notice reports. With ``keeps_ttls``, an unchanged RRset is not written yet."""
+        """Return the receipt for ``changes`` if this snapshot, read after the write, shows them.
+
+        If the service stored a different TTL, the receipt carries a notice. With ``keeps_ttls``, an
+        RRset that still has its old TTL counts as not yet written. Raises `OutcomeUnknown` if no
+        change is visible yet, and `ProviderConflict` for any other mismatch.
+        """
         stand = [self.rrsets.get(change.key) for change in changes]
         for change, rrset in zip(changes, stand, strict=True):
             is_pending = keeps_ttls and rrset == change.before != change.after
@@ -222,7 +238,7 @@ class View:
 
 
 def _unquoted(value: str) -> str:
-    """Some services give texts with quotes, others without."""
+    """Strip the surrounding quotes that only some services put on TXT values."""
     if len(value) >= 2 and value[0] == value[-1] == '"':
         return value[1:-1]
     return value

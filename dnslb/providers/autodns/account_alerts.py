@@ -1,6 +1,6 @@
-"""Shows problems of the account at AutoDNS: rejected credentials, and a password that expires.
+"""Raises alerts for AutoDNS account problems: rejected credentials and an expiring password.
 
-They prevent no change. A check that failed does not count as good news.
+These checks never block a DNS change. If a check fails, its alert is left unchanged.
 """
 
 from __future__ import annotations
@@ -28,13 +28,15 @@ _DAY_S = 86_400.0
 
 @dataclass(frozen=True, slots=True)
 class PasswordExpiry:
-    """``expires_wall``: None if AutoDNS gives no date. ``expired``: it is over already."""
+    """The expiry status of the AutoDNS account's password."""
 
     expires_wall: float | None
+    """The expiry as Unix time, or None if AutoDNS reports no date."""
     expired: bool = False
+    """Whether AutoDNS reports the password as already expired."""
 
     def severity(self, wall: float) -> Severity | None:
-        """The severity of the alert now; None while there is enough time."""
+        """Return the alert severity at time ``wall``, or None if no alert is due."""
         days = self._days(wall)
         if days is None or days > WARN_DAYS:
             return None
@@ -51,16 +53,19 @@ class PasswordExpiry:
         return f"The AutoDNS password expires {when}; after that AutoDNS refuses every change."
 
     def _days(self, wall: float) -> float | None:
-        """The days until it expires."""
+        """Return the days left until the password expires, or None if that is unknown."""
         if self.expired:
             return 0.0
         return None if self.expires_wall is None else (self.expires_wall - wall) / _DAY_S
 
 
 async def look_at_password(http: AutoDnsHttp) -> PasswordExpiry:
-    """When the password expires, which only a login shows. AutoDNS requires a new one at least
-    every twelve months. Two calls, since the session is ended at once. Raises `ProviderError`,
-    which says nothing of other calls: a login may need a second factor, and they do not."""
+    """Log in to AutoDNS to find out when the password expires; no other request reveals it.
+
+    AutoDNS requires a new password at least every twelve months. This takes two API calls, login
+    and logout. A `ProviderError` here does not mean that other calls fail: a login may require a
+    second factor, which they do not need.
+    """
     body = {"user": http.username, "password": http.password(), "context": http.context}
     login = Call("POST", "/login", "looking at the password", body, aside=True, headers={})
     async with http.connection() as connection:
@@ -71,7 +76,7 @@ async def look_at_password(http: AutoDnsHttp) -> PasswordExpiry:
             try:
                 await connection.ask(end, Urgency.ROUTINE)
             except ProviderError as error:
-                # It ends by itself after ten minutes.
+                # The session expires by itself after ten minutes.
                 log.info("the session that looked at the password was not ended: %s", error)
     return _expiry(answer)
 
@@ -94,12 +99,15 @@ REJECTED, PASSWORD, SUBJECT = "credentials-rejected", "password-expiry", "autodn
 FIRST_LOOK_S = 60.0
 LOOK_EVERY_S = 86_400.0
 LOOK_AGAIN_S = 3600.0
-"""After a look that failed for a while only."""
+"""The delay before the password check is retried after a temporary failure."""
 
 
 class AccountWatch:
-    """Checks the password once a day, for the first time some minutes after the start, so that
-    restarts in a loop and short-lived processes make no sessions."""
+    """A background task that alerts on rejected credentials and checks the password expiry daily.
+
+    The first check is delayed by a minute, so that crash loops and short-lived processes do not
+    create login sessions.
+    """
 
     def __init__(self, http: AutoDnsHttp, alerts: Alerts, clock: Clock) -> None:
         self._http = http
@@ -107,7 +115,7 @@ class AccountWatch:
         self._clock = clock
 
     async def run(self) -> None:
-        """Watches until cancelled."""
+        """Keep the account alerts up to date until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._tell_rejections)
             nursery.start_soon(self._look_daily)
@@ -141,7 +149,7 @@ class AccountWatch:
                 await self._http.reloads.wait_changed(revision)
 
     async def _look(self) -> float:
-        """Shows the result, and returns the seconds until the next check."""
+        """Check the password expiry, update its alert, and return the delay to the next check."""
         try:
             expiry = await look_at_password(self._http)
         except ProviderError as error:

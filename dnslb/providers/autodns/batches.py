@@ -1,8 +1,8 @@
-"""Joins the prepared changes of several zones into one call to AutoDNS.
+"""Combines pending changes to several zones into one bulk request to AutoDNS.
 
-Only zones that were read under this lease are written. One of them is read right before each call,
-so that a marker of another writer stops it. If a call gets no answer, the outcome is unknown for
-each of its zones.
+Only zones that were read under the current lease are written. At least one of them is read again
+immediately before each request, so that another writer's ownership marker stops the batch. If a
+request gets no response, the outcome is unknown for all its zones.
 """
 
 from __future__ import annotations
@@ -47,8 +47,10 @@ PATH = "/bulk/zone"
 
 
 def bulk_body(changes: Iterable[Compared]) -> Mapping[str, object]:
-    """The body of ``PATCH /bulk/zone``. Zones are named one by one, as they were read, never by a
-    query or a template."""
+    """Build the body of ``PATCH /bulk/zone``.
+
+    Each zone is named explicitly, as it was read, and never selected by a query or a template.
+    """
     objects = []
     for view, edits in changes:
         head = head_of(view.contents)
@@ -58,8 +60,10 @@ def bulk_body(changes: Iterable[Compared]) -> Mapping[str, object]:
 
 
 def bulk_errors(answer: Answer, zones: Iterable[str]) -> Mapping[str, ProviderError | None]:
-    """For each of ``zones`` why its change failed; None if it was accepted. If the answer does not
-    mention a zone, or mentions it twice, its outcome is unknown."""
+    """Return the error of each zone in a bulk response, or None if its change was accepted.
+
+    A zone that is missing from the response, or has contradictory results, gets `OutcomeUnknown`.
+    """
     said: dict[str, list[Answer]] = {}
     for envelope in _envelopes(answer.data):
         said.setdefault(_zone_of(envelope), []).append(
@@ -82,7 +86,10 @@ def _error(said: Iterable[Answer], zone: str) -> ProviderError | None:
 
 
 def _envelopes(data: Iterable[object]) -> Iterator[Mapping[str, object]]:
-    """By the description, the list is in another list. AutoDNS's own client expects a plain one."""
+    """Yield the per-zone results of a bulk response, from a nested or a flat list.
+
+    The API specification nests the list, while AutoDNS's own client expects a flat one.
+    """
     for item in data:
         for one in item if isinstance(item, list) else (item,):
             if isinstance(one, dict):
@@ -90,8 +97,10 @@ def _envelopes(data: Iterable[object]) -> Iterator[Mapping[str, object]]:
 
 
 def _zone_of(envelope: Mapping[str, object]) -> str:
-    """Empty if the answer does not name it. The object is written as ``NAME`` or
-    ``NAME@NAMESERVER``."""
+    """Return the zone that one result of a bulk response refers to, or "" if it names none.
+
+    AutoDNS identifies the object as ``NAME`` or ``NAME@NAMESERVER``.
+    """
     data, about = envelope.get("data"), envelope.get("object")
     whole = data[0] if isinstance(data, list) and data else None
     origin = whole.get("origin") if isinstance(whole, dict) else None
@@ -109,21 +118,26 @@ REFUSED = "bulk-refused"
 ZONES_FIRST, ZONES_MIN, ZONES_MAX = 10, 2, 100
 CHANGES_MAX = 1000
 BATCH_S = WRITE_S_MAX * 0.4
-"""What a call should take. How long AutoDNS needs for a zone is documented nowhere, so it is
-measured, beginning with few zones."""
+"""The target duration of a bulk request.
+
+AutoDNS does not document how long a zone takes, so batches start small and are resized from the
+measured time.
+"""
 GATHER_S = 4.0
-"""How long a batch waits for zones that have to be read first."""
+"""How long a batch waits for more zones to be read before it is sent."""
 PASS_S_MAX = 0.05
-"""How long a call waits for zones that are at their gate; below the gate's margin."""
+"""How long a batch waits for its zones to pass the write gate; less than the gate's margin."""
 
 
 @dataclass(eq=False)
 class Member:
-    """One zone's change. ``compared``: None until the zone has been read."""
+    """One zone's write, waiting to be included in a bulk request."""
 
     write: Write
     compared: Compared | None = None
+    """The zone's snapshot and edits; None until the zone has been read."""
     called: trio.Event = field(default_factory=trio.Event)
+    """Set once ``result`` is available."""
     result: PreparedWrite | ProviderError | None = None
 
     def call(self, result: PreparedWrite | ProviderError) -> None:
@@ -132,14 +146,17 @@ class Member:
 
 
 class Batches:
-    """A zone waits in `prepare`, before the lease gate, until a batch is ready: a connection is
-    open, and a call is allowed. Then all its zones pass their gates in the same turn of the event
-    loop, and the call contains those that did.
+    """Groups waiting zone writes into bulk requests.
 
-    ``work_on``: makes work of a session whose readings are noted in ``readings``. ``urgency``: of
-    reading the zones that have to be read first. ``gather_s``: how long that may take. ``refusal``:
-    why AutoDNS refuses such calls, if it does. Then all zones are written one by one, until it is
-    set to None.
+    Each write waits in `prepare`, before the write gate, until a batch is ready: a connection is
+    open and the rate limit allows a request. All writes of the batch then pass their gates in the
+    same event loop iteration, and the request includes those that passed.
+
+    - ``work_on``: wraps a session so that its reads are cached in ``readings``.
+    - ``refusal``: why AutoDNS refused a bulk request. While it is set, zones are written one by
+      one.
+    - ``urgency``: the priority of the reads for zones that have no usable snapshot.
+    - ``gather_s``: how long those reads may delay a batch.
     """
 
     def __init__(
@@ -164,10 +181,14 @@ class Batches:
 
     @property
     def is_open(self) -> bool:
+        """Whether writes can be batched: `run` is active and bulk requests were not refused."""
         return self._is_running and self._refusal.value is None
 
     async def prepare(self, write: Write, known: View | None = None) -> PreparedWrite:
-        """Waits for a batch with room. ``known``: the zone, if it need not be read first."""
+        """Wait until a batch has room for ``write``, and return the prepared write.
+
+        ``known`` is a current snapshot of the zone; without one, the zone is read first.
+        """
         member = Member(write, None if known is None else Compared(known, write.edits(known)))
         self._waiting[member] = None
         self._some.set()
@@ -185,7 +206,7 @@ class Batches:
         return member.result
 
     async def run(self) -> None:
-        """Makes batches of the waiting zones, until cancelled."""
+        """Form batches from the waiting writes until cancelled."""
         self._is_running = True
         try:
             while True:
@@ -203,7 +224,10 @@ class Batches:
         member.call(result)
 
     async def _serve(self) -> None:
-        """One batch; more zones join while it waits for its calls."""
+        """Assemble and dispatch one batch.
+
+        More zones can join while it waits for the rate limit.
+        """
         session = self._service.session(urgency=self._urgency)
         work = self._work_on(session)
         try:
@@ -232,8 +256,10 @@ class Batches:
             await work.aclose()
 
     async def _read(self, work: Work) -> bool:
-        """Reads the zones that were not read yet, at least one in any case. Returns whether any of
-        them can be written."""
+        """Read the waiting zones that have no snapshot, and return whether any write is ready.
+
+        At least one zone is always read, so that a change of writer is detected.
+        """
         began_mono, is_fresh = mono_s(), False
         while self._waiting:
             unread = [member for member in self._waiting if member.compared is None]
@@ -254,8 +280,11 @@ class Batches:
         return False
 
     def _choose(self) -> list[Member]:
-        """The zones that have waited longest, as many as fit into one call. DomainSafe requires a
-        PIN for a call, so a zone with it would stop the others."""
+        """Select the longest-waiting zones that fit into one request.
+
+        A zone protected by DomainSafe is sent alone: it requires a PIN and would fail the whole
+        request.
+        """
         chosen: list[Member] = []
         changes = 0
         for member in self._waiting:
@@ -273,7 +302,7 @@ class Batches:
         return chosen
 
     def _learn(self, batch: Batch) -> None:
-        """How many zones the next call may carry, if there is one."""
+        """Adapt the batch size to the last request, or stop batching if AutoDNS refused it."""
         if batch.refusal is not None:
             self._refusal.set(batch.refusal)
             for member in list(self._waiting):
@@ -287,7 +316,7 @@ class Batches:
 
 
 class Batch:
-    """One call for several zones. ``sent``: how many it carried; ``took_s``: until its answer."""
+    """One bulk request that carries the changes of several zones."""
 
     def __init__(self, session: AutoDnsSession, members: list[Member], readings: Readings) -> None:
         self._session = session
@@ -297,13 +326,17 @@ class Batch:
         self._all_here = trio.Event()
         self._errors: Mapping[str, ProviderError | None] = {}
         self.ended = trio.Event()
+        # The number of zones that the request carried; 0 until it is sent.
         self.sent = 0
+        # The time from sending the request to its response.
         self.took_s = 0.0
+        # Whether the outcome of the whole request is unknown.
         self.is_unknown = False
+        # The error message, if AutoDNS refused the request as a whole.
         self.refusal: str | None = None
 
     def leave(self, member: Member) -> None:
-        """The zone is ready to be sent, or will not be sent."""
+        """Stop waiting for ``member``, because it is either ready to be sent or was abandoned."""
         self._awaited.discard(member)
         if not self._awaited:
             self._all_here.set()
@@ -311,8 +344,10 @@ class Batch:
                 self.ended.set()
 
     async def send(self, member: Member) -> None:
-        """Raises this zone's error, unless its change was accepted. The first zone that calls this
-        makes the call for all."""
+        """Send ``member``'s change as part of the batch; raise its error unless it was accepted.
+
+        The first caller sends the request for all zones, and the others wait for the response.
+        """
         if self.sent or self.ended.is_set():
             raise ProviderTemporary(f"Nothing was sent for {member.write.zone}: its turn was over.")
         self._here.append(member)
@@ -337,12 +372,12 @@ class Batch:
         finally:
             self.ended.set()
         for member in self._here:
-            # A marker is compared by the next reading, which the controller asks for.
+            # Marker writes are not read back here: the controller's next read verifies them.
             if self._errors[member.write.zone] is None and isinstance(member.write, PlanWrite):
                 self._readings.expect(member.write)
 
     async def _exchange(self) -> Mapping[str, ProviderError | None]:
-        """The result of each zone."""
+        """Send the bulk request, and return each zone's error (None if accepted)."""
         changes = []
         for member in self._here:
             assert member.compared is not None
@@ -355,7 +390,7 @@ class Batch:
         except CredentialsRejected as error:
             return self._all(error)
         except (ProviderRefusal, ProviderConflict, ZoneMissing) as error:
-            # Of no zone it is said that nothing was done.
+            # The response does not confirm for any zone that it was left unchanged.
             self.refusal = str(error)
             return self._all(OutcomeUnknown(f"{error} The zones are read again."))
         except ProviderError as error:
@@ -371,7 +406,10 @@ class Batch:
 
 
 class BatchedWrite:
-    """One zone's part of a batch. AutoDNS has accepted it, and it is read back later."""
+    """The prepared write for one zone of a bulk request.
+
+    `send` returns once AutoDNS accepts the change; the zone is read back later.
+    """
 
     def __init__(self, batch: Batch, member: Member) -> None:
         self._batch = batch
@@ -387,7 +425,7 @@ class BatchedWrite:
 
 
 class NothingToDo(NamedTuple):
-    """The zone has already what was to be written."""
+    """A prepared write that sends nothing, because the zone is already in the desired state."""
 
     write: Write
 
@@ -400,7 +438,7 @@ class NothingToDo(NamedTuple):
 
 
 async def tell_refusal(refusal: Watchable[str | None], alerts: Alerts) -> None:
-    """Shows the refusal as long as it lasts, until cancelled."""
+    """Keep an alert active for as long as AutoDNS refuses bulk requests. Runs until cancelled."""
     while True:
         revision = refusal.revision
         if refusal.value is None:

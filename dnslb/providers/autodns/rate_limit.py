@@ -1,4 +1,4 @@
-"""How often AutoDNS may be called, and who is next."""
+"""The client-side rate limiter for AutoDNS, which orders waiting requests by priority."""
 
 from __future__ import annotations
 
@@ -14,37 +14,45 @@ from dnslb.net.clock import mono_s
 
 CALLS_PER_S = 2.5
 LIMITS = CallLimits((RateLimit(30, 10.0),))
-"""Three calls a second, taken over ten seconds."""
+"""AutoDNS's limit of three requests per second, averaged over ten seconds."""
 HALF_LIMITS = CallLimits((RateLimit(15, 10.0),))
-"""With bulk calls, for the controller's routine calls and for the background comparison each."""
+"""The share of the limit that routine reads and background polling each get in bulk mode."""
 LAPSE_S = 2.0
-"""After this time, other calls do not wait for a permit that was not given back."""
+"""How long a permit is valid. After that, other requests no longer wait for its release."""
 
 
 class Urgency(Enum):
-    """How many seconds a call counts as having come later than it did."""
+    """The priority of a request, as seconds added to its arrival time; lower values go first."""
 
-    FINISH = -7200.0  # a change that has begun: its write, and the reading after it
-    UNREAD = -3600.0  # a zone whose marker was just taken, and that can't be written before
-    CHANGE = 0.0  # a change that begins
-    ROUTINE = 10.0  # comparisons, searches, the look at the password
+    FINISH = -7200.0  # the write and the read-back of a change in progress
+    UNREAD = -3600.0  # the first read after acquiring a marker, which writes must wait for
+    CHANGE = 0.0  # the first request of a change
+    ROUTINE = 10.0  # periodic reads, zone searches and the password check
 
 
 class Permit:
-    """Allows one call. As a context manager, it is given back at the end."""
+    """Permission from the rate limiter to send one request.
+
+    As a context manager, released on exit.
+    """
 
     def __init__(self, budget: CallBudget) -> None:
         self._budget = budget
         self.is_in_use = False
 
     def use(self) -> bool:
-        """To be called when the call begins. False if it has lapsed or was used: then nothing may
-        be sent."""
+        """Consume the permit just before sending. Return False if it has expired or was used.
+
+        After False, the request must not be sent.
+        """
         return self._budget._use(self)
 
     def give_back(self) -> None:
-        """To be called when the request has been sent, or will not be. The wait for the next
-        permit counts from here, since connecting can take longer than that wait."""
+        """Release the permit once the request has been sent or abandoned.
+
+        The interval until the next permit starts now, because connecting can take longer than that
+        interval.
+        """
         self._budget._give_back(self)
 
     def __enter__(self) -> Self:
@@ -55,7 +63,7 @@ class Permit:
 
 
 class _Ticket:
-    """A waiting call. They are ordered by the time at which they count as having come."""
+    """A request waiting for a permit, ordered by its priority-adjusted arrival time."""
 
     def __init__(self, order: tuple[float, int]) -> None:
         self.order = order
@@ -66,12 +74,14 @@ class _Ticket:
 
 
 class CallBudget:
-    """Permits at ``calls_per_s`` at most; share one among all that use the same egress address.
+    """A rate limiter that issues at most ``calls_per_s`` permits per second.
 
-    AutoDNS grants 3 requests a second to each address that they come from, whatever the account. A
-    token bucket of capacity one that is empty at the start stays below that, even in a process that
-    is restarted in a loop. No permit is given while another one is out. Permits are given in order
-    of arrival, shifted by how long each urgency may wait, so nobody waits for ever.
+    AutoDNS allows 3 requests per second per source address, regardless of the account, so clients
+    with the same egress address must share one limiter. It is a token bucket of capacity one that
+    starts empty, which keeps even a crash-looping process below the limit.
+
+    Only one permit is outstanding at a time. Waiting requests are served in order of arrival time
+    plus their `Urgency` offset, so none of them starves.
     """
 
     def __init__(self, calls_per_s: float = CALLS_PER_S) -> None:
@@ -86,7 +96,7 @@ class CallBudget:
         self._numbers = itertools.count()
 
     async def acquire(self, urgency: Urgency) -> Permit:
-        """Waits for its turn, then for the next token. When cancelled, nothing is used up."""
+        """Wait for a permit and return it. A cancelled wait consumes no token."""
         await trio.lowlevel.checkpoint()
         self._begin()
         ticket = _Ticket((mono_s() + urgency.value, next(self._numbers)))
@@ -106,17 +116,19 @@ class CallBudget:
             self._wake_next()
 
     def hold(self, seconds: float) -> None:
-        """Gives no permit for this time."""
+        """Issue no permits for the next ``seconds``."""
         self._begin()
         self._due_mono = max(self._due_mono, mono_s() + seconds)
 
     def _begin(self) -> None:
-        """The first token is as far away as any other. Here, since clocks run only in a run."""
+        """Start the bucket empty on first use; trio's clock is not available in the constructor."""
         if self._due_mono < 0:
             self._due_mono = mono_s() + self._interval_s
 
     def _free_mono(self, ticket: _Ticket) -> float:
-        """The instant at which this one may go, as far as is known now."""
+        """Return the earliest time at which ``ticket`` may get a permit; infinity unless it is
+        first.
+        """
         if self._waiting[0] is not ticket:
             return float("inf")
         return self._due_mono if self._out is None else max(self._due_mono, self._lapses_mono)

@@ -1,8 +1,8 @@
-"""What an answer of AutoDNS means: success, or which error. Does no I/O.
+"""Parses AutoDNS responses and classifies them as success or as a specific error. No I/O.
 
-It is judged by HTTP status and codes, never by texts, which are in the account's language. Only
-HTTP 200 with ``status.type`` SUCCESS is a success. An answer that cannot be understood is an error,
-never "empty"; after a write it means that the outcome is unknown.
+Classification uses the HTTP status and result codes, never message texts, which are in the
+account's language. Only HTTP 200 with ``status.type`` SUCCESS is a success. An unparsable response
+is an error, never an empty result; after a write it means that the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -38,35 +38,36 @@ _DEPTH_MAX = 4
 
 
 class CredentialsRejected(ProviderRefusal):
-    """AutoDNS rejects user, password or context. No more calls are made until a person acts."""
+    """AutoDNS rejected the user, password or context. Requests stop until the operator reloads."""
 
 
 class ZoneMissing(ProviderTemporary):
-    """404: there is no such object, or not any more."""
+    """AutoDNS returned HTTP 404: the requested object does not exist, or no longer exists."""
 
 
 class RateLimited(ProviderTemporary):
-    """429: refused before anything was changed."""
+    """AutoDNS returned HTTP 429 (too many requests), so nothing was changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A complete answer. ``kind``: the envelope's ``status.type``, empty without an envelope.
-
-    ``details``: the codes of all messages. ``summary``: the total number of hits, if given.
-    ``lasting``: whether the connection stays open.
-    """
+    """A parsed HTTP response from AutoDNS."""
 
     status: int
     kind: str = ""
+    """The ``status.type`` of the JSON envelope, such as SUCCESS; empty if there is no envelope."""
     code: str = ""
     details: frozenset[str] = frozenset()
+    """The result codes of all messages in the response."""
     text: str = ""
     stid: str = ""
+    """The server transaction id."""
     data: tuple[object, ...] = ()
     summary: int | None = None
+    """The total number of search results, if the response includes it."""
     retry_after_s: float | None = None
     lasting: bool = True
+    """Whether the server keeps the connection open."""
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     @property
@@ -74,7 +75,7 @@ class Answer:
         return self.status == 200 and self.kind == "SUCCESS"
 
     def __str__(self) -> str:
-        """For a sentence: ``HTTP 400, E0202002, EF02021 (what it says), stid …``."""
+        """Format the response for errors: ``HTTP 400, E0202002, EF02021 (text), stid …``."""
         parts = [f"HTTP {self.status}"]
         if self.code:
             parts.append(self.code)
@@ -88,7 +89,7 @@ class Answer:
 
 
 def to_answer(status: int, headers: Mapping[str, str], body: bytes) -> Answer:
-    """``headers``: their names are in lower case. Any input becomes an answer of some kind."""
+    """Parse an HTTP response, whose header names must be lower case. Never raises on bad input."""
     retry_after_s = _retry_after_s(headers.get("retry-after", ""))
     lasting = "close" not in headers.get("connection", "").lower()
     bare = Answer(status, retry_after_s=retry_after_s, lasting=lasting, headers=headers)
@@ -100,8 +101,7 @@ def to_answer(status: int, headers: Mapping[str, str], body: bytes) -> Answer:
 
 
 def with_envelope(bare: Answer, whole: object) -> Answer:
-    """``bare`` with the contents of the envelope ``whole``; ``bare`` itself if that is no
-    envelope."""
+    """Return ``bare`` filled in from the JSON envelope ``whole``; unchanged if that is invalid."""
     if not isinstance(whole, dict) or not isinstance(whole.get("status"), dict):
         return bare
     said = whole["status"]
@@ -112,7 +112,7 @@ def with_envelope(bare: Answer, whole: object) -> Answer:
     return replace(
         bare,
         kind=_matching(re.compile(r"[A-Z_]{1,32}"), said.get("type")),
-        # The reference calls it code, an older page of the help resultCode.
+        # The API reference calls this field "code"; an older help page calls it "resultCode".
         code=_matching(_CODE, said.get("code") or said.get("resultCode")),
         details=frozenset(_matching(_CODE, m.get("code")) for m in messages) - {""},
         text=next(filter(None, texts), ""),
@@ -123,8 +123,10 @@ def with_envelope(bare: Answer, whole: object) -> Answer:
 
 
 def read_error(answer: Answer, what: str) -> ProviderError | None:
-    """Why a read failed; None if it did not. ``what``: for the sentence, such as "reading
-    example.org"."""
+    """Return the error for the response to a read, or None if the read succeeded.
+
+    ``what`` names the operation in the message, such as "reading example.org".
+    """
     if answer.is_success:
         return None
     if (known := _known_error(answer, what)) is not None:
@@ -143,8 +145,10 @@ def read_error(answer: Answer, what: str) -> ProviderError | None:
 
 
 def write_error(answer: Answer, what: str) -> ProviderError | None:
-    """Why a write failed; None if it was accepted, or may have been. Then the next reading
-    decides."""
+    """Return the error for the response to a write, or None if the write was or may be accepted.
+
+    After None, reading the zone back shows whether the change was applied.
+    """
     if answer.is_success:
         return None
     if (known := _known_error(answer, what)) is not None:
@@ -170,8 +174,8 @@ def write_error(answer: Answer, what: str) -> ProviderError | None:
 
 
 def _known_error(answer: Answer, what: str) -> ProviderError | None:
-    """Errors that mean the same for reads and writes: nothing was changed."""
-    # What AutoDNS says itself has an envelope, as far as is known.
+    """Return the error for statuses that mean "nothing changed" for reads and writes alike."""
+    # As far as is known, every response from AutoDNS itself has a JSON envelope.
     who = "AutoDNS" if answer.kind else "AutoDNS, or a proxy before it,"
     if answer.status == 429:
         return RateLimited(
@@ -208,7 +212,7 @@ def _advice(answer: Answer) -> str:
 
 
 def _messages(found: object, depth: int) -> Iterator[Mapping[str, object]]:
-    """All messages, also those inside of others."""
+    """Yield the messages of a response envelope, including nested ones."""
     if not isinstance(found, list) or depth > _DEPTH_MAX:
         return
     for message in found[:MESSAGES_MAX]:
@@ -229,7 +233,10 @@ def _text(found: object) -> str:
 
 
 def _retry_after_s(text: str) -> float | None:
-    """Seconds alone (RFC 9110 10.2.3 also allows a date, which needs a clock that agrees)."""
+    """Parse a Retry-After header in seconds, or return None.
+
+    The date form (RFC 9110 10.2.3) is ignored, because it depends on synchronized clocks.
+    """
     if not re.fullmatch(r"[0-9]{1,9}", text.strip()):
         return None
     return min(float(text), RETRY_AFTER_S_MAX)

@@ -1,8 +1,8 @@
-"""Zones of AutoDNS as values, and changes as the body of one PATCH. Does no I/O.
+"""Parses AutoDNS zone objects, and builds the PATCH body for a change. No I/O.
 
-An answer without SOA, name servers or the right name is no zone, whatever the HTTP status. If a
-record at one of our names cannot be understood, that is an error, or the name is refused; it never
-counts as empty. A body never contains records of others.
+A response without an SOA, name servers or the expected zone name is rejected, whatever its HTTP
+status. An unparsable record at a managed name raises an error or blocks that name; it is never
+treated as absent. A PATCH body never contains unmanaged records.
 """
 
 from __future__ import annotations
@@ -24,14 +24,18 @@ from dnslb.providers.service_zone import Contents, Edit, Record
 Raw = Mapping[str, object]
 PAGE = 1000
 SETTLED_S = 5.0
+"""The minimum age of a zone's modification timestamp before it is used to detect changes."""
 _AT_NAME = frozenset({"CNAME", "ALIAS", "PROCEED", "PROCEED_MUC", "A", "AAAA"})
 _BELOW_NAME = frozenset({"NS", "DNAME"})
-"""Types in the free text of a zone that keep us from writing at a name, and at those below it."""
+"""Record types in a zone's free text that block writes at their name, and below their name."""
 
 
 @dataclass(frozen=True, slots=True)
 class ListedZone:
-    """A zone in a search result. One name can exist on several sets of name servers."""
+    """One entry of the account's zone list.
+
+    The same zone name can exist on several name servers.
+    """
 
     zone: str
     name_server: str
@@ -40,17 +44,18 @@ class ListedZone:
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """What a zone has beside its records: the ``basis`` of its `Contents`.
-
-    ``name_server``: with the name, what makes the zone out; ``origin``: the name as AutoDNS spells
-    it. ``name_servers``: who answers. ``updated``: when it was last changed, as AutoDNS writes it;
-    empty where a later change could have the same instant."""
+    """The metadata of an AutoDNS zone, stored as the ``basis`` of its `Contents`."""
 
     origin: str
+    """The zone name as AutoDNS spells it."""
     name_server: str
+    """The virtual name server, which identifies the zone together with its name."""
     name_servers: tuple[str, ...] = ()
+    """The host names of the zone's authoritative name servers."""
     domainsafe: bool = False
+    """Whether the zone is protected by DomainSafe, which requires a PIN for every change."""
     updated: str = ""
+    """The last-modified timestamp; empty if it is so recent that a later change could share it."""
 
 
 def head_of(contents: Contents) -> Head:
@@ -62,7 +67,7 @@ def head_of(contents: Contents) -> Head:
 
 
 def search_body(offset: int) -> dict[str, object]:
-    """All zones that the account may see, ``PAGE`` at a time; a filter could hide one."""
+    """Build the request for one page of the zone list, unfiltered so that none is missed."""
     return {
         "view": {"limit": PAGE, "offset": offset, "children": True},
         "orders": [{"key": "name", "type": "ASC"}],
@@ -70,7 +75,10 @@ def search_body(offset: int) -> dict[str, object]:
 
 
 def to_listing(answer: Answer) -> tuple[ListedZone, ...]:
-    """One page. Raises `ProviderTemporary` for a zone without a name or name server."""
+    """Parse one page of the zone list.
+
+    Raises `ProviderTemporary` if an entry lacks its name or name server.
+    """
     return tuple(_listed(item) for item in answer.data)
 
 
@@ -84,7 +92,7 @@ def _listed(item: object) -> ListedZone:
     try:
         zone = to_name(origin)
     except InvalidValue:
-        # Such as 0/25.2.0.192.in-addr.arpa (RFC 2317): no name that dnslb accepts lies in it.
+        # For example 0/25.2.0.192.in-addr.arpa (RFC 2317), which cannot contain a managed name.
         zone = origin
     return ListedZone(zone, name_server, _text(listed.get("updated")))
 
@@ -97,8 +105,11 @@ def _text(found: object) -> str:
 
 
 def to_contents(answer: Answer, zone: str, name_server: str, names: Collection[str]) -> Contents:
-    """The records at ``names``. Raises `ProviderTemporary` if the answer is not the complete zone,
-    and `ProviderRefusal` if AutoDNS only copies the zone."""
+    """Extract the records at ``names`` from the response to a zone read.
+
+    Raises `ProviderTemporary` unless the response is the complete zone, and `ProviderRefusal` if it
+    is a secondary zone.
+    """
     whole = _whole_zone(answer, zone, name_server)
     found = whole.get("resourceRecords")
     raws = [] if found is None else found
@@ -127,7 +138,11 @@ def domainsafe_blocker(zone: str) -> Blocker:
 
 
 def _settled(updated: str, date: str) -> str:
-    """Both are in whole seconds, by clocks of AutoDNS."""
+    """Return the timestamp ``updated`` if it is at least `SETTLED_S` older than ``date``, else "".
+
+    Both come from AutoDNS's clocks in whole seconds, so a more recent timestamp could be shared by
+    a later change.
+    """
     try:
         passed_s = parsedate_to_datetime(date) - datetime.fromisoformat(updated)
     except (ValueError, TypeError):
@@ -136,6 +151,7 @@ def _settled(updated: str, date: str) -> str:
 
 
 def _whole_zone(answer: Answer, zone: str, name_server: str) -> Raw:
+    """Return the zone object in ``answer``; raise unless it is the complete, expected zone."""
     if len(answer.data) != 1 or not isinstance(whole := answer.data[0], dict):
         raise _odd(zone, f"it came with {len(answer.data)} zones instead of one")
     try:
@@ -158,7 +174,10 @@ def _whole_zone(answer: Answer, zone: str, name_server: str) -> Raw:
 
 
 def _name_servers(found: object) -> tuple[str, ...]:
-    """Their host names. Those that are missing cannot be asked; no write depends on them."""
+    """Return the host names of a zone's name servers, skipping invalid entries.
+
+    Skipping is safe: the names are used only to verify changes, never to write them.
+    """
     names = []
     for server in found if isinstance(found, list) else ():
         name = server.get("name") if isinstance(server, dict) else None
@@ -174,9 +193,10 @@ def _odd(zone: str, why: str) -> ProviderTemporary:
 
 
 class _Reader:
-    """``refused``: names that are served by something else than records."""
+    """Parses the records, main address and free text of one AutoDNS zone object."""
 
     def __init__(self, zone: str, names: Collection[str], whole: Raw) -> None:
+        # Names that are blocked because the main address or free text defines them.
         self.refused: dict[str, Blocker] = {}
         self.owners: set[tuple[str, str]] = set()
         """The name and type of every record that was read."""
@@ -205,7 +225,10 @@ class _Reader:
         return Record(name, rtype, self._ttl(raw.get("ttl")), value, raw)
 
     def main_address(self) -> Iterator[Record]:
-        """The address of the apex that is no record, and that of www if it follows from it."""
+        """Yield records for the zone's legacy "main" address, and block the names that it serves.
+
+        That address is a zone setting, not a record. It applies to the apex and usually to www.
+        """
         main = self._whole.get("main")
         text = main.get("address") if isinstance(main, dict) else main
         if text in (None, ""):
@@ -215,7 +238,7 @@ class _Reader:
         rtype = "AAAA" if ":" in text else "A"
         if (address := address_of(text, rtype)) is None:
             raise _odd(self._zone, "its main address is no address")
-        # Documented default: true; where it is not said, www may well be served by it.
+        # wwwInclude is documented to default to true, so assume that if the field is missing.
         is_www = self._whole.get("wwwInclude") is not False
         for name in (self._zone, *([f"www.{self._zone}"] if is_www else [])):
             self.owners.add((name, rtype))
@@ -229,8 +252,11 @@ class _Reader:
                 )
 
     def refuse_free_text(self) -> None:
-        """Lines of a zone file that are published in addition to the records, and that no PATCH
-        changes. Names that have addresses there are refused."""
+        """Block the managed names that the zone's free text affects.
+
+        Free text consists of raw zone file lines that AutoDNS publishes in addition to the records,
+        and that a PATCH cannot change.
+        """
         lines = self._whole.get("freeText")
         if lines is None:
             return
@@ -244,7 +270,7 @@ class _Reader:
             types = {word.upper() for word in words}
             if not line[0].isspace():
                 owner = self._owner(words[0])
-            # $ORIGIN, $INCLUDE and $GENERATE may mean any name.
+            # $ORIGIN, $INCLUDE and $GENERATE can affect any name.
             is_any = words[0].startswith("$") or owner == marker_name(self._zone)
             for name in self._names:
                 is_below = owner != self._zone and is_within(name, owner)
@@ -260,7 +286,11 @@ class _Reader:
                     )
 
     def _owner(self, name: object) -> str:
-        """Relative to the zone, unless it ends in a dot. For the apex it is empty or missing."""
+        """Return the absolute owner name of a record.
+
+        AutoDNS names are relative to the zone unless they end in a dot; the apex is empty or
+        missing.
+        """
         if name is None or name == "":
             return self._zone
         if not isinstance(name, str):
@@ -274,7 +304,7 @@ class _Reader:
         return target[:-1] if target.endswith(".") else f"{target}.{self._zone}"
 
     def _ttl(self, ttl: object) -> int:
-        """If it is missing or 0, the zone's default counts."""
+        """Return a record's TTL, or the zone's default TTL if it is missing or 0."""
         found = self._default_ttl if ttl is None or ttl == 0 else ttl
         if not isinstance(found, int) or isinstance(found, bool) or found < 0:
             raise _odd(self._zone, "the TTL of a record, or that of the SOA, is no number")
@@ -282,7 +312,7 @@ class _Reader:
 
 
 def _to_ascii(name: str) -> str:
-    """A name with letters beyond ASCII in the form that DNS has, where it has one."""
+    """Convert an internationalized name to its ASCII form; return it unchanged if that fails."""
     if name.isascii():
         return name
     try:
@@ -297,9 +327,11 @@ Body = dict[str, list[object]]
 
 
 def patch_body(zone: str, edits: Iterable[Edit]) -> Body:
-    """Single records to add and to remove. Those that are right already are left alone. Records to
-    remove are returned exactly as they were read, since it is documented nowhere whether TTL and
-    preference must match."""
+    """Build the PATCH body that adds and removes individual records, leaving correct ones alone.
+
+    Records to remove are sent exactly as they were read, because AutoDNS does not document whether
+    their TTL and preference must match.
+    """
     adds: list[object] = []
     rems: list[object] = []
     for edit in edits:

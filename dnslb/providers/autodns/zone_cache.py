@@ -1,4 +1,4 @@
-"""What each zone was last read to be, so that many zones are changed and compared in few calls."""
+"""Caches the last read of each AutoDNS zone, so that bulk mode needs few API calls."""
 
 from __future__ import annotations
 
@@ -25,32 +25,40 @@ log = logging.getLogger("dnslb.providers.autodns.readings")  # JSON logs show th
 _ONE_CALL = Cost(1)
 LIST_EVERY_S = 60.0
 WHOLE_S_MAX = 3600.0
-"""Each zone is read whole at least so often, whatever AutoDNS lists."""
+"""Each zone is read in full at least this often, even if the zone list shows no change."""
 COMPARED_S_MAX = 900.0
-"""How old the last list may be for the last reading of a zone to be an answer. What the list casts
-doubt on is read in its turn."""
+"""The maximum age of the last zone list for routine reads to be served from the cache.
+
+Zones that the list shows as modified are read again in the background.
+"""
 
 
 class Readings:
-    """A reading counts only while nothing was written after it began, and for writing only under
-    the lease whose marker it shows. `watch` reads back what was written in a batch and compares all
-    zones in the background: AutoDNS lists when each was last changed, a thousand a call. So no
-    comparison waits in the call budget with a change behind it.
+    """A cache of zone snapshots, kept current by a background task.
 
-    ``work_on``: makes `NotedWork` of a session. ``name_servers``: host names, as each zone was last
-    read.
+    A snapshot is discarded if the zone is written after its read began. It is used as the basis for
+    a write only if its ownership marker matches the current lease.
+
+    `watch` reads back zones written in a batch. It also detects external changes by polling the
+    zone list, which returns the modification times of a thousand zones per request. Routine reads
+    therefore do not queue up in the rate limiter ahead of a change.
+
+    ``work_on`` wraps a session in `NotedWork`.
     """
 
     def __init__(self, service: AutoDnsService, work_on: Callable[[Session], Work]) -> None:
         self._service = service
         self._work_on = work_on
+        # The host names of each zone's name servers, as of its last read.
         self.name_servers: dict[str, tuple[str, ...]] = {}
         self._known: dict[str, View] = {}
         self._read_mono: dict[str, float] = {}
         self._compared_mono = float("-inf")
+        # A write counter for each zone, to detect a write that overlaps a read.
         self._writes: dict[str, int] = {}
         self._names: dict[str, frozenset[str]] = {}
         self._unconfirmed: dict[str, PlanWrite] = {}
+        # The zones that may have changed and must be read again, as an ordered set.
         self._doubted: dict[str, None] = {}
         self._some = trio.Event()
         self._listed_mono = float("-inf")
@@ -59,19 +67,18 @@ class Readings:
 
     @property
     def unconfirmed(self) -> int:
-        """Zones that were written, and not read since."""
+        """The number of zones that were written but not yet read back."""
         return len(self._unconfirmed)
 
     # --------------------------------------------------------------------------- what is known
 
     def known(self, zone: str, names: frozenset[str], token: FencingToken) -> View | None:
-        """The zone as it was read under the lease of ``token``; None when it has to be read."""
+        """Return the cached snapshot if it covers ``names`` and has our ``token``, else None."""
         view = self._known.get(zone)
         return None if view is None or not names <= view.names or view.token != token else view
 
     def compared(self, zone: str, names: frozenset[str]) -> View | None:
-        """The zone as it was last read, while changes are looked for here; None when it has to be
-        read."""
+        """Return the cached snapshot if it covers ``names`` and polling is current, else None."""
         view = self._known.get(zone)
         if not self._is_watching or view is None or not names <= view.names:
             return None
@@ -80,7 +87,7 @@ class Readings:
     # --------------------------------------------------------------------------------- reading
 
     def ask_for(self, zone: str, names: frozenset[str]) -> None:
-        """``names`` are all of ours in ``zone``; every reading has them from now on."""
+        """Set the managed ``names`` of ``zone``, which all later reads will include."""
         self._names[zone] = names
 
     async def note(
@@ -89,7 +96,7 @@ class Readings:
         names: frozenset[str],
         read: Callable[[str, frozenset[str]], Awaitable[View]],
     ) -> View:
-        """Keeps what ``read`` returns, unless the zone is written meanwhile."""
+        """Read the zone with ``read`` and cache the result, unless a write overlapped the read."""
         writes = self._writes.get(zone, 0)
         view = await read(zone, names | self._names.get(zone, frozenset()))
         self.name_servers[zone] = head_of(view.contents).name_servers
@@ -101,22 +108,25 @@ class Readings:
         return view
 
     def forget(self, zone: str) -> None:
-        """The zone is being written, so what was read, or is being read, is out of date."""
+        """Invalidate the snapshot and any running read of a zone that is about to be written."""
         self._writes[zone] = self._writes.get(zone, 0) + 1
         self._known.pop(zone, None)
         self._unconfirmed.pop(zone, None)
         self._doubted.pop(zone, None)
 
     def expect(self, write: PlanWrite) -> None:
-        """AutoDNS has accepted this. It is read back in its turn."""
+        """Schedule a read-back for a write that AutoDNS has accepted."""
         self._unconfirmed[write.zone] = write
         self._some.set()
 
     # -------------------------------------------------------------------------- the background
 
     async def watch(self, news: ZoneNews) -> None:
-        """Reads back and compares until cancelled, what was written first. Where a zone is not as
-        it was, or cannot be read, the controller looks at it."""
+        """Read back written zones and poll for external changes until cancelled.
+
+        Read-backs go first. If a zone has changed unexpectedly or cannot be read, the controller is
+        notified through ``news``.
+        """
         self._is_watching = True
         try:
             while True:
@@ -137,7 +147,7 @@ class Readings:
             self._is_watching = False
 
     async def _list(self) -> None:
-        """Finds the zones that may have changed since they were read."""
+        """Fetch the zone list, and queue the zones that may have changed since their last read."""
         self._listed_mono = mono_s()
         try:
             updated = await self._service.updated(LIST_EVERY_S / 2)
@@ -152,6 +162,7 @@ class Readings:
                 self._doubted.setdefault(zone)
 
     async def _look(self, zone: str, urgency: Urgency, news: ZoneNews) -> None:
+        """Read ``zone`` again, and notify the controller if it is not in the expected state."""
         write, before = self._unconfirmed.get(zone), self._known.get(zone)
         writes = self._writes.get(zone, 0)
         if zone in news.zones():
@@ -166,22 +177,22 @@ class Readings:
             except ProviderError as error:
                 why = str(error)
             if writes != self._writes.get(zone, 0):
-                return  # it was written meanwhile, and is read back after that
+                return  # written in the meantime; that write gets its own read-back
             log.warning("%s is read again: %s", zone, why)
             news.touched((zone,))
-        # Else another instance may write by now, and reads everything anew.
+        # A zone outside news.zones() is dropped: another instance may be the writer and reads it.
         if self._unconfirmed.get(zone) is write:
             self._unconfirmed.pop(zone, None)
         self._doubted.pop(zone, None)
 
 
 def _shown(view: View) -> tuple[object, ...]:
-    """The part that concerns us."""
+    """Return the parts of a snapshot that matter when checking a zone for changes."""
     return view.rrsets, view.cnames, view.marker_texts, view.contents.wildcards
 
 
 class NotedWork(Work):
-    """Its readings are kept."""
+    """A `Work` that stores its reads in the `Readings` cache and invalidates it on writes."""
 
     def __init__(
         self,

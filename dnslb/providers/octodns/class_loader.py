@@ -1,7 +1,8 @@
-"""Loads a provider class, and turns its exceptions into errors with a sentence, without secrets.
+"""Loads an octoDNS provider class, and converts its exceptions into classified errors.
 
-Any exception of foreign code becomes a `Foreign` with a kind and a sentence. An exception during a
-write leaves the outcome unknown. octoDNS itself is imported by name only.
+Any exception from third-party code becomes a `ForeignCodeFailed` with a kind and a message. An
+exception during a write means that the outcome is unknown. octoDNS itself is only imported
+dynamically.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from dnslb.providers.octodns.worker_protocol import Failed, Kind
 from dnslb.providers.redaction import Scrubber
 
 DETAIL_MAX = 65_536
-"""Characters of a foreign text; what is shown of it is cut again, after scrubbing."""
+"""The maximum length of a third-party error text. It is shortened further after redaction."""
 
 _REFUSED = frozenset({"SupportsException", "ValidationError", "UnsafePlan"})
 _UNAUTHORIZED = (
@@ -37,7 +38,7 @@ _CALLED_WRONGLY = (TypeError, ValueError, KeyError, AttributeError)
 
 
 class ForeignCodeFailed(Exception):
-    """Foreign code failed; ``failed`` says how, in words for an operator."""
+    """An exception from third-party octoDNS code; ``failed`` describes it for the operator."""
 
     def __init__(self, failed: Failed) -> None:
         super().__init__(failed.sentence)
@@ -52,12 +53,15 @@ def to_failed(error: DnslbError) -> Failed:
 
 @contextmanager
 def foreign_call(sentence: str, *, writes: bool = False) -> Iterator[None]:
-    """A context for a call of foreign code. ``sentence``: what could not be done if it raises."""
+    """Convert any exception from third-party code in this context into `ForeignCodeFailed`.
+
+    ``sentence`` is the error message, which states what could not be done.
+    """
     try:
         yield
     except (DnslbError, ForeignCodeFailed):
         raise
-    except (Exception, SystemExit) as error:  # foreign code may raise, and end, as it likes
+    except (Exception, SystemExit) as error:  # third-party code may even call sys.exit()
         kind: Kind = "unknown" if writes else _kind(error)
         raise ForeignCodeFailed(Failed(kind, sentence, _text(error))) from error
 
@@ -65,9 +69,9 @@ def foreign_call(sentence: str, *, writes: bool = False) -> Iterator[None]:
 def explained(
     error: ForeignCodeFailed, trace: Trace, is_refusal: Callable[[int, BaseException], bool]
 ) -> Failed:
-    """Return the failure with the HTTP request that caused it, and classified by its status.
+    """Add the failed HTTP request to a failure's message, and reclassify it by the HTTP status.
 
-    The outcome of a write stays unknown unless the service rejected every request to write.
+    The outcome of a write stays unknown unless the service rejected every write request.
     """
     failed, request = error.failed, trace.final_failure
     if request is None or error.__cause__ is None:
@@ -80,8 +84,10 @@ def explained(
 
 
 def _kind(error: BaseException) -> Kind:
-    """Refused: errors that trying again cannot correct. Judged by their names, since the classes
-    share no base class."""
+    """Classify an exception as "refused" (retrying cannot help) or "temporary".
+
+    The exceptions of provider classes share no base class, so this goes by their class names.
+    """
     names = [kind.__name__ for kind in type(error).__mro__]
     code = getattr(getattr(error, "response", None), "status_code", None)
     if code in (401, 403) or not _REFUSED.isdisjoint(names):
@@ -99,7 +105,10 @@ def _text(error: BaseException) -> str:
 
 
 def load_class(name: str) -> Any:
-    """The class with this dotted name. Raises `ProviderRefusal` with what to install."""
+    """Import and return the octoDNS provider class with the dotted ``name``.
+
+    Raises `ProviderRefusal`, with the install command if a package is missing.
+    """
     path, _, last = name.rpartition(".")
     package = path.partition(".")[0]
     if importlib.util.find_spec("octodns") is None:
@@ -132,12 +141,12 @@ def load_class(name: str) -> Any:
 
 
 def writer_of(kind: type) -> str:
-    """Package and name of the class that ``kind`` has its ``_apply`` from."""
+    """Return the package and name of the class that implements ``_apply`` for ``kind``."""
     return definer_of(kind, "_apply")
 
 
 def definer_of(kind: type, method: str) -> str:
-    """Return the package and name of the class that ``kind`` has ``method`` from."""
+    """Return the package and name of the class that implements ``method`` for ``kind``."""
     return short_name(next(base for base in kind.__mro__ if method in vars(base)))
 
 
@@ -147,7 +156,10 @@ def short_name(kind: type) -> str:
 
 
 def construct(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any]) -> Any:
-    """A new instance. Raises `Foreign`; settings that do not fit are refused."""
+    """Instantiate the provider class ``kind`` with ``settings``.
+
+    Raises `ForeignCodeFailed`, of kind "refused" if the constructor rejects the settings.
+    """
     try:
         with foreign_call(f"{name} could not be started"):
             return kind(instance_id, **settings)
@@ -159,12 +171,14 @@ def construct(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any
 
 
 PACKAGED_PLACE = "/usr/local/lib/dnslb"
-"""Where Debian's package of dnslb looks for classes: its own directory is new with each release."""
+"""Where the Debian package looks for provider classes; its own directory is replaced on upgrade."""
 
 
 def _install(package: str) -> str:
-    """For the environment that dnslb runs in. Of a name that is none of octoDNS's packages nobody
-    knows who uploaded it."""
+    """Return the pip command that installs octoDNS and ``package`` into dnslb's environment.
+
+    Only packages named octodns_* are suggested, since any other name may belong to anyone on PyPI.
+    """
     wanted = f" {package.replace('_', '-')}" if package.startswith("octodns_") else ""
     if PACKAGED_PLACE in sys.path:
         return f"python3 -m pip install --target {PACKAGED_PLACE} octodns{wanted}"
@@ -172,7 +186,8 @@ def _install(package: str) -> str:
 
 
 GUESSED_LENGTH_MIN = 4
-"""Shorter texts that only might be secret are words such as "us"."""
+"""The minimum length of a setting that is treated as a possible secret; shorter ones are like "us".
+"""
 _SHOWN = re.compile(
     r"(.*_)?(host|hostname|server|directory|path|file|extension|region|endpoint|port|backend"
     r"|project|environment|email|algorithm|mode|name|group|timeout|ttl|interval|retries|limit|size)"
@@ -180,10 +195,12 @@ _SHOWN = re.compile(
 
 
 class SecretScrubber(Scrubber):
-    """``secrets``: what the configuration named by env: or file:. Any other text in ``settings``
-    counts as secret, too, unless its key says that it is none: a password that was written into the
-    file must not appear in a log. Hiding a host name by mistake costs a moment, showing a password
-    more.
+    """Redacts known secrets, and any octoDNS setting that might be one.
+
+    ``secrets`` are the values configured through env: or file:. Every other value in ``settings``
+    is redacted too, unless its key is known to be harmless, so that a password written directly
+    into the configuration file never reaches a log. Hiding a host name by accident is the lesser
+    harm.
     """
 
     def __init__(self, secrets: Iterable[str], settings: Mapping[str, object]) -> None:
@@ -192,12 +209,13 @@ class SecretScrubber(Scrubber):
 
 
 def to_sentence(text: str, length_max: int) -> str:
-    """``text`` on one line, printable, and cut. To be called after the secrets were removed."""
+    """Return ``text`` as one printable line, truncated to ``length_max``. Redact secrets first."""
     shown = " ".join("".join(c if c.isprintable() else " " for c in text).split())
     return shown if len(shown) <= length_max else f"{shown[: length_max - 3]}..."
 
 
 def _texts(value: object, key: str) -> Iterator[str]:
+    """Yield the values in a nested setting that might be secrets, judging by their keys."""
     match value:
         case str():
             if not _SHOWN.fullmatch(key):

@@ -1,8 +1,8 @@
-"""Observes the HTTP requests of a provider class, independently of what the class reports.
+"""Records the HTTP requests of an octoDNS provider class, independently of what the class reports.
 
-Some classes turn a failed request into an empty zone, and their exceptions share no base class.
-The status codes show what happened. requests, botocore and the SDKs built on them all send through
-urllib3, so that is where the trace is taken. A class that uses no HTTP leaves an empty trace.
+Some classes turn a failed request into an empty zone, and their exceptions share no base class. The
+status codes show what really happened. requests, botocore and the SDKs built on them all use
+urllib3, so the trace hooks in there. A class that uses no HTTP leaves an empty trace.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ class Request:
 
     method: str
     path: str
-    """Without the query, which may contain credentials."""
+    """The URL path, without the query string, which may contain credentials."""
     status: int | None = None
-    """None if no response arrived."""
+    """The HTTP status, or None if no response arrived."""
     retry_after_s: float | None = None
 
     @property
@@ -35,7 +35,7 @@ class Request:
 
     @property
     def may_have_written(self) -> bool:
-        """Whether it may have changed something: only a 4xx response rules that out."""
+        """Whether the request may have changed data: it is not a read, and got no 4xx response."""
         is_rejected = self.status is not None and 400 <= self.status < 500
         return self.method not in ("GET", "HEAD") and not is_rejected
 
@@ -46,13 +46,13 @@ class Request:
 
 @dataclass(slots=True)
 class Trace:
-    """The requests of one call of a class, oldest first."""
+    """The HTTP requests made during one call into a provider class, oldest first."""
 
     requests: list[Request] = field(default_factory=list)
 
     @property
     def failures(self) -> list[Request]:
-        """The failed requests that no later attempt made up for."""
+        """The failed requests that were not retried successfully."""
         newest = {(request.method, request.path): request for request in self.requests}
         return [request for request in newest.values() if request.has_failed]
 

@@ -1,6 +1,7 @@
-"""Turns edits into an octoDNS plan that contains the class's own changes of our RRsets only.
+"""Turns edits into an octoDNS plan that changes only the RRsets that dnslb manages.
 
-Real writes and the readiness check share this code. Calls of the class may raise anything.
+Real writes and the readiness check share this code. Calls into the provider class may raise any
+exception.
 """
 
 from __future__ import annotations
@@ -17,12 +18,15 @@ from dnslb.providers.octodns.zone import absolute, relative, values_of
 from dnslb.providers.service_zone import Edit
 
 THRESHOLDS = ("update_pcent_threshold", "delete_pcent_threshold")
-"""The share of a zone's RRsets that octoDNS lets one plan update or delete. Its default of 30 %
-would stop a failover that dnslb's guard has already allowed, so only the user's value applies."""
+"""The octoDNS settings that limit the share of a zone's RRsets one plan may update or delete.
+
+The default of 30% would block failovers that the withdrawal limit allows, so only explicit values
+apply.
+"""
 
 
 class ZonePlanner:
-    """Plans changes of ``zone``, which the adapter's instance has read into ``populated``."""
+    """Builds octoDNS plans for ``zone``, whose current records are in ``populated``."""
 
     def __init__(
         self, adapter: Adapter, zone: str, populated: Any, settings: Mapping[str, Any]
@@ -35,8 +39,8 @@ class ZonePlanner:
 
     @property
     def blocker(self) -> Blocker | None:
-        """What prevents all writes, if anything."""
-        # Some classes do not pass this setting on to octoDNS.
+        """The setting that blocks all writes to the zone, or None."""
+        # Check our settings too: some provider classes do not pass this one on to octoDNS.
         if self._settings.get("apply_disabled") or getattr(self._instance, "apply_disabled", False):
             return Blocker(
                 "apply_disabled is set, so the octoDNS class writes nothing",
@@ -45,9 +49,10 @@ class ZonePlanner:
         return None
 
     def plan(self, edits: Sequence[Edit]) -> Any | None:
-        """Return the plan to apply; None if there is nothing to do. The class reads the zone again.
+        """Return the octoDNS plan for ``edits``, or None if there is nothing to do.
 
-        Raises `ProviderRefusal` or `ProviderConflict` unless the class would make these edits.
+        The provider class reads the zone again while planning. Raises `ProviderRefusal` or
+        `ProviderConflict` if its plan does not match the edits.
         """
         if self.blocker is not None:
             raise WriteBlocked(self.blocker)
@@ -57,16 +62,16 @@ class ZonePlanner:
             _check_change(changes.get(edit.key), edit)
         if not changes:
             return None
-        # What others changed since the zone was read is in `existing`, and stays.
+        # `existing` includes any external changes since our read, so they are preserved.
         desired = whole.existing.copy()
         desired.apply(list(changes.values()))
         plan = self._checked_plan(whole.existing, desired, changes.values())
-        # octoDNS deletes first, which empties a name that moves between IPv4 and IPv6.
+        # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
         plan.changes.sort(key=lambda change: change.new is None)
         return plan
 
     def rehearse(self, edits: Sequence[Edit]) -> dict[RRsetKey, Blocker]:
-        """Return what `plan` would refuse, without reading the zone again."""
+        """Dry-run `plan` without reading the zone again; return the edits it would refuse."""
         own = self._records_at({edit.key for edit in edits})
 
         def populate(zone: Any, *_: object, **__: object) -> bool:
@@ -89,7 +94,7 @@ class ZonePlanner:
         return blockers
 
     def _check_mass_failures(self, changes: Mapping[RRsetKey, Any]) -> None:
-        """Check the thresholds against a failure at all names, and of a whole address family."""
+        """Raise if octoDNS's thresholds would block updating all names, or deleting all of IPv6."""
         from octodns.record import Delete  # noqa: PLC0415 - lazy: it may not be installed
 
         dual_stack = [
@@ -122,10 +127,10 @@ class ZonePlanner:
         return {key: record for record in records if (key := self._key(record)) in keys}
 
     def _desired(self, edits: Sequence[Edit], minimum_ttl: int) -> Any:
-        """Return a zone with only the edited RRsets.
+        """Build the desired octoDNS zone, containing only the edited RRsets.
 
-        A class validates every desired record, so a foreign one that it can read but not write
-        would block the whole zone.
+        A provider class validates every desired record, so an unrelated record that it can read but
+        not write would block the whole zone.
         """
         from octodns.record import Record  # noqa: PLC0415 - lazy, as above
         from octodns.zone import Zone  # noqa: PLC0415
@@ -137,7 +142,7 @@ class ZonePlanner:
         for edit in edits:
             if not edit.values:
                 continue
-            # A class may keep settings of its own with a record.
+            # Start from the existing data, which may include provider-specific settings.
             data = copy.deepcopy(present[edit.key].data) if edit.key in present else {}
             data.pop("value", None)
             ttl = max(edit.ttl, minimum_ttl)
@@ -149,7 +154,7 @@ class ZonePlanner:
         return desired
 
     def _ours(self, whole: Any | None, edits: Sequence[Edit]) -> dict[RRsetKey, Any]:
-        """Pick our changes from the class's plan, which also deletes all other records."""
+        """Select our changes from the provider's plan, which also deletes all other records."""
         wanted = {edit.key for edit in edits}
         ours: dict[RRsetKey, Any] = {}
         for change in () if whole is None else whole.changes:
@@ -160,11 +165,11 @@ class ZonePlanner:
 
 
 def _check_change(change: Any | None, edit: Edit) -> None:
-    """Raise unless ``change`` leads from the records that ``edit`` expects to its values."""
+    """Raise unless the octoDNS ``change`` has the same old and new values as ``edit``."""
     before = tuple(sorted({record.value for record in edit.present}))
     if change is None:
         if edit.values and before == edit.values:
-            return  # only the TTL differs, and the class or the service has the last word on it
+            return  # only the TTL differs, and the provider may override TTLs
         raise WriteBlocked(
             Blocker(
                 f"octoDNS leaves {edit.key} out of its plan: the class does not support the type, "

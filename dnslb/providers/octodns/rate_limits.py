@@ -1,4 +1,4 @@
-"""The rate limits of the services behind octoDNS classes."""
+"""The API rate limits of the DNS services behind octoDNS provider classes."""
 
 from __future__ import annotations
 
@@ -6,17 +6,19 @@ from dnslb.model.rate_limit import CallLimits, RateLimit
 
 _MINUTE_S, _HOUR_S, _DAY_S = 60.0, 3600.0, 86_400.0
 _READS_PER_WRITE = 4
-"""To prepare it, after the lease check, for the class's own plan, and to read it back."""
+"""Zone reads per write: to prepare it, after the lease check, for octoDNS's plan, and to confirm
+it.
+"""
 
 _ASSUMED = (RateLimit(1200, 5 * _MINUTE_S),)
-"""For a service whose limit is not known."""
+"""The rate limit assumed for a service whose limit is not known."""
 _LIMITS: dict[str, tuple[RateLimit, ...]] = {
-    # Zone files and the operator's own name servers.
+    # Zone files and self-hosted name servers have no rate limit.
     "octodns": (),
     "octodns_bind": (),
     "octodns_powerdns": (),
-    # As each service documents it. A limit per second is taken over ten seconds, since a single
-    # read of a zone can exceed half of it.
+    # These limits are from each service's documentation. Per-second limits are averaged over ten
+    # seconds, since a single zone read can use more than half of one second's allowance.
     "octodns_autodns": (RateLimit(30, 10.0),),
     "octodns_cloudflare": (RateLimit(1200, 5 * _MINUTE_S),),
     "octodns_desec": (
@@ -30,11 +32,11 @@ _LIMITS: dict[str, tuple[RateLimit, ...]] = {
     "octodns_hetzner": (RateLimit(3600, _HOUR_S),),
     "octodns_route53": (RateLimit(50, 10.0),),
 }
-"""By the package of the class."""
+"""The known rate limits, by the Python package of the provider class."""
 
 
 def call_limits(class_name: str) -> CallLimits | None:
     """Return the limits for the class with this dotted name; None if its service has none."""
     limits = _LIMITS.get(class_name.partition(".")[0], _ASSUMED)
-    # Some classes remove each record with one call, and create it again with another.
+    # Some provider classes need two calls per record: one to delete it and one to recreate it.
     return CallLimits(limits, _READS_PER_WRITE, calls_per_record=2) if limits else None

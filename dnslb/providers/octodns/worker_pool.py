@@ -1,7 +1,7 @@
-"""The worker processes of octoDNS classes, from start to end: one for each piece of work.
+"""Starts, talks to and stops the octoDNS worker processes, one for each session.
 
-Secrets are passed only by standard input, and are removed from all output. Every process is ended
-and waited for. If one does not answer after it was told to write, the outcome is unknown.
+Secrets are passed only through stdin and are redacted from all output. Every process is killed and
+reaped. If a worker does not respond to a write task, the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -40,10 +40,13 @@ from dnslb.providers.octodns.worker_protocol import (
 )
 
 COMMAND = (sys.executable, "-P", "-m", "dnslb.providers.octodns.worker")
-"""-P: the daemon's working directory is no place to import from."""
+"""The worker's command line. -P prevents imports from the daemon's working directory."""
 CANCEL_GRACE_S = 2.0
-"""For a write that has begun when it is cancelled: cut in half it would leave a zone that is
-neither old nor new, and a successor waits longer than this before it reads."""
+"""How long a write in progress may continue after cancellation.
+
+Interrupting it could leave the zone half updated, and the next leader waits longer than this before
+it reads.
+"""
 CLOSE_S_MAX = 1.0
 SAID_BYTES_MAX = 16_384
 SAID_SHOWN_MAX = 300
@@ -58,7 +61,10 @@ A = TypeVar("A")
 
 
 class Worker:
-    """Made by `start`; the caller closes it."""
+    """The daemon's handle on one octoDNS worker process.
+
+    Create it with `start` and close it after use.
+    """
 
     def __init__(self, process: trio.Process, scrub: SecretScrubber) -> None:
         assert process.stdin is not None
@@ -74,14 +80,14 @@ class Worker:
 
     @classmethod
     async def start(cls, scrub: SecretScrubber) -> Worker:
-        """Raises `ProviderTemporary`."""
+        """Start a worker process. Raises `ProviderTemporary` if that fails."""
         try:
             process = await trio.lowlevel.open_process(
                 COMMAND,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
-                # A group of its own: an interrupt at the terminal is meant for the daemon.
+                # Use a separate process group, so that Ctrl-C reaches only the daemon.
                 start_new_session=True,
             )
         except OSError as error:
@@ -91,15 +97,21 @@ class Worker:
         return cls(process, scrub)
 
     async def introduce(self, provider: ProviderClass) -> None:
-        """The first message. If it does not arrive, the first task says why."""
+        """Send the provider class and its settings.
+
+        If this fails, the first task reports the error.
+        """
         with contextlib.suppress(trio.BrokenResourceError):
             await self._input.send_all(to_line(provider))
 
     async def ask(
         self, task: Task, expected: type[A], limit_s: float, doing: str, *, writes: bool = False
     ) -> A:
-        """Raises `ProviderError`, from the worker or about it. With ``writes``, a missing answer is
-        `OutcomeUnknown`. ``doing``: what it is for, as a subject of sentences."""
+        """Send ``task`` to the worker and return its result, which must be of type ``expected``.
+
+        Raises `ProviderError` if the task or the worker fails. With ``writes``, a missing response
+        raises `OutcomeUnknown`. ``doing`` describes the task in error messages.
+        """
 
         def failure(how: str) -> ProviderError:
             said = self._last_words()
@@ -108,7 +120,7 @@ class Worker:
                 return OutcomeUnknown(f"{sentence} Whether the change was made is not known.")
             return ProviderTemporary(sentence)
 
-        # The kernel's limit is for a daemon that is gone, or has no time.
+        # The worker also enforces the timeout itself, in case the daemon is gone or stalled.
         line, how = await self._exchange(to_line(Order(task, ceil(limit_s))), limit_s, writes)
         if line is None:
             raise failure(how)
@@ -123,7 +135,7 @@ class Worker:
         return answer
 
     async def aclose(self) -> None:
-        """Ends the process, whatever it is doing. May be called again."""
+        """Kill the worker process and reap it. Safe to call more than once."""
         with trio.move_on_after(CLOSE_S_MAX, shield=True):
             if self._process.returncode is None:
                 with contextlib.suppress(ProcessLookupError):
@@ -137,7 +149,7 @@ class Worker:
     async def _exchange(
         self, message: bytes, limit_s: float, writes: bool
     ) -> tuple[bytes | None, str]:
-        """The answer, or None and what became of the worker."""
+        """Send ``message`` and return the response line, or None and the reason for the failure."""
         line: bytes | None = None
         how = ""
         async with trio.open_nursery() as nursery:
@@ -160,7 +172,7 @@ class Worker:
         return line, how
 
     async def _receive_line(self) -> bytes | None:
-        """None at the end, and for a line that is longer than any."""
+        """Read one line from the worker; return None at end of file or if the line is too long."""
         while (at := self._received.find(b"\n")) < 0:
             more = await self._output.receive_some(65_536)
             if not more or len(self._received) > LINE_BYTES_MAX:
@@ -171,7 +183,7 @@ class Worker:
         return line
 
     async def _listen(self) -> None:
-        """Keeps the end of what is printed for error messages, since the cause is there."""
+        """Collect the tail of the worker's stderr, which usually has the cause of a crash."""
         while more := await self._errors.receive_some(65_536):
             self._said += more
             if len(self._said) > SAID_BYTES_MAX:
@@ -194,6 +206,7 @@ class Worker:
     # --------------------------------------------------------------------------- the sentences
 
     def _last_words(self) -> str:
+        """Return the last line of the worker's stderr, redacted and truncated."""
         said = self._said.decode(errors="replace")
         lines = self._scrub(said, is_cut=self._is_cut).strip().splitlines()
         return to_sentence(lines[-1] if lines else "", SAID_SHOWN_MAX).rstrip(".")
@@ -216,10 +229,12 @@ Renew = Callable[[], tuple[Mapping[str, object], Collection[str]] | None]
 
 
 class WorkerPool:
-    """At most `PROCESSES_MAX` processes for all zones.
+    """The shared state of all octoDNS workers, which limits them to `PROCESSES_MAX` at a time.
 
-    ``renew``: after a failure, settings and secrets as their files have them by now, if they are
-    others; it blocks. Which errors mean refused credentials, octoDNS does not say."""
+    ``renew`` rereads the files that the settings refer to, and returns the new settings and secrets
+    if they changed. It may block. It is called after any failure of a first task, because octoDNS
+    does not distinguish authentication errors.
+    """
 
     def __init__(
         self, provider: ProviderClass, scrub: SecretScrubber, renew: Renew | None = None
@@ -230,7 +245,7 @@ class WorkerPool:
         self._renew = renew
 
     async def renew(self) -> bool:
-        """Whether the settings are others by now."""
+        """Reload the settings from their files, and return whether they changed."""
         if self._renew is None or (found := await trio.to_thread.run_sync(self._renew)) is None:
             return False
         settings, secrets = found
@@ -240,7 +255,7 @@ class WorkerPool:
 
 
 class Job:
-    """A piece of work that has a worker of its own, from its first task until `aclose`."""
+    """A sequence of tasks with its own worker process, from the first task until `aclose`."""
 
     def __init__(self, pool: WorkerPool) -> None:
         self._pool = pool
@@ -257,8 +272,10 @@ class Job:
     async def ask(
         self, task: Task, expected: type[A], limit_s: float, doing: str, *, writes: bool = False
     ) -> A:
-        """See `Worker.ask`. A first task that fails is given to a second worker if the files of the
-        settings have changed."""
+        """Run ``task`` like `Worker.ask`, starting the worker if necessary.
+
+        If the first task fails and the settings' files have changed, it is retried in a new worker.
+        """
         if self._worker is not None:
             return await self._worker.ask(task, expected, limit_s, doing, writes=writes)
         try:
@@ -270,7 +287,7 @@ class Job:
         return await (await self._start()).ask(task, expected, limit_s, doing)
 
     async def aclose(self) -> None:
-        """Ends the worker. May be called again."""
+        """Stop the worker and free its slot in the pool. Safe to call more than once."""
         worker, self._worker = self._worker, None
         try:
             if worker is not None:

@@ -1,7 +1,7 @@
-"""The messages between the daemon and its octoDNS worker: one JSON object on each line.
+"""The messages between the daemon and an octoDNS worker, sent as one JSON object per line.
 
-A worker gets a `ProviderClass`, and then tasks, one after the other. It gives one `Answer` to each.
-A change takes two tasks, `PlanChange` and `Change`. Only a `ProviderClass` contains secrets.
+A worker first receives a `ProviderClass`, then one task at a time, and returns one `Answer` per
+task. A write takes two tasks, `PlanChange` and `Change`. Only `ProviderClass` contains secrets.
 """
 
 from __future__ import annotations
@@ -24,104 +24,116 @@ Kind = Literal["temporary", "refused", "conflict", "unknown"]
 
 @dataclass(frozen=True, slots=True)
 class ProviderClass:
-    """The class by its dotted name, and its settings. ``accepted``: the most dangerous way of
-    writing that a person accepted."""
+    """The octoDNS provider class that a worker must load: its dotted name and its settings."""
 
     name: str
     settings: Mapping[str, Any] = field(repr=False)
     accepted: WriteBehaviour = "rrset"
+    """The riskiest write behaviour that the operator has accepted."""
 
 
 Attributes = Mapping[str, Any]
-"""The fields of one record that DNS does not show, such as its comment, in the API's terms."""
+"""The API fields of one record that are not visible in DNS, such as its comment."""
 
 
 class Metadata(msgspec.Struct, frozen=True):
-    """What a service stores with the records of one name, and deletes with them.
+    """The extra data that a service stores with the records of one name, and deletes with them.
 
-    A worker lives for one read or write, so the daemon keeps this for addresses that recover.
+    A worker lives for only one read or write, so the daemon keeps this data to restore it when a
+    withdrawn address recovers.
     """
 
     attributes: Mapping[str, Attributes] = {}
-    """By address."""
+    """The attributes of each record, by address."""
     proxied: bool = False
 
 
 class ListZones(msgspec.Struct, frozen=True, tag=True):
-    """Answered by `Zones`."""
+    """The task to list all zones. The worker responds with `Zones`."""
 
 
 class ReadZone(msgspec.Struct, frozen=True, tag=True):
-    """Asks for the records at ``names``. Answered by `Stands`."""
+    """The task to read the records at ``names``. The worker responds with `Stands`."""
 
     zone: str
     names: frozenset[str]
     metadata: Mapping[str, Metadata] = {}
-    """By name, from earlier readings."""
+    """The record metadata from earlier reads, by name."""
 
 
 class PlanChange(msgspec.Struct, frozen=True, tag=True):
-    """Asks for the class's own plan of a change to the zone that was read last. Answered by
-    `Planned`."""
+    """The task to plan ``edits`` to the zone that was read last.
+
+    The worker responds with `Planned`.
+    """
 
     edits: tuple[Edit, ...]
 
 
 class TryEdits(msgspec.Struct, frozen=True, tag=True):
-    """Asks which of these edits `PlanChange` would refuse. Answered by `Tried`."""
+    """The task to find the edits that `PlanChange` would refuse.
+
+    The worker responds with `Tried`.
+    """
 
     edits: tuple[Edit, ...]
 
 
 class Change(msgspec.Struct, frozen=True, tag=True):
-    """Writes what was planned last. Answered by `Changed`."""
+    """The task to apply the most recent plan. The worker responds with `Changed`."""
 
 
 Task = ListZones | ReadZone | PlanChange | TryEdits | Change
 
 
 class Order(msgspec.Struct, frozen=True):
-    """``limit_s``: after so many seconds the kernel ends the worker, whatever it is doing."""
+    """A task for the worker, together with its timeout."""
 
     task: Task
     limit_s: int
+    """The seconds after which the kernel kills the worker, whatever it is doing."""
 
 
 class Zones(msgspec.Struct, frozen=True, tag=True):
-    """Normalised names. Zones that cannot contain a name of ours are left out."""
+    """The result of `ListZones`: normalized zone names, without those that dnslb cannot manage."""
 
     zones: frozenset[str]
 
 
 class Stands(msgspec.Struct, frozen=True, tag=True):
+    """The result of `ReadZone`: the zone's records and their metadata."""
+
     contents: Contents
     metadata: Mapping[str, Metadata] = {}
-    """That of `ReadZone`, brought up to date."""
+    """The metadata sent with `ReadZone`, updated from this read."""
     calls: int = 0
-    """The HTTP requests that the class made for this task."""
+    """The number of HTTP requests that the provider class made for this task."""
 
 
 class Tried(msgspec.Struct, frozen=True, tag=True):
+    """The result of `TryEdits`: the RRsets whose edits would be refused, with the reasons."""
+
     blockers: tuple[tuple[RRsetKey, Blocker], ...]
     calls: int = 0
-    """The HTTP requests that the class made for this task."""
+    """The number of HTTP requests that the provider class made for this task."""
 
 
 class Planned(msgspec.Struct, frozen=True, tag=True):
-    """The class means to do what was asked for, and nothing else of its plan is left."""
+    """The result of `PlanChange`: the plan contains exactly the requested edits."""
 
 
 class Changed(msgspec.Struct, frozen=True, tag=True):
-    """The class says that it has written."""
+    """The result of `Change`: the provider class applied the plan without reporting an error."""
 
 
 class Failed(msgspec.Struct, frozen=True, tag=True):
-    """``sentence`` is dnslb's, without its full stop where ``detail`` follows: the words of
-    foreign code, to be scrubbed of secrets."""
+    """The result of a task that failed."""
 
     kind: Kind
     sentence: str
+    """dnslb's own error message, without a final period if ``detail`` follows."""
     detail: str = ""
+    """The error text from third-party code, which must be redacted before it is shown."""
     retry_after_s: float | None = None
 
 
@@ -134,6 +146,6 @@ def to_line(message: object) -> bytes:
 
 
 def from_line(line: bytes, kind: type[M] | Any) -> M:
-    """Raises `msgspec.ValidationError` or `msgspec.DecodeError` for any other text."""
+    """Decode one protocol line as ``kind``. Raises `msgspec.DecodeError` if it is invalid."""
     decoded: M = msgspec.json.decode(line, type=kind)
     return decoded

@@ -1,7 +1,7 @@
-"""How octoDNS provider classes write, as read in the source of each.
+"""Classifies how safely each octoDNS provider class writes, based on reading its source code.
 
-octoDNS hands a class a plan of changes and leaves the writing to it. A class that is not in the
-table may do anything, so it counts as the worst.
+octoDNS passes a plan to the class and leaves the writing to it. A class that is not listed here is
+assumed to have the riskiest behaviour.
 """
 
 from __future__ import annotations
@@ -13,22 +13,25 @@ from dnslb.errors import ProviderRefusal
 
 WriteBehaviour = Literal["rrset", "gap", "zone"]
 WRITE_BEHAVIOURS: tuple[WriteBehaviour, ...] = ("rrset", "gap", "zone")
-"""From harmless to dangerous:
+"""The write behaviours, from safest to riskiest.
 
-- rrset: writes only what the plan changes, and no RRset is ever missing meanwhile.
-- gap: writes only what the plan changes, but removes the old records first. For that moment the
-  name has no address, which resolvers may remember for hours (RFC 2308).
-- zone: writes the whole zone from what it read before, so what others change meanwhile is lost.
+- rrset: writes only the planned changes, and the RRset is never missing in between.
+- gap: writes only the planned changes, but deletes the old records first. The name briefly has no
+  address, which resolvers may cache for hours (RFC 2308).
+- zone: rewrites the whole zone from an earlier read, so concurrent changes are lost.
 """
 
 
 class KnownClass(NamedTuple):
-    """``behaviour`` None: as a target the class reads nothing, so it would wipe the zone.
-    ``unless``: a setting with which it writes per RRset all the same."""
+    """The write behaviour of one octoDNS provider class, as found in its source code."""
 
     behaviour: WriteBehaviour | None
+    """None if the class reads no records when it is the target, and would therefore wipe the zone.
+    """
     version: str
+    """The package version whose source was examined."""
     unless: tuple[str, str] | None = None
+    """A setting (key, value) that makes the class write safely, one RRset at a time."""
 
 
 KNOWN: dict[str, KnownClass] = {
@@ -59,7 +62,7 @@ KNOWN: dict[str, KnownClass] = {
     "octodns_transip.TransipProvider": KnownClass("zone", "1.0.1"),
     "octodns_ultra.UltraProvider": KnownClass("rrset", "1.1.3"),
 }
-"""By package and the class whose ``_apply`` was read, with the version that it was read in."""
+"""The known write behaviours, by the package and class that implements ``_apply``."""
 
 DANGER: dict[WriteBehaviour, str] = {
     "gap": (
@@ -75,8 +78,10 @@ DANGER: dict[WriteBehaviour, str] = {
 def check_write_behaviour(
     name: str, writer: str, settings: Mapping[str, object], accepted: WriteBehaviour
 ) -> None:
-    """``writer``: package and class that has the ``_apply`` of the class ``name``. Raises
-    `ProviderRefusal` when it writes in a manner that nobody accepted."""
+    """Raise `ProviderRefusal` if the class ``name`` writes in a riskier way than ``accepted``.
+
+    ``writer`` is the package and class that implements its ``_apply`` method.
+    """
     known = KNOWN.get(writer)
     if known is None:
         if accepted != "zone":

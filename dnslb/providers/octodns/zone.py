@@ -1,4 +1,4 @@
-"""The records of an octoDNS zone as values. Pure."""
+"""Converts an octoDNS zone object into dnslb's record types. No I/O."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dnslb.providers.service_zone import Contents, Record
 
 
 def to_contents(populated: Any, zone: str, names: Collection[str]) -> Contents:
-    """The records at ``names``. ``populated``: an octodns.zone.Zone."""
+    """Extract the records at ``names`` from ``populated``, an octodns.zone.Zone."""
     records: list[Record] = []
     refused: dict[str, Blocker] = {}
     for record in populated.records:
@@ -41,8 +41,11 @@ def relative(name: str, zone: str) -> str:
 
 
 def values_of(record: Any) -> tuple[str, ...]:
-    """Addresses in canonical form, names without their last dot, texts without the quotes that some
-    classes leave on them. Some types of a class's own have no value; then it is their type."""
+    """Return the values of an octoDNS record, normalized and sorted.
+
+    Addresses are made canonical, CNAME targets lose their trailing dot, and texts lose the quotes
+    that some classes leave on them. A vendor-specific record without a value yields its type.
+    """
     rtype = str(record._type)
     if rtype == "CNAME":
         return (str(record.value).rstrip(".").lower(),)

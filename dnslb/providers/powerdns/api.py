@@ -1,4 +1,4 @@
-"""The calls of PowerDNS's HTTP API (v1) that dnslb makes, and their JSON objects."""
+"""A typed client for the parts of the PowerDNS HTTP API (v1) that dnslb uses."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Content(msgspec.Struct, frozen=True):
 
 
 class ApiRRset(msgspec.Struct, frozen=True):
-    """An RRset; it has no records if only comments are stored for it."""
+    """An RRset in the PowerDNS API. It has no records if only comments are stored for it."""
 
     name: str
     type: str
@@ -53,14 +53,14 @@ class ApiZone(msgspec.Struct, frozen=True):
     """A zone's settings, and the RRsets that were requested."""
 
     id: str
-    """Its name in URLs."""
+    """The zone's identifier in API URLs."""
     name: str
     kind: str = ""
     soa_edit_api: str = ""
-    """How each change through the API raises the serial; empty if it does not."""
+    """How PowerDNS increments the serial after an API change; empty if it does not."""
     dnssec: bool = False
     api_rectify: bool = False
-    """Whether the metadata API-RECTIFY is 1. False also if it is unset and the default applies."""
+    """Whether the zone's API-RECTIFY metadata is 1. False if it is unset, whatever the default."""
     rrsets: tuple[ApiRRset, ...] = ()
 
     @property
@@ -70,7 +70,7 @@ class ApiZone(msgspec.Struct, frozen=True):
 
 
 class SearchResult(msgspec.Struct, frozen=True):
-    """A record that a search found, in any zone."""
+    """One record returned by the PowerDNS search API, which covers all zones."""
 
     name: str
     type: str
@@ -95,24 +95,27 @@ class _Metadata(msgspec.Struct, frozen=True):
 
 
 def plain_name(text: str) -> str:
-    """Return a name of the API as dnslb spells it. A zone variant keeps its ``..variant``."""
+    """Normalize a name from the API: lower case, no trailing dot.
+
+    A ``..variant`` suffix is kept.
+    """
     return text.removesuffix(".").lower()
 
 
 class PowerDnsApi:
-    """Typed calls to one server. Each raises `ProviderError`."""
+    """The API client for one PowerDNS server. Its methods raise `ProviderError` on failure."""
 
     def __init__(self, api: http_api.JsonApi) -> None:
         self._api = api
         self.zones: Cached[Mapping[str, str]] = Cached(self._list_zones)
         """The id of each zone and zone variant, by name."""
         self.major_version: Cached[int | None] = Cached(self._read_major_version)
-        """None if it is unknown."""
+        """The server's major version, or None if it is unknown."""
         self.settings: Cached[Mapping[str, str]] = Cached(self._read_settings)
         """The server's configuration; empty if it is unknown."""
 
     async def zone(self, zone_id: str, zone: str, name: str = "", rtype: str = "") -> ApiZone:
-        """Read a zone, or only its RRsets at ``name``, or only the one of ``rtype`` there."""
+        """Read a whole zone, or only its RRsets at ``name``, optionally filtered by ``rtype``."""
         query = {"rrset_name": f"{name}."} if name else {}
         query |= {"rrset_type": rtype} if rtype else {}
         path = f"{SERVER}/zones/{zone_id}" + (f"?{urlencode(query)}" if query else "")
@@ -121,7 +124,7 @@ class PowerDnsApi:
             raise ProviderTemporary(f"PowerDNS gave an unusable answer about {zone}.")
         if not name:
             return found
-        # Before 4.7 the filters are ignored, and before 4.9 they do not apply to comments.
+        # Filter here too: PowerDNS ignores the filters before 4.7, and for comments before 4.9.
         rrsets = tuple(
             one
             for one in found.rrsets
@@ -158,7 +161,7 @@ class PowerDnsApi:
         await self._api.write("PUT", f"{SERVER}/zones/{zone.id}/notify", what, {})
 
     async def _list_zones(self) -> Mapping[str, str]:
-        # PowerDNS takes long to find out which zones are signed.
+        # Skip the DNSSEC status, which is slow for PowerDNS to compute for every zone.
         path = f"{SERVER}/zones?dnssec=false"
         listed = await self._api.read(path, "listing the zones", tuple[ApiZone, ...])
         if not listed:
@@ -179,7 +182,7 @@ class PowerDnsApi:
         return {one.name: one.value for one in found or ()}
 
     async def _read_if_allowed(self, path: str, what: str, kind: type[T]) -> T | None:
-        """Return None if the call is refused: a proxy may limit a key to the records of zones."""
+        """GET ``path``; return None if refused, since a proxy may limit a key to records."""
         try:
             return await self._api.read(path, what, kind)
         except ProviderRefusal:

@@ -34,18 +34,22 @@ from dnslb.providers.service_zone import Contents, Edit, Record
 log = logging.getLogger("dnslb.providers.powerdns")  # JSON logs show this name
 
 SETTINGS_AGE_S_MAX = 5.0
-"""How old the server's configuration may be, so that reads of many zones share one call."""
+"""How long the server's configuration is cached, so that reads of many zones share one request."""
 NOTIFY_WAIT_S_MAX = 1.0
-"""PowerDNS resolves the zone's name servers before it responds, even if we stop waiting."""
+"""How long to wait for a NOTIFY request.
+
+PowerDNS resolves the zone's name servers before it responds, and continues even if we stop waiting.
+"""
 
 
 class PowerDns:
-    """Implements `dnslb.providers.service.Service`. Calls need nothing of each other, so it is its
-    own `Session`.
+    """Implements `dnslb.providers.service.Service` for PowerDNS.
 
-    ``url``: of the web server in PowerDNS. ``key``: its API key; ``key_file``: where that comes
-    from, if that is a file. ``dump`` gets each call as text, without secrets. ``name_servers``:
-    host names, as each zone was last read. Raises `ConfigError`.
+    Requests share no state, so this class is also its own `Session`.
+
+    ``url`` is the address of PowerDNS's web server. ``key`` returns the API key, and ``key_file``
+    is its source, if that is a file. ``dump`` receives each request and response as redacted text.
+    Raises `ConfigError` for an invalid URL.
     """
 
     name = "PowerDNS"
@@ -60,6 +64,7 @@ class PowerDns:
         dump: Dump | None = None,
         tls: TlsFiles | None = None,
     ) -> None:
+        # The host names of each zone's name servers, as of its last read.
         self.name_servers: dict[str, tuple[str, ...]] = {}
         self.key, self.key_file = key, key_file
         self._api = PowerDnsApi(
@@ -80,7 +85,7 @@ class PowerDns:
         return self
 
     async def _id_of(self, zone: str, *ages_s_max: float) -> str:
-        """Return the zone's id from the first listing of these ages that has it."""
+        """Return the zone's API id, trying cached zone lists of each maximum age in turn."""
         for age_s_max in ages_s_max:
             zone_id = (await self.zones.get(age_s_max)).get(zone)
             if zone_id is not None:
@@ -92,7 +97,7 @@ class PowerDns:
         try:
             reading = await reader.read(names)
         except ProviderRefusal:
-            await self._id_of(zone, 0.0)  # which says so if the zone is gone
+            await self._id_of(zone, 0.0)  # raises a clearer error if the zone was deleted
             raise
         unready = await check_zone(self._api, reading.zone, SETTINGS_AGE_S_MAX)
         records = [
@@ -116,11 +121,11 @@ class PowerDns:
     async def try_edits(
         self, zone: str, contents: Contents, edits: Sequence[Edit]
     ) -> Mapping[RRsetKey, Blocker]:
-        """Return the RRsets whose withdrawal would miss the clients of some view."""
+        """Return the RRsets that a zone variant overrides, so that its view cannot fail over."""
         return await find_in_variants(self._api, zone, [edit.key for edit in edits])
 
     async def get_ready(self, zone: str, contents: Contents, edits: Sequence[Edit]) -> None:
-        """PowerDNS has no limit of calls."""
+        """Do nothing: PowerDNS has no rate limit to wait for."""
         await trio.lowlevel.checkpoint()
 
     async def change(self, zone: str, contents: Contents, edits: Sequence[Edit]) -> None:
@@ -150,7 +155,7 @@ class PowerDns:
             )
 
     async def aclose(self) -> None:
-        """PowerDNS closes each connection after its answer."""
+        """Do nothing: PowerDNS closes each connection after its response."""
         await trio.lowlevel.checkpoint()
 
 
@@ -175,7 +180,7 @@ def _replacement(edit: Edit, old: ApiRRset | None) -> dict[str, object]:
 
 
 class PowerDnsProvider(ServiceProvider):
-    """``owner_id``: this installation's."""
+    """The DNS provider for a PowerDNS Authoritative Server, using its HTTP API."""
 
     def __init__(self, service: PowerDns, owner_id: str, clock: Clock | None = None) -> None:
         capabilities = Capabilities(write_s_max=http_api.WRITE_S_MAX, verifiable=True)
@@ -183,7 +188,7 @@ class PowerDnsProvider(ServiceProvider):
         self._powerdns = service
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
-        """Host names of the zone's name servers, as last read."""
+        """Return the host names of the zone's name servers, reading the zone only if not cached."""
         await trio.lowlevel.checkpoint()
         if zone not in self._powerdns.name_servers:
             await self.look(zone, ())

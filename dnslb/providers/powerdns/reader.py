@@ -29,26 +29,29 @@ NAMES_MAX = 16
 PARALLEL_CALLS_MAX = 4
 VERSION_AGE_S_MAX = 300.0
 MALFORMED_STATUSES = (422, 500)
-"""How PowerDNS 5 and 4 respond if they cannot parse a stored record."""
+"""The HTTP statuses that PowerDNS 5 and 4, respectively, return for an unparsable stored record."""
 UNREADABLE = "(unreadable)"
-"""Stands in for records that PowerDNS cannot return, so that they never count as absent."""
+"""A placeholder for records that PowerDNS cannot return, so that they never count as absent."""
 _ZONE_WIDE_TYPES = ("SOA", "NS", "DNAME")
 _NAME_TYPES = ("A", "AAAA", "CNAME", "ALIAS", "LUA")
 
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """What was read of a zone."""
+    """The result of reading a PowerDNS zone."""
 
     zone: ApiZone
-    """Has at least the RRsets at the requested names and at the apex."""
+    """The zone, with at least the RRsets at the requested names and at the apex."""
     wildcards: Mapping[str, Wildcard]
     refused: Mapping[str, Blocker] = field(default_factory=dict)
     """Names that could not be read completely, and so must not be written."""
 
 
 async def for_each(names: Iterable[str], call: Callable[[str], Awaitable[T]]) -> dict[str, T]:
-    """Return the result of ``call`` for each name, a few at a time. Raises the first error."""
+    """Run ``call`` for each name with limited concurrency, and return the results by name.
+
+    The first error cancels the other calls and is raised.
+    """
     waiting = iter(sorted(names))
     results: dict[str, T] = {}
     errors: list[ProviderError] = []
@@ -70,7 +73,7 @@ async def for_each(names: Iterable[str], call: Callable[[str], Awaitable[T]]) ->
 
 
 async def unless_malformed(call: Awaitable[T]) -> T | None:
-    """Return the result of ``call``, or None if PowerDNS fails as it does for a bad record."""
+    """Await ``call``, or return None if its HTTP status indicates a malformed stored record."""
     try:
         return await call
     except ProviderError as error:
@@ -80,7 +83,7 @@ async def unless_malformed(call: Awaitable[T]) -> T | None:
 
 
 class ZoneReader:
-    """Makes one reading of one zone."""
+    """Performs one read of a PowerDNS zone, either as a whole or name by name."""
 
     def __init__(self, api: PowerDnsApi, zone_id: str, zone: str) -> None:
         self._api = api
@@ -95,7 +98,7 @@ class ZoneReader:
             reading = await self._by_name(names, shows_disabled=True)
             if not reading.wildcards:
                 return reading
-            # Only the whole zone shows whether a name exists through the names below it.
+            # Read the whole zone to see whether a name exists only as a parent of other names.
             return await unless_malformed(self._whole(names)) or reading
         whole = await unless_malformed(self._whole(names))
         return whole or await self._by_name(names, shows_disabled=shows_disabled)
@@ -112,19 +115,20 @@ class ZoneReader:
         found |= await for_each(wildcards - own, self._at)
         if not shows_disabled:
             found |= await for_each(own & {*names}, lambda name: self._searched(name, found[name]))
-        # The marker comes last, so that it is as recent as possible when a write follows.
+        # Read the ownership marker last, so that it is as fresh as possible when a write follows.
         zone = await self._api.zone(self._id, self._zone, marker)
         found[marker] = zone.rrsets
         if not shows_disabled:
             found[marker] = await self._searched(marker, zone.rrsets)
             if (blocker := self._refused.get(marker)) is not None:
-                # The backend cannot search, which goes unnoticed at names without enabled records.
+                # The backend may be unable to search, which a name without enabled records would
+                # hide.
                 raise ProviderTemporary(f"PowerDNS cannot return {self._zone}: {blocker}.")
         rrsets = tuple(one for at_name in found.values() for one in at_name)
         return self._reading(msgspec.structs.replace(zone, rrsets=rrsets), names)
 
     async def _at(self, name: str) -> tuple[ApiRRset, ...]:
-        """Return the RRsets at ``name``; beside a malformed record, those that affect addresses."""
+        """Return the RRsets at ``name``; if one is malformed, only those that affect addresses."""
         if found := await unless_malformed(self._api.zone(self._id, self._zone, name)):
             return found.rrsets
         rrsets: list[ApiRRset] = []
@@ -139,7 +143,7 @@ class ZoneReader:
         return tuple(rrsets)
 
     async def _searched(self, name: str, rrsets: tuple[ApiRRset, ...]) -> tuple[ApiRRset, ...]:
-        """Return ``rrsets`` with the disabled records at ``name``, or refuse the name."""
+        """Add the disabled records at ``name`` to ``rrsets``; block the name if that fails."""
         found = await unless_malformed(self._api.search(self._id, name))
         enabled = {(one.type, one.content) for one in found or () if not one.disabled}
         if found is None or enabled != {(one.type, c) for one in rrsets for c in one.enabled}:

@@ -1,4 +1,4 @@
-"""Settings of a PowerDNS zone or server with which a failover would do harm or have no effect."""
+"""Detects PowerDNS zone and server settings that would make a failover harmful or ineffective."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dnslb.providers.powerdns.reader import (
 )
 
 LISTING_AGE_S_MAX = 60.0
-"""How old the zone listing may be in which variants are looked for."""
+"""The maximum age of the cached zone list that is searched for zone variants."""
 _SECONDARY_KINDS = frozenset({"Slave", "Secondary", "Consumer"})
 _NOTIFY_SETTINGS = ("primary", "master", "secondary", "slave", "forward-notify")
 """PowerDNS starts the thread that sends NOTIFY only if one of these is set."""
@@ -27,7 +27,7 @@ _OFF = frozenset({"no", "off", ""})
 
 
 async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float) -> Blocker | None:
-    """Return why a write would not reach the secondary servers, if that is so.
+    """Return the reason why a write would not reach the secondary servers, or None.
 
     Raises `ProviderRefusal` if the zone must not be written at all.
     """
@@ -63,7 +63,7 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
     name = plain_name(zone.name)
     metadata = await api.metadata(zone)
     if metadata is None:
-        # PowerDNS does not store the signatures that it makes itself.
+        # Without metadata, stored RRSIGs reveal a presigned zone: PowerDNS never stores its own.
         is_presigned = any(one.type == "RRSIG" and one.enabled for one in zone.rrsets)
     else:
         is_presigned = metadata.get("PRESIGNED") == "1"
@@ -89,7 +89,7 @@ async def _check_signing(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: fl
 async def find_in_variants(
     api: PowerDnsApi, zone: str, keys: Collection[RRsetKey]
 ) -> dict[RRsetKey, Blocker]:
-    """Return those of ``keys`` that a zone variant of PowerDNS 5 serves from its own records."""
+    """Return a blocker for each of ``keys`` that a zone variant (PowerDNS 5 views) overrides."""
     version = await api.major_version.get(VERSION_AGE_S_MAX)
     if version is not None and version < 5:
         return {}

@@ -1,8 +1,9 @@
-"""The base of the adapters, which correct what a provider class hides or gets wrong for failover.
+"""The base class for adapters, which fix octoDNS provider behaviour that would break failover.
 
-octoDNS assumes that it owns a whole zone, so its classes drop what their model has no place for.
-An adapter looks at the API objects that the class has already fetched, and replaces single methods
-of one instance. It relies on the internals of the version in `write_behaviour.KNOWN`.
+octoDNS assumes that it owns the whole zone, so its provider classes drop whatever its data model
+cannot represent. An adapter inspects the API objects that the class has already fetched, and
+patches individual methods of one instance. It relies on the internals of the version listed in
+`write_behaviour.KNOWN`.
 """
 
 from __future__ import annotations
@@ -16,22 +17,22 @@ from dnslb.providers.octodns.worker_protocol import Attributes, Metadata
 from dnslb.providers.service_zone import Contents, Edit
 
 WITHDRAWN_MAX = 100
-"""How many withdrawn addresses of one name have their attributes remembered."""
+"""The maximum number of withdrawn addresses per name whose record attributes are remembered."""
 
 
 class Adapter:
-    """Wraps one instance of a class. This base changes nothing."""
+    """Wraps one instance of an octoDNS provider class. This base class makes no corrections."""
 
     timeout_s: ClassVar[float | None] = None
-    """For each HTTP request, where the class has no setting for it."""
+    """The HTTP timeout to impose on provider classes that have no timeout setting."""
 
     def __init__(self, instance: Any) -> None:
         self.instance = instance
         self.metadata: dict[str, Metadata] = {}
-        """By name: the metadata of the records that were read, and of withdrawn ones."""
+        """The metadata of current and withdrawn records, by name."""
 
     def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
-        """Return ``contents`` with what the class hides, and update `metadata`.
+        """Return ``contents`` plus the details that the provider class hides; update `metadata`.
 
         ``zone`` is the octodns.zone.Zone that the instance has just populated.
         """
@@ -45,7 +46,7 @@ class Adapter:
         """Amend the octoDNS record ``data`` that is planned for ``edit``."""
 
     def is_refusal(self, status: int, error: BaseException) -> bool:
-        """Return whether a request that failed like this would fail again."""
+        """Return whether a failure with this HTTP status and exception is permanent."""
         return status in DENIED
 
     def override(self, owner: Any, method: str, replacement: Callable[..., Any]) -> Any:
@@ -63,7 +64,7 @@ class Adapter:
         return original
 
     def remember(self, name: str, present: Mapping[str, Attributes], proxied: bool = False) -> None:
-        """Note the attributes of the ``present`` addresses, and keep those of withdrawn ones."""
+        """Store the attributes of the ``present`` addresses, and keep those of withdrawn ones."""
         if not present:
             return
         known = self.metadata.get(name, Metadata()).attributes
@@ -71,5 +72,5 @@ class Adapter:
         self.metadata[name] = Metadata({**dict(withdrawn), **present}, proxied)
 
     def attributes_of(self, name: str, address: str) -> Attributes | None:
-        """Return the attributes that the record had when it was last read; None if it never was."""
+        """Return the last known attributes of an address record, or None if it was never read."""
         return self.metadata.get(name, Metadata()).attributes.get(address)

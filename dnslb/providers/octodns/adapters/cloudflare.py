@@ -1,8 +1,8 @@
-"""Keeps the proxy setting, comments and tags of records at Cloudflare.
+"""Preserves the proxy setting, comments and tags of Cloudflare records.
 
-The class gives every record of an RRset the attributes of the first one, rewrites unchanged records
-with PUT (which resets all fields that it omits), and creates a new RRset unproxied. It still
-decides which records to create, update and delete; the adapter corrects each request.
+The octoDNS class gives every record of an RRset the attributes of the first one, rewrites unchanged
+records with PUT (which resets all omitted fields), and creates new RRsets unproxied. The class
+still decides which records to create, update and delete; the adapter corrects each request.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dnslb.providers.octodns.zone import absolute
 from dnslb.providers.service_zone import Contents, Edit
 
 AUTO_TTL, AUTO_TTL_S = 1, 300
-"""The API's value for the TTL "Auto", and what the name servers return for it."""
+"""Cloudflare's API value for the TTL "Auto", and the TTL that its name servers return for it."""
 _ATTRIBUTES = ("comment", "tags", "settings")
 
 ApiRecord = dict[str, Any]
@@ -29,9 +29,9 @@ class CloudflareAdapter(Adapter):
     def __init__(self, instance: Any) -> None:
         super().__init__(instance)
         self._records: dict[str, ApiRecord] = {}
-        """By id: the address records at our names, kept up to date during a write."""
+        """The address records at managed names, by record id; kept up to date during a write."""
         self._send = self.override(instance, "_try_request", self._request)
-        # The class deletes first, which empties a name that moves between IPv4 and IPv6.
+        # Delete last: deleting first would briefly empty a name that moves between IPv4 and IPv6.
         self.override(instance, "_change_keyer", lambda change: change.new is None)
 
     def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
@@ -48,7 +48,7 @@ class CloudflareAdapter(Adapter):
             self.remember(name, present, any(record.get("proxied") for record in records))
         return replace(
             contents,
-            # With pagerules = true the class presents page rules as records, which they are not.
+            # With pagerules = true, octoDNS presents page rules as URLFWD records; ignore them.
             records=[record for record in contents.records if record.rtype != "URLFWD"],
             proxied=frozenset(name for name in names if self._is_proxied(name)),
         )
@@ -58,7 +58,7 @@ class CloudflareAdapter(Adapter):
         if edit.proxied and not any(one["name"] == name for one in self._records.values()):
             self.metadata[name] = Metadata(self.metadata.get(name, Metadata()).attributes, True)
         if edit.ttl != AUTO_TTL_S and not self._is_proxied(name):
-            # Otherwise the class keeps "Auto" and ignores the configured TTL.
+            # Otherwise octoDNS keeps the TTL "Auto" and ignores the configured one.
             data.get("octodns", {}).get("cloudflare", {}).pop("auto-ttl", None)
 
     def is_refusal(self, status: int, error: BaseException) -> bool:
@@ -90,7 +90,7 @@ class CloudflareAdapter(Adapter):
         return response
 
     def _update(self, path: str, record: ApiRecord, data: ApiRecord) -> Any:
-        """Patch only what differs. An address that was never read inherits the attributes."""
+        """PATCH only the changed fields of a record. A new address inherits its attributes."""
         wanted: ApiRecord = {} if record.get("proxied") else {"ttl": data["ttl"]}
         if _address(data) != _address(record):
             wanted["content"] = data["content"]

@@ -1,4 +1,4 @@
-"""Makes the class for Hetzner's Cloud API report failed listings and keep record comments."""
+"""Makes the octoDNS class for Hetzner's Cloud API report read errors and keep record comments."""
 
 from __future__ import annotations
 
@@ -64,14 +64,16 @@ class HetznerAdapter(Adapter):
         return absolute("" if name == "@" else name, self._zone.name)
 
     def _list_rrsets(self, zone: Any) -> list[Any]:
-        """List the RRsets. The original returns an empty list after any error."""
+        """List the zone's RRsets, raising on errors; the original method returns an empty list."""
         self._zone, self._rrsets = zone, zone.get_rrset_all()
         return self._rrsets
 
     def _upsert_with_comments(
         self, zone_id: object, name: str, rtype: str, values: Sequence[str], ttl: int
     ) -> Any:
-        """Write an RRset. The API replaces all its records, including their comments."""
+        """Write an RRset with its known comments, since the API replaces records and comments
+        alike.
+        """
 
         def record(value: str) -> Any:
             attributes = self.attributes_of(self._absolute(name), str(value)) or {}

@@ -1,4 +1,4 @@
-"""Detects Route 53 record sets with a routing policy, and keeps the class off health checks."""
+"""Detects Route 53 routing policies, and stops octoDNS from touching Route 53 health checks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ from dnslb.providers.octodns.http_trace import DENIED
 from dnslb.providers.service_zone import Contents, Record
 
 _SIMPLE = frozenset({"Name", "Type", "TTL", "ResourceRecords"})
-"""The fields of a simple record set. AWS keeps adding others, so any other one counts."""
+"""The fields of a simple record set.
+
+Any other field marks a special one, as AWS keeps adding more.
+"""
 _FEATURES = {
     "TrafficPolicyInstanceId": "a traffic policy",
     "Weight": "weighted routing",
@@ -33,13 +36,13 @@ class Route53Adapter(Adapter):
 
     def __init__(self, instance: Any) -> None:
         super().__init__(instance)
-        # Before each change of addresses the class lists all health checks of the account, and
-        # deletes those that it once made for the name. Simple record sets have none, and the call
-        # needs a permission that writing the marker would not show to be missing.
+        # Before each address change, octoDNS lists all health checks of the account and deletes
+        # those that it created for the name. Simple record sets have none. The call also needs an
+        # extra permission, whose absence would go unnoticed until a failover.
         self.override(instance, "_gc_health_checks", lambda record, new: None)
 
     def inspect(self, zone: Any, names: Collection[str], contents: Contents) -> Contents:
-        """Refuse names with routing policies: the class shows one of their sets, or none."""
+        """Block names with a routing policy, for which octoDNS shows at most one record set."""
         refused, records = dict(contents.refused), list(contents.records)
         for rrset in self.instance._load_records(self.instance._get_zone_id(zone.name)):
             name = _unescaped(rrset["Name"]).rstrip(".").lower()
@@ -51,7 +54,7 @@ class Route53Adapter(Adapter):
                     "replace its record sets with a simple one, or remove the name from the "
                     "configuration",
                 )
-                # Clients get these addresses, so the status must not call them absent.
+                # Clients receive these addresses, so the status must not show them as absent.
                 records += (
                     Record(name, rrset["Type"], rrset["TTL"], one["Value"])
                     for one in rrset.get("ResourceRecords", ())
@@ -59,7 +62,7 @@ class Route53Adapter(Adapter):
         return replace(contents, records=records, refused=refused)
 
     def is_refusal(self, status: int, error: BaseException) -> bool:
-        # Throttling and PriorRequestNotComplete are HTTP 400, too.
+        # Check the error code: throttling and PriorRequestNotComplete also return HTTP 400.
         code = getattr(error, "response", {}).get("Error", {}).get("Code")
         return status in DENIED or code in ("InvalidChangeBatch", "InvalidInput")
 

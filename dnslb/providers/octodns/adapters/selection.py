@@ -1,4 +1,4 @@
-"""Chooses the adapter and the default settings for a provider class."""
+"""Chooses the adapter and the default settings for an octoDNS provider class."""
 
 from __future__ import annotations
 
@@ -27,8 +27,11 @@ DEFAULTS: dict[str, Mapping[str, object]] = {
     "octodns_cloudflare.CloudflareInternalProvider": _CLOUDFLARE,
     "octodns_desec.DesecProvider": {"retries": 2, "backoff": 1, "max_sleep": 5, "timeout": 5},
 }
-"""By the class that defines ``__init__``: a subclass with its own constructor chooses its own.
-The classes' defaults suit a batch job, which can wait minutes for a retry."""
+"""Default settings for failover, because octoDNS's own suit batch jobs that can wait minutes to
+retry.
+
+The key is the class that defines ``__init__``, so a subclass with its own constructor gets none.
+"""
 
 _ADAPTERS: dict[str, type[Adapter]] = {
     "octodns_cloudflare.CloudflareProvider": CloudflareAdapter,
@@ -39,7 +42,7 @@ _ADAPTERS: dict[str, type[Adapter]] = {
 
 
 def with_defaults(kind: type, settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return ``settings`` plus the defaults for failover that this version of the class accepts."""
+    """Return ``settings`` plus those of dnslb's defaults that the installed class accepts."""
     defaults = DEFAULTS.get(definer_of(kind, "__init__"), {})
     constructors = [vars(base)["__init__"] for base in kind.__mro__ if "__init__" in vars(base)]
     accepted = {name for one in constructors for name in inspect.signature(one).parameters}
