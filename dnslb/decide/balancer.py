@@ -1,7 +1,7 @@
-"""Evaluates one load balancer: verdicts, flap damping and overrides, then the wanted addresses.
+"""Evaluates one load balancer: from votes, flap damping and overrides to desired addresses.
 
-Every member does this, not only the leader. If it raises, the controller freezes this load balancer
-and continues with the others (`safety.md` 4.8).
+Every member does this, not only the leader. If an evaluation raises an exception, the controller
+freezes that load balancer and continues with the others (`safety.md` 4.8).
 """
 
 from __future__ import annotations
@@ -46,21 +46,29 @@ from dnslb.model.status import (
 
 
 def _combined(states: Sequence[VerdictState]) -> VerdictState:
-    """The verdict on an address that several endpoints of one priority publish: the worst known
-    one."""
+    """Combine the health states of the endpoints that share an address and a priority.
+
+    The worst state wins: down, then unknown, then up.
+    """
     if "down" in states:
         return "down"
     return "unknown" if "unknown" in states or not states else "up"
 
 
 Word = Literal["force-up", "force-down", "drain"]
-"""An operator's order on an address. A pause comes first (nothing is written), then force, then
-drain, then the agents' verdict (`safety.md` 4.3)."""
+"""The kind of override that is in effect for an address.
+
+The order of precedence is pause (nothing is written), force, drain, and then the agents' votes
+(`safety.md` 4.3).
+"""
 
 
 def override_of(operator: OperatorState, lb: str, endpoint: Endpoint) -> Override | None:
-    """An order on the endpoint itself comes before one on its site. Those on plain addresses are
-    stored by the address."""
+    """Return the override that applies to an endpoint, or None.
+
+    An override of the endpoint itself takes precedence over one of its site. Overrides of endpoints
+    with an auto-detected check are stored under their address.
+    """
     overrides = operator.overrides
     own = overrides.get((lb, endpoint.id)) or overrides.get((lb, plain_id(endpoint.address)))
     if own is not None or not endpoint.site:
@@ -70,10 +78,10 @@ def override_of(operator: OperatorState, lb: str, endpoint: Endpoint) -> Overrid
 
 
 def _word_on(overrides: Sequence[Override | None]) -> Word | None:
-    """The operator's order on an address, from the overrides (or None) of all its endpoints.
+    """Combine the overrides (or None) of all endpoints of an address into one override kind.
 
-    One endpoint that is forced down takes the whole address down. An address is forced up only
-    when all of its endpoints are.
+    One endpoint that is forced down takes the whole address down. An address is forced up only when
+    all of its endpoints are.
     """
     kinds = [override.kind if override else None for override in overrides]
     if "force-down" in kinds:
@@ -86,7 +94,7 @@ def _word_on(overrides: Sequence[Override | None]) -> Word | None:
 def pause_on(
     pauses: Mapping[str, Pause], zone: str | None, lb: str | None, provider: str
 ) -> Pause | None:
-    """The widest pause that covers this zone and load balancer."""
+    """Return the pause with the widest scope that covers this zone and load balancer, or None."""
     if pauses:
         for scope in scopes_over(provider, zone, lb):
             if scope in pauses:
@@ -95,35 +103,44 @@ def pause_on(
 
 
 _HISTORY = 20
+"""The number of past decisions that are kept for each load balancer."""
 _NEW_S_MAX = 600.0
-"""An address that leaves the configuration within this time counts as replaced by the new one."""
+"""An address removed within this many seconds of adding a new one counts as replaced by it."""
 _AWAITED_S_MAX = 60.0
-"""A new address that has no verdict for longer needs a person."""
+"""An alert fires if a replacement address has no health state after this many seconds."""
 _URGENT = (DOWN, UNKNOWN, UP)
 _NONE: frozenset[str] = frozenset()
-"""Shared, since each empty set takes 216 bytes."""
+"""A shared empty set, since each new one takes 216 bytes."""
 _NO_ROLES: Mapping[int, tuple[int, ...]] = {}
 
 CountsAs = Literal["living", "dead", "unknown", "drained"]
 
 
 class _Address(NamedTuple):
-    """One address: the positions of its endpoints in the load balancer, and the indexes of their
-    monitors in the monitor list. ``endpoints``: how many people see there."""
+    """One address of a load balancer, with the endpoints that publish it and its flap damper."""
 
     address: str
     positions: tuple[int, ...]
+    """The positions of its endpoints in `LoadBalancer.endpoints`."""
     indexes: tuple[int, ...]
+    """The indexes of its endpoints' monitors in the monitor list."""
     endpoints: int
+    """The number of endpoints that the status shows for this address."""
     priority: int
+    """The best (lowest) priority among its endpoints."""
     damper: FlapDamper
     roles: Mapping[int, tuple[int, ...]]
-    """If the address has several priorities: the places of each one's endpoints in ``positions``,
-    the best priority first. So a database can be the reserve of its replicas."""
+    """The indexes into ``positions`` for each priority, best first; empty if there is only one.
+
+    With several priorities, a primary database can also be the standby for its replicas.
+    """
 
     def place(self, states: Sequence[VerdictState]) -> tuple[int, VerdictState]:
-        """The best priority in which the address is not down, and how it is there. ``states``: of
-        its endpoints. An unknown one is kept: unknown is not down."""
+        """Return the best priority at which the address is not down, and its state there.
+
+        ``states`` has the states of its endpoints. A priority of unknown state is not skipped,
+        because unknown is not down.
+        """
         if not self.roles:
             return self.priority, _combined(states)
         for priority, places in self.roles.items():
@@ -133,7 +150,7 @@ class _Address(NamedTuple):
 
 
 def _roles(priorities: Sequence[int]) -> Mapping[int, tuple[int, ...]]:
-    """See `_Address.roles`."""
+    """Group the endpoints of an address by priority, as `_Address.roles` describes."""
     different = sorted(set(priorities))
     if len(different) == 1:
         return _NO_ROLES
@@ -144,8 +161,10 @@ def _roles(priorities: Sequence[int]) -> Mapping[int, tuple[int, ...]]:
 
 
 def _rows(lb: LoadBalancer) -> Sequence[tuple[int, ...]]:
-    """The positions of each endpoint that people see: a plain address is one, whatever its checks
-    are."""
+    """Group endpoint positions into the endpoints that the status shows.
+
+    All auto-detected checks of one address are shown as a single endpoint.
+    """
     if not lb.visits.checks:
         return [(position,) for position in range(len(lb.endpoints))]
     plain = frozenset(lb.visits.checks)
@@ -157,8 +176,7 @@ def _rows(lb: LoadBalancer) -> Sequence[tuple[int, ...]]:
 
 
 class _Shown(NamedTuple):
-    """What the views of an address's endpoints have in common. ``lives_otherwise``: one that is
-    down changes nothing, since those of another priority are up."""
+    """The status fields that all endpoints of one address share."""
 
     counts_as: CountsAs
     published: bool
@@ -167,16 +185,29 @@ class _Shown(NamedTuple):
     settles_wall: float | None
     awaits_approval: bool
     lives_otherwise: bool
+    """Whether the address is healthy at one of several priorities, even if an endpoint is down."""
 
 
 _to_shown = lru_cache(maxsize=64)(_Shown)
 
 
 class Balancer:
-    """State of one load balancer between steps. ``flaps``: whether an address may have returns or
-    flaps that are worth storing. ``indexes``: of its endpoints' monitors in the monitor list."""
+    """The health state and the desired addresses of one load balancer.
 
-    # With so many attributes, a dictionary for them takes 1.6 kB.
+    The controller calls `evaluate` whenever votes, overrides or DNS contents change, and at
+    ``due_mono``. Each evaluation has four steps:
+
+    1. Combine the majority votes of each address's endpoints into one state.
+    2. Delay changes of that state with the address's `FlapDamper`.
+    3. Apply overrides and manual failback, which gives one `Candidate` per address.
+    4. Choose ``desired`` from the candidates (`desired.py`), and build ``view`` for the status.
+
+    A balancer never writes DNS; the planner compares ``desired`` with the zone. Dampers and health
+    states survive a reload for the addresses that stay. After an exception or a configuration error
+    the balancer is *frozen*: it keeps what is published until the next reload.
+    """
+
+    # Slots save memory: an instance dictionary with this many attributes takes 1.6 kB.
     __slots__ = (
         "_addresses", "_awaited_mono", "_ended", "_evaluated_mono", "_history", "_is_mixed",
         "_known_since", "_left_dead", "_new", "_new_until_mono", "_orders", "_returning",
@@ -189,41 +220,54 @@ class Balancer:
         self.lb = lb
         self.zone: str | None = None
         self.unserved = ""
-        """Why nobody finds what is published here; "" if nothing is known to stand in the way."""
+        """Why DNS does not serve the records published here; "" if no problem is known."""
         self.ttl: int | None = None
-        """Of its records in DNS; None where there are none."""
+        """The TTL of the records in DNS; None if there are none."""
+        # Whether the provider raised the TTL to its own minimum.
         self.ttl_is_minimum = False
         self.dampers: dict[str, FlapDamper] = {a: FlapDamper() for a in lb.addresses}
         self.desired = Desired((), "unknown", "nothing has been decided yet")
+        # Whether `evaluate` has run at least once.
         self.decided = False
+        # When to evaluate again even if nothing else changes.
         self.due_mono: float | None = None
         self.is_dying = False
-        """Whether an address is down that does not count as dead yet."""
+        """Whether any address is down but still within `down-after`."""
+        # Why the load balancer is frozen; None if it is not.
         self.frozen: str | None = lb.fault or None
         self.view: LoadBalancerView | None = None
+        # Whether any address may have flap history that is worth storing.
         self.flaps = False
+        # The addresses that are drained or forced down, that are healthy, and that are unknown.
         self.operator_out: frozenset[str] = _NONE
         self.living: frozenset[str] = _NONE
         self.unsure: frozenset[str] = _NONE
         self.awaiting: frozenset[str] = _NONE
-        """Addresses that live again, and return only when a person approves it."""
+        """The recovered addresses that await manual failback."""
+        # Recently added addresses, which may replace removed ones.
         self._new = frozenset(lb.addresses)
         self._new_until_mono: float | None = None
         self._evaluated_mono = -math.inf
         self._awaited_mono: float | None = None
+        # Addresses that were unhealthy or taken out when they were removed from the configuration.
         self._left_dead: frozenset[str] = _NONE
+        # The addresses that stay published while the load balancer recovers from a total outage.
         self._returning: frozenset[str] = _NONE
         self._returning_until_mono: float | None = None
+        # The active and the recently ended override of each address, used only in explanations.
         self._orders: dict[str, Override] = {}
         self._ended: dict[str, Override] = {}
+        # The endpoints whose health state changed in the last evaluation, for the event log.
         self.turned: list[tuple[Endpoint, str]] = []
         self._history: tuple[Decision, ...] = ()
+        # When each endpoint's current health state began, by position.
         self._since_wall: list[float] = []
         self._known_since: dict[Endpoint, float] = {}
         self._states = bytes(len(lb.endpoints))
         self._place(indexes)
 
     def _place(self, indexes: tuple[int, ...]) -> None:
+        """Index the endpoints by address; ``indexes`` locates them in the monitor list."""
         endpoints = self.lb.endpoints
         self.indexes = indexes
         speakers: dict[str, list[int]] = {}
@@ -247,13 +291,15 @@ class Balancer:
 
     @property
     def is_at_rest(self) -> bool:
-        """Whether all is well here, and time alone changes nothing."""
+        """Whether the load balancer is healthy and has no pending timer or flap history."""
         is_healthy = self.view is not None and self.view.state == "healthy"
         return is_healthy and self.due_mono is None and not self.flaps
 
     def reconfigure(self, lb: LoadBalancer, indexes: tuple[int, ...]) -> bool:
-        """A reload: addresses that stay keep their dampers, and endpoints their verdicts. Returns
-        whether anything has changed."""
+        """Apply a reloaded configuration, and return whether anything changed.
+
+        Addresses that stay keep their dampers, and endpoints that stay keep their health states.
+        """
         if self.frozen is None and (lb is self.lb or lb == self.lb):
             if has_moved := indexes != self.indexes:
                 self._place(indexes)
@@ -271,18 +317,20 @@ class Balancer:
         return True
 
     def stand_still(self, seconds: float, now: Now) -> None:
-        """Our event loop stood still, which is no time for which a verdict stood."""
+        """Exclude an event loop stall from the time that addresses have been down."""
         for damper in self.dampers.values():
             damper.stand_still(seconds, now)
 
     @property
     def dead(self) -> frozenset[str]:
-        """Addresses that the agents alone call dead."""
+        """The addresses that are unhealthy by the agents' votes, and not because of an override."""
         return frozenset(self.dampers) - self.living - self.unsure - self.operator_out
 
     def _note_replaced(self, addresses: frozenset[str]) -> None:
-        """``addresses`` are about to replace the configured ones. Notes which of them are new, and
-        which old ones were dead, so that they need not stay until the new ones live."""
+        """Record which addresses a reload adds and removes; ``addresses`` is the new set.
+
+        Removed addresses that were already unhealthy need not stay until the new ones are healthy.
+        """
         gone = self.dampers.keys() - addresses
         self._left_dead = (self._left_dead | (gone & (self.dead | self.operator_out))) - addresses
         until_mono = math.inf if self._new_until_mono is None else self._new_until_mono
@@ -300,10 +348,10 @@ class Balancer:
         outages: Outages,
         now: Now,
     ) -> None:
-        """Decides anew which addresses should be in DNS, and makes the view.
+        """Recompute the desired addresses and the status view.
 
-        ``published``: those in DNS now; None when that was never read. ``ours``: those that we last
-        left there.
+        ``published`` has the addresses in DNS, or is None if they have never been read. ``ours``
+        has the addresses that dnslb last wrote or adopted.
         """
         self._note_turns(votes, now)
         overrides: Sequence[Override | None] = ()
@@ -345,7 +393,10 @@ class Balancer:
         out: frozenset[str],
         now: Now,
     ) -> Candidate:
-        """``standing``: addresses in DNS. ``out``: those that may not return by themselves."""
+        """Advance an address's flap damper, apply its overrides, and return the result.
+
+        ``standing`` has the addresses in DNS, and ``out`` those that need manual failback.
+        """
         damper = one.damper
         word: Word | None = None
         spare: Literal["", "site", "return"] = ""
@@ -386,15 +437,17 @@ class Balancer:
         )
 
     def _kept_out(self, operator: OperatorState, outages: Outages, now: Now) -> Collection[str]:
-        """With `failback = "manual"`, what verdicts withdrew stays out until a person approves its
-        return (`safety.md` 4.12)."""
+        """Return the withdrawn addresses that still need approval to be published again.
+
+        This applies only with `failback = "manual"` (`safety.md` 4.12).
+        """
         name = self.lb.name
         if not (kept_out := outages.kept_out_of(name)):
             return ()
         if self.lb.policy.failback != "manual":
             outages.let_in(name, tuple(kept_out))
         elif not self.lb.sources or len(kept_out) > ADDRESSES_MAX:
-            # A source, such as Consul, may leave an address out while it is dead.
+            # Keep discovered addresses: a source such as Consul may omit one while it is down.
             outages.let_in(name, [address for address in kept_out if address not in self.dampers])
         return [
             address
@@ -403,8 +456,10 @@ class Balancer:
         ]
 
     def _with_standby(self, candidates: list[Candidate], outages: Outages) -> list[Candidate]:
-        """While a better priority serves, the return of an address changes nothing in DNS, so
-        nobody has to approve it."""
+        """Let recovered standby addresses return without approval.
+
+        While a better priority is active, their return changes nothing in DNS.
+        """
         active = min((c.priority for c in candidates if c.lives), default=math.inf)
         standby = {c.address for c in candidates if c.spare == "return" and c.priority > active}
         outages.let_in(self.lb.name, standby)
@@ -421,7 +476,7 @@ class Balancer:
         outages: Outages,
         now: Now,
     ) -> Past:
-        """What an outage took, what may still return from it, and what left the configuration."""
+        """Update the outage tracking, and return the history that affects the desired addresses."""
         self._evaluated_mono = now.mono
         if self._new_until_mono is None:
             self._new_until_mono = now.mono + _NEW_S_MAX
@@ -445,7 +500,9 @@ class Balancer:
         return Past(lost, self._returning, tuple(removed), new, missing)
 
     def _follow_return(self, published: tuple[str, ...] | None, outages: Outages, now: Now) -> None:
-        """From the first address that lives again until the others have had the same time."""
+        """Track recovery from a total outage, from the first healthy address to the end of the
+        grace period for the others.
+        """
         losses = outages.of(self.lb.name)
         if losses is None or losses.down_since is None:
             self._returning, self._returning_until_mono = _NONE, None
@@ -461,8 +518,11 @@ class Balancer:
             self.due_mono = self._returning_until_mono
 
     def _note_orders(self, overrides: Sequence[Override | None], standing: frozenset[str]) -> None:
-        """Remembers whose order is on which address, for sentences only. An order that has ended is
-        kept until its effect is undone, or until the agents agree with it."""
+        """Record the override of each address, for explaining changes.
+
+        An override that has ended is kept until its effect on DNS is undone, or until the agents'
+        votes agree with it.
+        """
         before, self._orders = self._orders, {}
         ended = self._ended | before
         self._ended = {}
@@ -477,7 +537,7 @@ class Balancer:
                     self._ended[one.address] = order
 
     def order_on(self, address: str, *, adds: bool) -> str | None:
-        """Who brought this address in (``adds``) or took it out, and why, if a person did."""
+        """Describe the override that added or withdrew an address, or return None."""
         if order := self._orders.get(address):
             redundant = adds and self.dampers[address].standing == "living"
             told = (order.kind == "force-up") == adds and not redundant
@@ -487,7 +547,7 @@ class Balancer:
         return phrases.ordered(order, ended=True) if order is not None and told else None
 
     def _note_turns(self, votes: VoteCount, now: Now) -> None:
-        """Which endpoints' verdicts turned, for the event log."""
+        """Record which endpoints changed their health state, for the event log."""
         self.turned = []
         if not self._since_wall:
             known, self._known_since = self._known_since, {}
@@ -508,7 +568,7 @@ class Balancer:
         self._states, self._since_wall = states, since
 
     def _note_awaited(self, now: Now) -> None:
-        """How long a new address has had no verdict, while others stay for it."""
+        """Time how long removed addresses have waited for their replacements' health state."""
         if not self.desired.awaited:
             self._awaited_mono = None
             return
@@ -519,6 +579,7 @@ class Balancer:
             self.due_mono = due_mono
 
     def _remember(self, desired: Desired, now: Now) -> None:
+        """Store the desired addresses, and add them to the decision history if they changed."""
         same = desired.addresses == self.desired.addresses and desired.rule == self.desired.rule
         if not (self.decided and same):
             decision = Decision(now.wall, desired.addresses, desired.rule, desired.sentence)
@@ -526,7 +587,7 @@ class Balancer:
         self.desired, self.decided = desired, True
 
     def freeze(self, sentence: str, published: tuple[str, ...] | None) -> None:
-        """The evaluation raised: what is published stays until a reload."""
+        """Freeze the load balancer after an error, keeping what is published until a reload."""
         self.frozen = sentence
         self.due_mono, self.is_dying = None, False
         self.desired = Desired(published or (), "frozen", sentence)
@@ -558,7 +619,8 @@ class Balancer:
     ) -> LoadBalancerView:
         expected = candidates
         if 0 < self.lb.policy.enough <= sum([c.lives for c in candidates]):
-            # Nobody misses the others, as if a person had taken them out.
+            # With `enough` healthy addresses, treat the rest as drained so that they raise no
+            # alert.
             expected = [c if c.lives else c._replace(drained=True) for c in candidates]
         living, deaths = 0, []
         for address, candidate in zip(self._addresses, expected, strict=True):
@@ -608,7 +670,7 @@ class Balancer:
         )
 
     def _down_since(self) -> dict[str, float]:
-        """Of addresses with the verdict "down"; of several endpoints that of the first one."""
+        """Return when each down address went down; with several endpoints, the earliest time."""
         found: dict[str, float] = {}
         serving = {
             one.address
@@ -629,6 +691,7 @@ class Balancer:
         return since_mono is not None and now.mono >= since_mono + _AWAITED_S_MAX
 
     def _disputed(self, votes: VoteCount) -> tuple[str, ...]:
+        """Return the labels of the endpoints with both up and down votes but no majority."""
         if UNKNOWN not in self._states:
             return ()
         return tuple(
@@ -644,7 +707,7 @@ class Balancer:
         overrides: Sequence[Override | None],
         now: Now,
     ) -> Callable[[], tuple[EndpointView, ...]]:
-        """Returns a function that makes the views of this moment, whenever somebody looks."""
+        """Return a function that builds the endpoint views of this evaluation on demand."""
         endpoints, indexes, since = self.lb.endpoints, self.indexes, self._since_wall
         plain, unseen = frozenset(self.lb.visits.checks), self.lb.visits.unseen
         rows = self._rows
@@ -656,7 +719,7 @@ class Balancer:
         def draw() -> tuple[EndpointView, ...]:
             views = []
             for row in rows:
-                # Of several checks, the first one that is most urgent speaks for all.
+                # An endpoint with several checks shows the first one that is in the worst state.
                 position = row[0]
                 if len(row) > 1:
                     position = min(row, key=lambda p: _URGENT.index(votes.states[indexes[p]]))
@@ -709,7 +772,7 @@ class Balancer:
 
 
 def _vouched(override: Override | None, state: int) -> VerdictState:
-    """The endpoint's verdict, or what an operator vouched for."""
+    """Return an endpoint's health state, or "up" if an operator forced it up."""
     if override is not None and override.kind == "force-up":
         return "up"
     return VOTE_WORDS[state]
@@ -726,6 +789,7 @@ def _counts_as(candidate: Candidate) -> CountsAs:
 
 
 def _overall(candidates: list[Candidate]) -> LoadBalancerState:
+    """Return the load balancer's overall state, ignoring drained addresses."""
     wanted = [c for c in candidates if not c.drained]
     living = sum([c.lives for c in candidates])
     if living and living == len(wanted):

@@ -1,10 +1,8 @@
-"""The decision core: `Controller.work(event, now)` returns the actions that follow from one event.
+"""The decision core: `Controller.work` turns each event into the actions that follow from it.
 
-Each event is one complete pass: vote counts, verdicts, plans and writes. Where thousands of names
-change at once, a pass takes only some of them, completely, and the next pass is due at once.
-
-Deterministic: no randomness, clock or I/O. An error while one load balancer is evaluated freezes
-that one; any other error ends the process (`safety.md` 4.8).
+The controller is deterministic: it uses no randomness, clock or I/O. An exception while one load
+balancer is evaluated freezes that load balancer; any other exception ends the process (`safety.md`
+4.8).
 """
 
 from __future__ import annotations
@@ -74,22 +72,27 @@ from dnslb.model.status import ChangeView, Status
 from dnslb.model.stored_state import Checkpoint
 
 _TURNS_LOGGED_MAX = 20
-"""In one pass: a server that a thousand names share is as many endpoints."""
+"""The most health changes logged per pass; one shared server can change a thousand endpoints."""
 _CHANGES_LOGGED_MAX = 100
-"""In one pass, of those that another instance wrote."""
+"""The most DNS changes by another instance that are logged per pass."""
 _GIVEN_UP_MAX = 1000
+"""The number of released names that are remembered, so that a repeated release succeeds."""
 _LOADBALANCER_WEIGHT = 4
+"""The fixed cost of evaluating a load balancer, counted in endpoints."""
 _STALLS_LOGGED_APART_S = 60.0
-"""A busy machine can have a short stall each second. Long ones are always logged."""
+"""The minimum time between log entries for short stalls, which can occur every second.
+
+Long stalls are always logged.
+"""
 _ENDPOINTS_A_PASS = 300
-"""Endpoints that are evaluated in one pass, since other events wait for it."""
+"""The most endpoints evaluated per pass, which bounds the delay for other events."""
 
 
 T = TypeVar("T")
 
 
 def run(work: Generator[None, None, T]) -> T:
-    """Does all of it, while everybody else waits."""
+    """Run a generator to completion without yielding to other tasks, and return its result."""
     while True:
         try:
             next(work)
@@ -99,9 +102,28 @@ def run(work: Generator[None, None, T]) -> T:
 
 
 class Controller:
-    """One per process. Call `work` for every event, and with `Woke` when `deadline` has come."""
+    """The state machine that decides all DNS changes; there is one per process.
+
+    Call `work` for every event, and with `Woke` when `deadline` is reached. Each call is one
+    *pass*:
+
+    1. Apply the event to the known state: reports, zones, stored state, lease or settings.
+    2. Count the agents' votes, and queue the load balancers whose votes changed.
+    3. Evaluate the queued load balancers (`Balancer`).
+    4. With the lease, or in a dry run: request zone reads, and plan commits and writes (`Writer`).
+    5. Request the verification of applied changes, emit log entries, and publish the status.
+
+    A pass evaluates and plans a bounded amount. If work is left, `deadline` is due at once, so that
+    new events are handled in between. Followers run steps 1 to 3 and publish a status too, which
+    keeps them ready to take over.
+
+    No write is requested without the lease, or before its intent is durable. A command that changes
+    stored state takes effect only once it is durable. The same events at the same times give the
+    same actions, so a journal can be replayed.
+    """
 
     def __init__(self) -> None:
+        # ``_configured`` is as loaded; ``_settings`` adds discovered endpoints and detected checks.
         self._settings = self._configured = Settings()
         self._found = FoundEndpoints()
         self._learning = Learning()
@@ -110,6 +132,7 @@ class Controller:
         self._votes: list[bytes] | None = None
         self._balancers: dict[str, Balancer] = {}
         self._flapped: dict[str, None] = {}
+        # The names of the load balancers that use each monitor, by monitor index.
         self._by_monitor: list[list[str]] = []
         self._zones = Zones()
         self._store = Store()
@@ -123,28 +146,36 @@ class Controller:
         self._lease: Lease | None = None
         self._resigned: Resigned | None = None
         self._to_evaluate = Backlog(self._zones.has_addresses, self._zones.of_owner)
+        # When each load balancer must be evaluated again.
         self._due = Schedule()
         self._actions: list[Action] = []
+        # The zones whose ownership markers were claimed in this pass.
         self._marked: list[str] = []
+        # The zones for which the verifier reported in this pass.
         self._sighted: set[str] = set()
         self._last_deadline: float | None = None
+        # The stall time already deducted before its `LoopStalled` event arrived.
         self._late_s = 0.0
         self._stalls_unlogged: list[float] = []
         self._stall_logged_mono = float("-inf")
+        # The most recently released names.
         self._given_up: tuple[str, ...] = ()
 
     @property
     def status(self) -> Status | None:
-        """The newest status; None before the first pass."""
+        """The latest status; None before the first pass."""
         return self._status.newest
 
     def step(self, event: Event, now: Now) -> list[Action]:
-        """As `work`, at once."""
+        """Run `work` to completion without yielding, and return its actions."""
         return run(self.work(event, now))
 
     def work(self, event: Event, now: Now) -> Generator[None, None, list[Action]]:
-        """Handles one event, evaluates what it concerns, and returns what is to be done. Yields
-        often, so that other tasks can run; the next event has to wait until this one is done."""
+        """Handle one event, and return the actions to execute.
+
+        The generator yields often, so that other tasks can run. It must finish before the next
+        event is passed in.
+        """
         self._actions = []
         self._look_at_clock(now)
         self._note_lateness(now)
@@ -161,7 +192,7 @@ class Controller:
         self._learn(evaluated, now)
         self._gate.refresh(self._agents, self._settings, now)
         is_behind = yield from self._plan(evaluated, now)
-        # What servers answer changes no plan, so it is no news before.
+        # Verification results never change a plan, so mark their zones only after planning.
         self._zones.news |= self._sighted
         self._sighted.clear()
         leads = self._lease is not None
@@ -175,8 +206,10 @@ class Controller:
         return self._actions
 
     def deadline(self) -> float | None:
-        """The monotonic instant at which `Woke` is wanted, if nothing happens before. It is not
-        later than the last pass if there was more to do than fits into one."""
+        """Return the monotonic time at which to send `Woke` if no other event arrives, or None.
+
+        If the last pass left work undone, that time has already been reached.
+        """
         return self._last_deadline
 
     def _handle(self, event: Event, now: Now) -> None:
@@ -226,7 +259,7 @@ class Controller:
             case LeaseChanged(lease):
                 self._set_lease(lease, now)
             case StateLoaded(state, guard_age_s):
-                # A member of a cluster that has just started hears again what it knew.
+                # A member that has just started receives old changes again; do not log those.
                 if self._store.loaded and self._lease is None and self._gate.closed is None:
                     self._log_elsewhere(state.checkpoint, now)
                 self._store.load(state, guard_age_s, now, force=self._lease is None)
@@ -242,6 +275,7 @@ class Controller:
                 self._writer.active_configuration.set_agreed(digest)
 
     def _on_committed(self, event: Committed, now: Now) -> None:
+        """Adopt the newly stored state, and finish whatever was waiting for this commit."""
         ticket, state = event.ticket, event.state
         before = self._store.operator.overrides
         result = self._store.committed(ticket, state, now)
@@ -257,6 +291,7 @@ class Controller:
         self._use_stored(state.checkpoint.found, state.checkpoint.ways, now)
 
     def _log_elsewhere(self, stored: Checkpoint, now: Now) -> None:
+        """Log the DNS changes that another instance made, as derived from its checkpoint."""
         why = "another instance wrote this"
         changes = list(changes_between(self._store.checkpoint, stored, now.wall, why))
         for change in changes[:_CHANGES_LOGGED_MAX]:
@@ -266,23 +301,28 @@ class Controller:
             self._journal.log("elsewhere", text, now)
 
     def _look_at_clock(self, now: Now) -> None:
+        """Log a step of the wall clock, if there was one."""
         if jump_s := self._store.ends.look(now):
             where = "ahead" if jump_s > 0 else "back"
             text = f"the clock of this machine was set {abs(jump_s):.0f} s {where}"
             self._journal.log("clock", text, now)
 
     def _note_lateness(self, now: Now) -> None:
-        """The event that tells of a stall may wait behind others. Until it comes, nothing is due
-        that became due while we stood still."""
+        """Detect an event loop stall from a missed deadline, and exclude it from `down-after`.
+
+        The `LoopStalled` event may be queued behind other events, which must not trigger
+        withdrawals that only came due during the stall.
+        """
         late_s = 0.0 if self._last_deadline is None else now.mono - self._last_deadline
         if late_s > STALL_S:
             self._late_s = late_s + STALL_S
             self._stand_still(self._late_s, now)
 
     def _on_stall(self, event: LoopStalled, now: Now) -> None:
+        """Exclude a stall from `down-after`; after a long one, block withdrawals for a round."""
         self._journal.count("loop_stalls")
         self._log_stall(event.stalled_s, now)
-        # A little of each stall counts, so that a machine that always stalls comes to verdicts.
+        # Count a little of each stall, so that a host that always stalls can still fail over.
         self._stand_still(event.stalled_s - STALL_S - self._late_s, now)
         self._late_s = 0.0
         if event.stalled_s >= LONG_STALL_S and not self._gate.waits:
@@ -345,7 +385,7 @@ class Controller:
             self._resign_if_fenced(failure, now)
 
     def _log_marked(self, now: Now) -> None:
-        """One entry for all zones whose markers were taken in this step."""
+        """Log one entry for all zones whose ownership markers were claimed in this pass."""
         zones, self._marked = self._marked, []
         if zones and self._lease is not None:
             epoch, term = self._lease.token.epoch, self._lease.token.term
@@ -355,8 +395,12 @@ class Controller:
             )
 
     def _ask_for_markers(self, zones: Collection[str]) -> None:
-        """Who changed a zone may also have taken it, and no failover should have to find that
-        out. Only where each write compares the marker: elsewhere readings show it."""
+        """Request the ownership markers of zones that changed externally.
+
+        The other writer may have taken over the zone, and that should be known before a failover.
+        Only providers that compare the marker on each write need this; for the others, zone reads
+        include it.
+        """
         if self._lease is None:
             return
         for name in zones:
@@ -367,8 +411,10 @@ class Controller:
                 self._actions.append(ReadMarker(name))
 
     def _compare_marker(self, name: str, token: FencingToken | None) -> None:
-        """If the marker of the zone ``name`` is not as we left it, it is taken again by the rules
-        of `safety.md` 2.2, which also find out whose the zone is."""
+        """Mark a zone's ownership marker to be claimed again if it no longer has our token.
+
+        Claiming it follows `safety.md` 2.2, which also determines who owns the zone.
+        """
         zone = self._zones.by_name.get(name)
         if zone is not None and zone.fence not in (None, token):
             zone.fence = None
@@ -407,7 +453,8 @@ class Controller:
         self._zones.news.add(plan.zone)
         names = {change.key.name for change in plan.changes}
         if not isinstance(result, Failure):
-            # Before the zone has the new addresses: a first publication makes nothing urgent.
+            # Queue these before the zone has the new addresses, so a first publication is not
+            # urgent.
             self._evaluate_soon(names)
         self._writer.record_outcome(event.outcome, now)
         if isinstance(result, Failure):
@@ -430,8 +477,11 @@ class Controller:
     # ------------------------------------------------------------------- operators' commands
 
     def _on_command(self, event: CommandGiven, now: Now) -> None:
-        """A command that changes stored state takes effect, is logged and is answered when that is
-        durable, never before."""
+        """Validate an operator's command, and then refuse, commit or execute it.
+
+        A command that changes stored state takes effect, is logged and is acknowledged only once
+        the change is durable.
+        """
         command = event.command
         try:
             if self._settings.dry_run:
@@ -453,7 +503,7 @@ class Controller:
             self._finish_command(CommandResult(event.ticket, command, accepted, None), now)
 
     def _finish_command(self, result: CommandResult, now: Now) -> None:
-        """Answer a command and log its outcome. If it was stored, apply its other effects."""
+        """Respond to a command and log its outcome; if it succeeded, apply its other effects."""
         command, accepted, answer = result.command, result.accepted, _answer(result)
         self._actions.append(answer)
         if not answer.ok:
@@ -486,7 +536,7 @@ class Controller:
             return None
         monitors = (one.monitor for one in balancer.lb.endpoints if one.address in gone)
         reported = (at for at in map(self._agents.first_failure_mono, monitors) if at is not None)
-        # Agents that give no reason for a failure are known only by their votes.
+        # Fall back on the time of the vote for agents that do not report their first failure.
         by_votes_s = now.wall - min(down_since[address] for address in gone)
         return max(now.mono - min(reported, default=now.mono - by_votes_s), 0.0)
 
@@ -503,7 +553,7 @@ class Controller:
         )
 
     def _on_commit_ended(self, result: CommandResult | None, now: Now) -> None:
-        """``result``: that of the command which waited for the commit, if one did."""
+        """Finish a pending takeover and, if ``result`` is set, the command that was committed."""
         if self._store.finish_takeover(now):
             self._on_state_replaced(now)
         if result is not None:
@@ -513,8 +563,7 @@ class Controller:
     # ---------------------------------------------------------- configuration, state and lease
 
     def _use_stored(self, found: Found, ways: Ways, now: Now) -> None:
-        """Endpoints that the configuration does not list, and checks that it does not name, are in
-        force once they are stored."""
+        """Put the stored discovered endpoints and auto-detected checks into effect."""
         are_found, are_learned = self._found.adopt(found), self._learning.adopt(ways)
         if are_found or are_learned:
             self._actions.append(UseEndpoints(found, ways))
@@ -523,12 +572,13 @@ class Controller:
                 run(self._configure(self._configured, now))
 
     def _learn(self, evaluated: Collection[str], now: Now) -> None:
-        """How visitors use names with plain addresses."""
+        """Update the auto-detected checks from the agents' reports."""
         self._learning.look(self._balancers, evaluated, self._agents.details(), now)
         if self._settings.dry_run:
             self._use_stored(self._found.in_force, self._learning.take(), now)
 
     def _configure(self, settings: Settings, now: Now) -> Generator[None, None, None]:
+        """Apply new settings to all components, and queue the affected load balancers."""
         self._configured, before = settings, self._settings
         self._store.decisions.settle_at(settings, leads=self._lease is not None)
         named = self._store.decisions.settings
@@ -557,8 +607,11 @@ class Controller:
                 self._zones.read_anew(moved, self._lease.clean_start, now.mono)
 
     def _renew_balancers(self, *, is_alike: bool) -> Iterator[None]:
-        """By the present settings. ``is_alike``: only load balancers have changed, so those that
-        are the same and at rest need no evaluation."""
+        """Create, update and remove balancers to match the current settings.
+
+        ``is_alike`` means that only the load balancers differ from the previous settings.
+        Unchanged, idle balancers then need no evaluation.
+        """
         old, self._balancers = self._balancers, {}
         monitors = self._settings.monitors
         self._by_monitor = [[] for _ in monitors.monitors]
@@ -572,7 +625,7 @@ class Controller:
                 balancer.reconfigure(lb, indexes)
                 or not (is_alike and balancer.is_at_rest)
                 or lb.name in self._to_evaluate
-                # What is learned and told of these also depends on other names.
+                # Check detection and discovery also depend on other names.
                 or lb.visits.servers
                 or lb.sources
             ):
@@ -588,13 +641,13 @@ class Controller:
         self._to_evaluate.add(changed)
 
     def _keep_monitor_list(self) -> None:
-        """Asked for at each change of the list or the lease; a worker of the daemon does it."""
+        """Ask the daemon to keep the monitor list published; call when it or the lease changes."""
         if self._settings.keeps_monitor_list:
             token = self._lease.token if self._lease is not None else None
             self._actions.append(KeepMonitorList(self._settings.monitors, token))
 
     def _want_zones(self) -> None:
-        """Configured names, and those that were ours and are released."""
+        """Tell the zone registry which names to track: all configured and all released names."""
         if not self._settings.providers:
             return
         ours = set()
@@ -610,7 +663,7 @@ class Controller:
             balancer.zone = self._zones.of_owner.get(name)
 
     def _on_state_replaced(self, now: Now) -> None:
-        """The stored state was loaded or taken over, so everything is evaluated again."""
+        """Evaluate everything again after the stored state was loaded or taken over."""
         if self._store.decisions.settings.naming != self._settings.naming:
             run(self._configure(self._configured, now))
         self._store.use_settings(self._settings)
@@ -627,6 +680,7 @@ class Controller:
                 balancer.dampers[address].restore(flaps, self._store.guard_age_s(now), now.mono)
 
     def _set_lease(self, lease: Lease | None, now: Now) -> None:
+        """Handle gaining or losing the lease; a lease that was fenced out counts as lost."""
         if lease is not None and self._resigned is not None:
             if lease.token == self._resigned.token:
                 lease = None
@@ -650,8 +704,10 @@ class Controller:
         self._journal.log("lease", f"{lease.holder} may write now (term {lease.term})", now)
 
     def _resign_if_fenced(self, failure: Failure, now: Now) -> None:
-        """Another writer holds the marker of a zone: nothing more is written under this token,
-        even before the elector has given the lease up."""
+        """Stop writing if the failure shows that another writer holds a zone's ownership marker.
+
+        Nothing more is written under this token, even before the elector has released the lease.
+        """
         if failure.kind == "fenced" and self._lease is not None:
             why = failure.sentence
             self._resigned = Resigned(self._lease.token, why)
@@ -661,8 +717,10 @@ class Controller:
     # ------------------------------------------------------------------- evaluate and plan
 
     def _count_votes(self, now: Now) -> None:
-        """Counts the fresh reports. Load balancers whose votes changed are to be evaluated, also
-        where only the reason is another one, since people read it."""
+        """Count the votes of the fresh reports, and queue the load balancers that they affect.
+
+        A changed failure reason also queues a load balancer, because the status shows the reason.
+        """
         votes, turned = self._agents.refresh(now)
         for sentence in turned:
             self._journal.log("agent", sentence, now)
@@ -675,7 +733,7 @@ class Controller:
         self._to_evaluate.add({name for index in changed for name in self._by_monitor[index]})
 
     def _evaluate(self, now: Now) -> Generator[None, None, list[str]]:
-        """Evaluates as many load balancers as fit into one pass, and returns their names."""
+        """Evaluate as many queued load balancers as fit into one pass, and return their names."""
         self._to_evaluate.add(self._due.pop_due(now.mono))
         names: list[str] = []
         turned: list[tuple[str, Endpoint, str]] = []
@@ -700,7 +758,7 @@ class Controller:
         return names
 
     def _evaluate_one(self, balancer: Balancer, now: Now) -> list[tuple[Endpoint, str]]:
-        """Returns the endpoints whose verdicts turned, and how."""
+        """Evaluate one load balancer, and describe each endpoint whose health changed."""
         name = balancer.lb.name
         self._due.put(name, float("inf"))
         ours = self._store.remembered(name)
@@ -731,8 +789,7 @@ class Controller:
         return turned
 
     def _plan(self, evaluated: list[str], now: Now) -> Generator[None, None, bool]:
-        """Asks for what must be read, and for the writes that may go out. Returns whether there is
-        more to do at once."""
+        """Request the reads, commits and writes that are due, and return whether work is left."""
         leads, is_behind = self._lease is not None, bool(self._to_evaluate)
         if not self._store.is_ready or not (leads or self._settings.dry_run):
             return is_behind
@@ -772,8 +829,10 @@ class Controller:
             self._actions.append(PublishStatus(status))
 
     def _published(self, name: str, ours: tuple[str, ...] | None) -> tuple[str, ...] | None:
-        """The addresses in DNS, as last read or written. An instance that may not write does not
-        read either: there it is ``ours``, what the writer stored."""
+        """Return the addresses in DNS at ``name``, as last read or written; None if unknown.
+
+        A follower does not read zones, so it uses ``ours``: the addresses that the leader stored.
+        """
         read = self._zones.published(name)
         if self._reads and self._zones.is_lost(name):
             return None
@@ -781,7 +840,7 @@ class Controller:
 
     @property
     def _reads(self) -> bool:
-        """Whether this instance reads the zones itself."""
+        """Whether this instance reads the zones itself, as the leader and a dry run do."""
         return self._lease is not None or self._settings.dry_run
 
     def _next_deadline(self, now: Now) -> float | None:
@@ -794,7 +853,7 @@ class Controller:
         ]
         if self._lease is not None:
             due += [self._writer.due_mono, self._store.next_due(now)]
-        # What was due has been looked at in this pass; if nothing came of it, no hurry helps.
+        # Ignore past times: this pass handled them, and waking up again at once would not help.
         soonest = min((at for at in due if at is not None and at > now.mono), default=float("inf"))
         return None if soonest == float("inf") else soonest
 
@@ -804,7 +863,7 @@ def _without_names(settings: Settings) -> Settings:
 
 
 def _answer(result: CommandResult) -> Answer:
-    """In force, or not done and why, or unknown."""
+    """Build the response to a command that succeeded, failed or has an unknown outcome."""
     ticket, _, accepted, error, uncertain = result
     if error is not None and uncertain:
         return Answer(ticket, False, error)

@@ -1,7 +1,7 @@
-"""Decides which differences from DNS may be written now, which wait, and which need a person.
+"""Decides which differences from DNS are written now, which wait, and which need approval.
 
-Checks ownership, foreign edits, the withdrawal guard and pauses. All zones are planned together,
-since they share the guard's budget. Runs on the lease holder, and in a dry run.
+The planner checks ownership, external changes, the withdrawal guard and pauses. It runs on the
+lease holder, and in a dry run.
 """
 
 from __future__ import annotations
@@ -37,38 +37,44 @@ from dnslb.model.status import Attention
 
 _NO_VERDICT = ("unknown", "frozen")
 Kept = dict[RRsetKey, frozenset[str]]
-"""The addresses that each RRset must keep for now."""
+"""The addresses that each RRset must keep for now, because their withdrawal is not allowed."""
 _Standing = tuple[RRset | None, ...]
 
 
 @dataclass(slots=True)
 class ZonePlan:
-    """The result for one zone. ``waiting``: changes that a gate or a pause delays, each with the
-    reason. ``approvals``: ids of held changes that the changes use up. ``open``: names that are not
-    as wanted."""
+    """The result of planning one zone."""
 
     changes: list[Change] = field(default_factory=list)
+    """The changes that may be written now."""
     waiting: list[tuple[Change, str]] = field(default_factory=list)
+    """The changes that the startup gate or a pause delays, each with the reason."""
     held: list[Question] = field(default_factory=list)
+    """The changes that need an operator's approval."""
     troubles: list[Attention] = field(default_factory=list)
+    """Alerts about names that are left unchanged."""
     approvals: dict[str, tuple[RRsetKey, frozenset[str]]] = field(default_factory=dict)
+    """The approvals that writing ``changes`` consumes: the RRset and addresses for each id."""
     open: set[str] = field(default_factory=set)
+    """The names that differ from their desired state, or must be planned again."""
     deleted_names: list[str] = field(default_factory=list)
+    """The released names whose requested deletion is complete."""
     due_mono: float = float("inf")
+    """When to plan the zone again even if nothing changes."""
     repairs: set[RRsetKey] = field(default_factory=set)
-    """RRsets whose change only undoes somebody else's edit, so that it may be delayed."""
+    """The RRsets whose change only reverts an external edit, and so may be delayed."""
 
 
 @dataclass(frozen=True, slots=True)
 class PlanningInputs:
-    """What all decisions of one pass depend on. ``no_withdrawals``: why verdicts may not withdraw
-    addresses now, or None."""
+    """The inputs that all zone plans of one pass share."""
 
     decisions: Decisions
     operator: OperatorState
     settings: Settings
     active_configuration: ActiveConfiguration
     no_withdrawals: str | None
+    """Why unhealthy addresses may not be withdrawn now; None if they may."""
     now: Now
 
     def pause_on(self, zone: str, lb: str) -> Pause | None:
@@ -79,32 +85,46 @@ class PlanningInputs:
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """What differs in one zone, until the guard has judged it together with the others. ``exempt``:
-    addresses whose withdrawal is not limited."""
+    """The differences found in one zone, before the guard has checked their withdrawals."""
 
     zone: Zone
     balancers: list[Balancer]
     different: list[Difference]
     exempt: Mapping[RRsetKey, frozenset[str]]
+    """The addresses of each RRset that are exempt from the withdrawal limit."""
     withdrawals: list[Withdrawal]
     out: ZonePlan
+    """The plan that is being built."""
 
     def __iter__(self) -> Iterator[Difference]:
         return iter(self.different)
 
 
 class Planner:
-    """Plans a zone in three steps: `draft`, `judge` together with other zones, `finish`. They yield
-    so that other tasks run in between."""
+    """Turns the differences between desired and actual records into a `ZonePlan` for each zone.
+
+    Planning has three steps, each a generator so that other tasks can run in between:
+
+    1. `draft` finds one zone's differences, and keeps those that dnslb may change. Changes are held
+       for approval if the record is unmanaged, if they would shadow a wildcard, or if they come
+       from a configuration that is not active. External edits follow the `drift` setting.
+    2. `judge` gives the withdrawals of all zones to the guard together, since they share one limit.
+    3. `finish` builds the changes, leaving held addresses in place, and delays those that are
+       paused.
+
+    Held changes are not stored. Each plan derives them again, with an id that is a hash of their
+    content, so an approval applies only to exactly the change that the operator saw.
+    """
 
     def __init__(self) -> None:
         self.rewrites = RewriteWatch()
+        # The held changes of each name, with the RRsets that they were based on.
         self._asked: dict[str, tuple[_Standing, list[Question]]] = {}
 
     def draft(
         self, zone: Zone, balancers: list[Balancer], inputs: PlanningInputs
     ) -> Generator[None, None, Draft]:
-        """Finds what differs at these load balancers of a zone, and may be changed."""
+        """Find the differences at these load balancers of a zone that dnslb may change."""
         out = ZonePlan()
         under_way = zone.keys_under_way()
         different: list[Difference] = []
@@ -126,7 +146,7 @@ class Planner:
         return Draft(zone, balancers, different, exempt, withdrawals, out)
 
     def is_judged(self, draft: Draft, inputs: PlanningInputs) -> bool:
-        """Whether `judge` needs to know no other zone to answer for this one."""
+        """Return whether `judge` can decide on this draft without seeing the other zones."""
         if inputs.no_withdrawals is not None or inputs.settings.dry_run:
             return True
         guard, settings, now = inputs.decisions.guard, inputs.settings.guard, inputs.now
@@ -139,9 +159,12 @@ class Planner:
         zones: Mapping[str, Zone],
         inputs: PlanningInputs,
     ) -> Generator[None, None, Kept]:
-        """Returns the addresses that may not leave yet. ``others``: of zones that are drafted again
-        later. ``zones``: all zones, whose addresses the budget is a share of. What cannot go out
-        anyway uses up no budget."""
+        """Run the withdrawals past the guard, and return the addresses that must stay in DNS.
+
+        ``others`` has the withdrawals of zones that will be drafted again later. ``zones`` has all
+        zones, because the global limit is a share of all their addresses. Withdrawals that cannot
+        be written anyway do not count against the limit.
+        """
         kept: Kept = {}
         if inputs.no_withdrawals is not None:
             for draft in drafts:
@@ -163,7 +186,7 @@ class Planner:
     def finish(
         self, draft: Draft, kept: Kept, inputs: PlanningInputs
     ) -> Generator[None, None, ZonePlan]:
-        """The plan for a draft that was judged."""
+        """Complete a draft into a plan, keeping in DNS the addresses that `judge` returned."""
         zone, out = draft.zone, draft.out
         if inputs.decisions.guard.episodes and not inputs.settings.dry_run:
             self._add_held_withdrawals(draft, inputs)
@@ -184,6 +207,7 @@ class Planner:
         inputs: PlanningInputs,
         out: ZonePlan,
     ) -> list[Difference]:
+        """Return a load balancer's differing RRsets, and record the matching ones as owned."""
         name = balancer.lb.name
         if balancer.frozen is not None or not balancer.decided:
             return []
@@ -198,13 +222,13 @@ class Planner:
                 self._release_held(RRsetKey(name, rtype), zone, balancer, decisions)
         ttl_min = inputs.settings.provider_of(zone.name).capabilities.ttl_min
         different, equal = differences(balancer, zone, decisions.owned, ttl_min)
-        # Another zone may hide our records; they stay known as ours.
+        # If another zone hides our records, keep them recorded as owned.
         for key in () if hidden else equal:
             existing = zone.rrsets.get(key)
             if balancer.desired.is_echo and not is_as_left(existing, decisions.owned.get(key)):
                 continue
             if key in under_way:
-                # Until the write has ended, what it intends must stay known as ours.
+                # The intent of a write must stay recorded until that write has ended.
                 continue
             self.rewrites.note_undone(key)
             if existing is not None:
@@ -222,8 +246,10 @@ class Planner:
     def _release_held(
         self, key: RRsetKey, zone: Zone, balancer: Balancer, decisions: Decisions
     ) -> None:
-        """Ends the wait of held addresses that live again, or are not in DNS any more. An address
-        that lives, but is to leave for a better priority, stays held."""
+        """End the hold on addresses that have recovered or are no longer in DNS.
+
+        A healthy address that is to be replaced by a better priority stays held.
+        """
         if episode := decisions.guard.episode(key):
             rrset = zone.rrsets.get(key)
             gone = episode.addresses - set(rrset.values if rrset else ())
@@ -233,6 +259,10 @@ class Planner:
     def _is_ours_to_change(
         self, zone: Zone, d: Difference, inputs: PlanningInputs, out: ZonePlan
     ) -> bool:
+        """Return whether ownership and the `drift` setting allow changing this RRset now.
+
+        If they do not, add the held change or the alert to ``out``.
+        """
         settings, now = inputs.settings, inputs.now
         is_ordered = not d.withdrawn.isdisjoint(d.balancer.operator_out)
         if d.relation == "foreign" and d.balancer.desired.is_echo and not is_ordered:
@@ -262,7 +292,7 @@ class Planner:
     def _report_contested(
         self, zone: Zone, balancer: Balancer, inputs: PlanningInputs, out: ZonePlan
     ) -> None:
-        """Alert on RRsets that keep being edited, also while they are as wanted in between."""
+        """Alert on RRsets that another writer keeps editing, even while they are correct."""
         name, settings = balancer.lb.name, inputs.settings
         for rtype in balancer.lb.rtypes if settings.drift == "restore" else ():
             key = RRsetKey(name, rtype)
@@ -275,10 +305,10 @@ class Planner:
     def _without_shadowing(
         self, zone: Zone, different: list[Difference], inputs: PlanningInputs, out: ZonePlan
     ) -> list[Difference]:
-        """Hold the first records at a name that a wildcard answers for, unless they are approved.
+        """Hold the first records at a name that a wildcard matches, unless they are approved.
 
-        ``different``: the differences at one name. Records that dnslb has had there before are
-        restored without approval.
+        ``different`` has the differences at one name; the result has those that may be written.
+        Records that dnslb has had there before are restored without approval.
         """
         if not different or (wildcard := zone.wildcards.get(different[0].key.name)) is None:
             return different
@@ -297,8 +327,10 @@ class Planner:
     def _by_active_configuration(
         self, zone: Zone, different: list[Difference], inputs: PlanningInputs, out: ZonePlan
     ) -> list[Difference]:
-        """The part of the differences at one name that does not come from a configuration that is
-        not in force yet; the rest is held."""
+        """Return the differences at one name that the active configuration allows.
+
+        Whatever only this instance's configuration would change is held for approval.
+        """
         parts = [(inputs.active_configuration.part_of(d), d) for d in different]
         held_back = [(part, whole) for part, whole in parts if part is not whole]
         if held_back:
@@ -308,7 +340,7 @@ class Planner:
     def _ask(
         self, zone: Zone, d: Difference, kind: QuestionKind, inputs: PlanningInputs, out: ZonePlan
     ) -> bool:
-        """Holds the change, unless a person approved exactly it; returns whether it may go out."""
+        """Return whether exactly this change is approved; if it is not, hold it for approval."""
         question = questions.needs_approval(zone.name, d, kind)
         if is_approved(inputs.operator, question.id, inputs.now):
             out.approvals[question.id] = (d.key, d.withdrawn)
@@ -319,16 +351,22 @@ class Planner:
     def _note_adoption(
         self, zone: Zone, d: Difference, inputs: PlanningInputs, out: ZonePlan
     ) -> None:
-        """An approved first contact is stored as ours before it is written. The approval stays
-        valid until the write has used it up."""
+        """Attach the approval for adopting an unmanaged RRset to the plan.
+
+        The RRset is stored as owned before it is written, so the approval stays valid until the
+        write consumes it.
+        """
         if inputs.operator.approvals:
             question = questions.needs_approval(zone.name, d, "first-contact")
             if is_approved(inputs.operator, question.id, inputs.now):
                 out.approvals[question.id] = (d.key, d.withdrawn)
 
     def _add_held_withdrawals(self, draft: Draft, inputs: PlanningInputs) -> None:
-        """Lists what the guard holds, even while a stall, a pause or a missing verdict delays it
-        anyway: alarms and open dialogs depend on the list."""
+        """List the withdrawals that the guard holds.
+
+        They stay listed while a stall, a pause or unknown health delays them anyway, because alerts
+        and open approval dialogs depend on the list.
+        """
         zone, out = draft.zone, draft.out
         different = {d.key: d for d in draft}
         for balancer in draft.balancers:
@@ -358,7 +396,7 @@ class Planner:
     def _keep_asking(
         self, zone: Zone, balancers: Iterable[Balancer], inputs: PlanningInputs, out: ZonePlan
     ) -> None:
-        """Keeps a held change on the list while there is no verdict, unless DNS has changed."""
+        """Keep held changes listed while a name's health is unknown, unless its records changed."""
         asked: dict[str, list[Question]] = {}
         for question in out.held:
             if question.kind != "withdrawal":
@@ -385,7 +423,7 @@ class Planner:
     def _exempt(
         self, zone: Zone, d: Difference, inputs: PlanningInputs, out: ZonePlan
     ) -> frozenset[str]:
-        """Addresses that an operator took out, or whose withdrawal a person approved."""
+        """Return the addresses exempt from the withdrawal limit by an override or an approval."""
         exempt = set(d.balancer.operator_out)
         for key, addresses in out.approvals.values():
             if key == d.key:
@@ -407,6 +445,7 @@ class Planner:
         inputs: PlanningInputs,
         out: ZonePlan,
     ) -> Iterator[None]:
+        """Add a change for each difference to the plan, as ready or as waiting."""
         standing = {d.key: bool(d.wanted) or bool(kept.get(d.key)) for d in different}
         for d in different:
             yield
@@ -431,7 +470,7 @@ class Planner:
                 out.changes.append(change)
 
     def _renew_one(self, draft: Draft, inputs: PlanningInputs) -> None:
-        """Writes one of our RRsets as it stands, since each write raises the serial of the zone."""
+        """Rewrite one owned RRset unchanged, to increment the zone's serial."""
         zone, out = draft.zone, draft.out
         for balancer in draft.balancers:
             for rtype in balancer.lb.rtypes:
@@ -450,11 +489,11 @@ class Planner:
                 return
 
     def _delete_released(self, zone: Zone, inputs: PlanningInputs, out: ZonePlan) -> None:
-        """Names that left the configuration and that a person asked to be deleted."""
+        """Plan the deletion of released names whose records an operator asked to delete."""
         decisions = inputs.decisions
         for name, approval in inputs.operator.deletions.items():
             owned = {k: o for k, o in decisions.owned.items() if k.name == name}
-            # Records that were written at another place may still turn out to be ours here.
+            # Records written at a previous provider location may still prove to be ours here.
             if name in inputs.settings.by_name or not (owned or name in decisions.names()):
                 out.deleted_names.append(name)
                 continue
@@ -479,7 +518,7 @@ class Planner:
 def _with_failed_site(
     withdrawals: list[Withdrawal], inputs: PlanningInputs
 ) -> Generator[None, None, list[Withdrawal]]:
-    """Lifts the limits for the site that may leave as a whole, if there is one."""
+    """Exempt the addresses of a single failed site from the withdrawal limit."""
     guard, settings = inputs.decisions.guard, inputs.settings
     losses = SiteLosses(settings, guard.lost(settings.guard, inputs.now))
     for w in withdrawals:
@@ -501,9 +540,11 @@ def _with_failed_site(
 def _count_published(
     zones: Iterable[Zone], decisions: Decisions, published: Counter[str]
 ) -> Iterator[None]:
-    """Fills ``published`` with the number of addresses in DNS for each name. A zone that was not
-    read yet, and a name that another zone hides, counts with what we last wrote there, so that the
-    guard's budget does not depend on which zones answer first."""
+    """Fill ``published`` with the number of addresses in DNS for each name.
+
+    For an unread zone, or a name that another zone hides, the last written addresses count. That
+    way the guard's limit does not depend on which zones respond first.
+    """
     unread: set[str] = set()
     hidden: set[str] = set()
     for zone in zones:
@@ -520,8 +561,7 @@ def _count_published(
 
 
 def _shows_wanted(zone: Zone, key: RRsetKey, balancer: Balancer) -> bool:
-    """Whether an RRset that does not change has a wanted address. Foreign addresses do not
-    count."""
+    """Return whether an unchanged RRset contains at least one desired address."""
     rrset = zone.rrsets.get(key)
     return rrset is not None and not set(rrset.values).isdisjoint(balancer.desired.addresses)
 
@@ -531,8 +571,10 @@ def _no_difference(balancer: Balancer, existing: RRset) -> Difference:
 
 
 def _latched(d: Difference, episode: Episode, exempt: AbstractSet[str]) -> frozenset[str]:
-    """The held addresses: those to be withdrawn, and those without a verdict just now. A person
-    approves a digest of them, so a silent agent must not change it."""
+    """Return the addresses of a held withdrawal: those still to withdraw or currently unknown.
+
+    An approval refers to a hash of this set, so an agent that stops reporting must not change it.
+    """
     waiting = episode.addresses.intersection(d.before) - exempt
     if d.balancer.desired.rule in _NO_VERDICT:
         return frozenset(waiting)
@@ -540,7 +582,7 @@ def _latched(d: Difference, episode: Episode, exempt: AbstractSet[str]) -> froze
 
 
 def _note_returns(d: Difference, inputs: PlanningInputs, out: ZonePlan) -> None:
-    """The write that brings an address back uses up its approval."""
+    """Attach failback approvals to the plan, so that publishing the address consumes them."""
     name = d.balancer.lb.name
     for address in frozenset(d.wanted).difference(d.before):
         if (id_ := return_id(name, address)) in inputs.operator.approvals:
@@ -548,8 +590,11 @@ def _note_returns(d: Difference, inputs: PlanningInputs, out: ZonePlan) -> None:
 
 
 def _share(d: Difference) -> float:
-    """How much may leave. Where a list that was found lost more than half of its addresses, the
-    program that writes it may be at fault, and they may all live."""
+    """Return the share of a load balancer's addresses that may be withdrawn per window.
+
+    It is at most half if a discovery source dropped more than half of its addresses: the source may
+    be faulty, and the servers may all be healthy.
+    """
     lb = d.balancer.lb
     left = d.withdrawn.difference(lb.addresses, lb.policy.fallback)
     shrank = bool(lb.sources and left) and len(d.wanted) < len(d.before) / 2

@@ -1,6 +1,6 @@
-"""Compares the wanted addresses with the records of a zone, and finds out whose these are.
+"""Compares desired addresses with a zone's records, and determines who owns the records.
 
-Whether a change may go out now is decided by the planner.
+The planner decides whether a change may be written now.
 """
 
 from __future__ import annotations
@@ -16,14 +16,19 @@ from dnslb.model.records import Cause, Change, RRset, RRsetKey
 from dnslb.model.stored_state import EARLIER_MAX, Owned
 
 Relation = Literal["ours", "new", "foreign", "drifted"]
-"""``new``: there is no RRset. ``foreign``: there is one that is not known as ours, and not what we
-want. ``drifted``: it was ours, and somebody else changed it (`safety.md` 3.3)."""
+"""The ownership of an RRset (`safety.md` 3.3).
+
+- "ours": it is as dnslb left it, or as desired.
+- "new": it does not exist.
+- "foreign": it exists, is not known to be ours, and differs from the desired state.
+- "drifted": it was ours, and was changed externally.
+"""
 
 
 def relation(
     existing: RRset | None, wanted: Sequence[str], ttl: int, owned: Owned | None
 ) -> Relation:
-    """Compares what was read with what we last wrote or were about to write."""
+    """Classify an RRset's ownership by comparing it with what dnslb last wrote or intended."""
     values = existing.values if existing else ()
     if owned is None:
         if existing is None:
@@ -32,7 +37,7 @@ def relation(
     if is_as_left(existing, owned) and (existing is None or existing.ttl in (owned.ttl, ttl)):
         return "ours"
     if is_as_left(existing, owned) and values != owned.values:
-        # A write of ours whose result was never stored: the provider may have set any TTL.
+        # This is our write, but its result was never stored, so any TTL is possible.
         return "ours"
     if values == tuple(wanted) and (existing is None or existing.ttl == ttl):
         return "ours"
@@ -40,7 +45,7 @@ def relation(
 
 
 def is_as_left(existing: RRset | None, owned: Owned | None) -> bool:
-    """Whether the addresses in DNS are what we last wrote or were about to write."""
+    """Return whether the addresses in DNS are ones that dnslb last wrote or intended to write."""
     values = existing.values if existing else ()
     return owned is not None and values in owned.may_show
 
@@ -48,22 +53,24 @@ def is_as_left(existing: RRset | None, owned: Owned | None) -> bool:
 def earlier_than(
     intended: tuple[str, ...] | None, values: tuple[str, ...], known: Owned
 ) -> tuple[tuple[str, ...], ...]:
-    """What earlier writes may still leave in DNS, newest first, beside ``values`` and what the
-    newest write intends. The next leader must know all of it as ours."""
+    """Return the address sets that earlier, unconfirmed writes may leave in DNS, newest first.
+
+    ``values`` and ``intended`` are excluded. The next leader must recognize each set as ours.
+    """
     before = () if known.intended is None else (known.intended,)
     listed = dict.fromkeys((*before, *known.earlier))
     return tuple(one for one in listed if one not in (values, intended))[:EARLIER_MAX]
 
 
 def as_written(zone: str, stored: RRset, asked_ttl: int) -> Owned:
-    """Return what is ours after a write that asked for ``asked_ttl`` and left ``stored``."""
+    """Return the ownership record for a write that requested ``asked_ttl`` and left ``stored``."""
     if stored.ttl == asked_ttl:
         return Owned(zone, stored.ttl, stored.values)
     return Owned(zone, stored.ttl, stored.values, asked_ttl=asked_ttl)
 
 
 def as_found(zone: str, existing: RRset, known: Owned | None) -> Owned:
-    """Return what is ours when ``existing`` is as wanted."""
+    """Return the ownership record for an RRset that already has the desired contents."""
     if known is None or known.ttl != existing.ttl:
         return Owned(zone, existing.ttl, existing.values)
     asked_ttl, proxied = known.asked_ttl, known.proxied
@@ -71,12 +78,13 @@ def as_found(zone: str, existing: RRset, known: Owned | None) -> Owned:
 
 
 class Difference(NamedTuple):
-    """One RRset that is not as wanted. ``wanted`` is sorted; empty: it should not exist."""
+    """One RRset that differs from its desired state."""
 
     balancer: Balancer
     key: RRsetKey
     existing: RRset | None
     wanted: tuple[str, ...]
+    """The desired addresses, sorted; empty if the RRset should not exist."""
     ttl: int
     relation: Relation
     owned: Owned | None
@@ -93,7 +101,7 @@ class Difference(NamedTuple):
 
     @property
     def is_one(self) -> bool:
-        """Whether anything differs at all."""
+        """Whether the addresses or the TTL actually differ."""
         return self.before != self.wanted or bool(self.existing and self.existing.ttl != self.ttl)
 
     @property
@@ -119,7 +127,7 @@ def differences(
     owned: Mapping[RRsetKey, Owned],
     ttl_min: int,
 ) -> tuple[list[Difference], list[RRsetKey]]:
-    """What differs at this load balancer's name, and the RRsets that are just as wanted."""
+    """Return a load balancer's RRsets that differ from the desired state, and those that match."""
     policy = balancer.lb.policy
     different: list[Difference] = []
     equal: list[RRsetKey] = []
@@ -128,7 +136,7 @@ def differences(
         existing, wanted = zone.rrsets.get(key), _wanted_values(balancer, rtype)
         mine = owned.get(key)
         if mine is not None and mine.zone != zone.name and not is_as_left(existing, mine):
-            # The name moved here from another zone, where its records were ours.
+            # The name has moved: our records were in another zone, not in this one.
             mine = None
         if existing is None and not wanted:
             if mine is not None:
@@ -139,7 +147,7 @@ def differences(
         ttl = max(kept_ttl or policy.ttl, ttl_min)
         asked_ttl = None
         if mine and mine.asked_ttl == ttl and not (existing and existing.ttl == ttl):
-            # What the provider made of this TTL is ours, and writing it again changes nothing.
+            # The provider changed the TTL that we requested, and would do so again; accept it.
             asked_ttl, ttl = ttl, mine.ttl
         if existing is not None and existing.values == wanted and existing.ttl == ttl:
             equal.append(key)
@@ -150,9 +158,10 @@ def differences(
 
 
 def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -> Change | None:
-    """The change that may go out now, without the withdrawal of ``kept``; None if nothing changes.
+    """Build the change for a difference, leaving ``kept`` in DNS; None if nothing changes.
 
-    ``others_live``: the name keeps addresses of the other family, so this RRset may be removed.
+    ``others_live`` means that the name keeps addresses of the other family, so this RRset may be
+    removed.
     """
     d = difference
     values = tuple(sorted(set(d.wanted) | kept))
@@ -165,7 +174,7 @@ def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -
     if after == d.existing:
         return None
     if after is not None and d.asked_ttl is not None:
-        # The provider may accept it by now.
+        # Request the configured TTL again, since the provider may accept it by now.
         after = RRset(d.key, d.asked_ttl, values)
     added = [v for v in values if v not in d.before]
     withdrawn = [v for v in d.before if v not in values]
@@ -174,7 +183,7 @@ def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -
 
 
 def why(d: Difference) -> str:
-    """The load balancer's sentence, or what somebody else did."""
+    """Explain a difference: an external edit, a removed address, or the health decision."""
     if d.relation == "drifted":
         return "somebody else changed it, and drift is restored"
     known = set(d.balancer.lb.addresses) | set(d.balancer.lb.policy.fallback)
@@ -187,7 +196,7 @@ def why(d: Difference) -> str:
 
 
 def _why_now(d: Difference, added: Sequence[str], withdrawn: Sequence[str]) -> str:
-    """Why these addresses change, with the operator's order that caused it."""
+    """Explain why these addresses change, including any override that caused it."""
     text = why(d)
     if d.relation == "drifted":
         return text
@@ -199,6 +208,7 @@ def _why_now(d: Difference, added: Sequence[str], withdrawn: Sequence[str]) -> s
 
 
 def _may_empty(d: Difference, others_live: bool) -> str | None:
+    """Return the reason why this RRset may be deleted, or None if it must not be."""
     if others_live:
         return f"{d.key.name} keeps addresses of the other family"
     if d.balancer.desired.rule == "none":

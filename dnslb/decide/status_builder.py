@@ -1,6 +1,6 @@
 """Builds the `Status` that is published after a pass.
 
-Decides nothing. What did not change since the last status is the same object in the next one.
+Nothing here affects DNS. Parts that did not change are the same objects in the next status.
 """
 
 from __future__ import annotations
@@ -36,29 +36,36 @@ from dnslb.model.status import (
 )
 
 _APART_S = 0.2
-"""Between two statuses of more than `FEW_NAMES`, unless a person gave a command, or the
-configuration, the lease or the gate changed."""
+"""The minimum time between two statuses when there are more than `FEW_NAMES` names.
+
+A command, or a change of the configuration, the lease or the startup gate, is shown at once.
+"""
 _MANY_CHANGES, _LONG_APART_S = 2000, 0.5
 _FEW_CHANGES = 250
-"""With no more in the list, each write is shown as it begins: a replay knows from that which names
-a server refused."""
+"""Up to this many listed changes, a status is published as each write starts.
+
+A replay needs that to tell which names a server refused.
+"""
 _AGENTS_START_S = 15.0
-"""How long agents may take to report for the first time before that is worth a row."""
+"""How long agents have for their first report before an alert fires."""
 _GATE_ALERT_AFTER_S = 30.0
-"""How long the start-up gate may wait for a full round of checks before that is an alert."""
+"""How long the startup gate may wait for a full round of checks before an alert fires."""
 _AGENTS_RESTART_S = 60.0
-"""An agent that falls silent has so long to return before people are told: all may restart."""
+"""How long an alert about a non-reporting agent stays informational, to allow for restarts."""
 
 
 class Resigned(NamedTuple):
-    """The lease that this instance gave up, and why. Void as soon as it gets a new one."""
+    """The token of the lease that this instance gave up when it was fenced out, and the reason.
+
+    It is discarded when the instance acquires a new lease.
+    """
 
     token: FencingToken
     why: str
 
 
 class StatusBuilder:
-    """``newest``: the last status that was built."""
+    """Builds each `Status` incrementally from the load balancers and zones that changed."""
 
     def __init__(
         self, agents: Agents, zones: Zones, store: Store, writer: Writer, learning: Learning
@@ -72,7 +79,7 @@ class StatusBuilder:
         self._started_mono: float | None = None
         self._gate_alert_mono: float | None = None
         self._restarting: Mapping[str, float] = {}
-        """Agents that fell silent a moment ago, and until when people are not told."""
+        """The agents that stopped reporting recently, with the end of each one's grace period."""
         self._balancers: Mapping[str, Balancer] = {}
         self._balancer_views: Mapping[str, LoadBalancerView] = {}
         self._zone_views: Mapping[str, ZoneView] = {}
@@ -80,11 +87,11 @@ class StatusBuilder:
         self._attention = AttentionList()
         self._changes: tuple[ChangeView, ...] = ()
         self._restored: list[ChangeView] = []
-        """What somebody else had changed, and was put right; the newest first."""
+        """The applied changes that reverted external edits, newest first."""
         self._changes_revision = -1
         self._evaluated: dict[str, None] = {}
         self._zone_news: set[str] = set()
-        """Names and zones that changed since the last status."""
+        """The zones that changed since the last status."""
         self._basis: tuple[object, ...] = ()
         self._put_off_until_mono: float | None = None
         self._revision = 0
@@ -100,8 +107,11 @@ class StatusBuilder:
         counters: Mapping[str, float],
         actions: Iterable[Action],
     ) -> Generator[None, None, Status | None]:
-        """None: it is put off until `next_due`. ``evaluated``: the load balancers that may have
-        changed in this pass. ``actions``: of this pass."""
+        """Return a new status, or None if rate limiting defers it until `next_due`.
+
+        ``evaluated`` has the load balancers that may have changed in this pass, and ``actions`` the
+        pass's actions so far.
+        """
         settings, operator, now = context.settings, self._store.operator, context.now
         self._evaluated.update(dict.fromkeys(evaluated))
         self._zone_news |= self._zones.news
@@ -150,6 +160,7 @@ class StatusBuilder:
         return self.newest
 
     def _puts_off(self, context: StepContext, actions: Iterable[Action]) -> bool:
+        """Return whether to defer the status, which is expensive to build with many names."""
         before = self._basis
         self._basis = (context.settings, context.lease, context.gate.closed, self._store.operator)
         self._put_off_until_mono = None
@@ -165,7 +176,7 @@ class StatusBuilder:
         return self._put_off_until_mono is not None
 
     def next_due(self, now: Now) -> float | None:
-        """When the status changes without an event."""
+        """Return when a new status is due even if no event arrives."""
         due = [self._put_off_until_mono, self._gate_alert_mono, *self._restarting.values()]
         if self._started_mono is not None:
             due.append(self._started_mono + _AGENTS_START_S)
@@ -174,7 +185,7 @@ class StatusBuilder:
         return min((at for at in due if at is not None and at > now.mono), default=None)
 
     def _gate_alerts(self, context: StepContext, agents: tuple[AgentView, ...]) -> list[Attention]:
-        """Return an alert if the gate has been closed for too long, and note when one is due."""
+        """Return an alert if the startup gate has been closed too long, or schedule that alert."""
         why, since_mono = context.gate.told, context.gate.waiting_since_mono
         self._gate_alert_mono = None
         if why is None or since_mono is None or not context.settings.loadbalancers:
@@ -187,7 +198,7 @@ class StatusBuilder:
     def _rows(
         self, context: StepContext, sites: Iterable[SiteView], resigned: Resigned | None
     ) -> list[Attention]:
-        """What people should know beside names, zones, agents and held changes."""
+        """Return alerts about settings, zone lookups, sites, storage, releases and overrides."""
         settings, operator, now = context.settings, self._store.operator, context.now
         rows = wording.of_settings(settings)
         if settings.providers:
@@ -226,7 +237,7 @@ class StatusBuilder:
         self._balancer_views = views
 
     def _update_zones(self, settings: Settings, now: Now) -> Iterator[None]:
-        """Of the zones that changed, and of those whose trouble gets more severe with time."""
+        """Rebuild the views and alerts of zones that changed, or whose alert is due to escalate."""
         news, self._zone_news = self._zone_news, set()
         news.update(self._attention.zones_due.pop_due(now.mono))
         if not news:
@@ -258,7 +269,7 @@ class StatusBuilder:
         ]
 
     def _update_released(self, balancers: Mapping[str, Balancer]) -> None:
-        """Names that are ours and not configured; found anew only when either changed."""
+        """Recompute the released names (owned but not configured) if either set changed."""
         decisions = self._store.decisions
         basis = (decisions.names_revision, decisions.loads, id(balancers))
         if basis != self._released_basis:
@@ -268,7 +279,7 @@ class StatusBuilder:
 
 
 def _restarting(agents: Iterable[AgentView], settings: Settings, now: Now) -> dict[str, float]:
-    """Agents that fell silent a moment ago, and until when people are not told."""
+    """Return the agents that stopped reporting recently, with the end of their grace periods."""
     silent_mono = {
         agent.name: agent.seen_mono + settings.report_max_age_s
         for agent in agents
@@ -282,7 +293,7 @@ def _restarting(agents: Iterable[AgentView], settings: Settings, now: Now) -> di
 
 
 class _SiteBook:
-    """Adds up the sites of thousands of load balancers, without looking at all of them."""
+    """Keeps running per-site totals, so that a status need not scan every load balancer."""
 
     def __init__(self) -> None:
         self._of: dict[str, Mapping[str, SiteCounts]] = {}
@@ -290,7 +301,7 @@ class _SiteBook:
         self._counts: dict[str, SiteCounts] = {}
 
     def put(self, lb: str, counts: Mapping[str, SiteCounts]) -> None:
-        """Replaces the counts of a load balancer; none: it left the configuration."""
+        """Replace the site counts of a load balancer; empty counts remove it."""
         before = self._of.pop(lb, {})
         if counts:
             self._of[lb] = counts

@@ -1,4 +1,4 @@
-"""What was written, until all name servers answer it."""
+"""Tracks applied changes until all name servers of their zone return them."""
 
 from __future__ import annotations
 
@@ -23,18 +23,21 @@ from dnslb.model.records import (
 )
 
 _STUCK_S_MAX, _UNVERIFIED_S_MAX = 5.0, 20.0
-"""While many writes wait, nothing new is verified: both need the same processor and the same name
-server. That ends so long after the last write that succeeded, and after so long in any case."""
+"""Limits on deferring verification while many writes are queued.
+
+Both compete for the same CPU and name server. Verification resumes `_STUCK_S_MAX` after the last
+successful write, and after `_UNVERIFIED_S_MAX` at the latest.
+"""
 _ZONES_AT_ONCE = 50
 _ZONES_APART_S = 0.05
-"""At this pace the verifier is told of new zones."""
+"""The time between two batches of `_ZONES_AT_ONCE` new zones for the verifier."""
 
 
 class Verification:
-    """What was applied and is not yet seen at all name servers of its zone, and which servers lag.
+    """Tracks which applied changes the name servers do not return yet, and which servers lag.
 
-    A change is published when every server that is asked answers it. A server that lags is no
-    reason to write again. ``due_mono``: until then the verifier is not told of more zones.
+    A change is *published* once every queried server returns it. A lagging server never causes
+    another write.
     """
 
     def __init__(self, zones: Zones, store: Store, journal: Journal) -> None:
@@ -44,16 +47,20 @@ class Verification:
         self._settings = Settings()
         self._expected: dict[str, dict[RRsetKey, Expected]] = {}
         self._revisions: dict[str, int] = {}
+        # The zones whose expectations changed since the verifier was last updated.
         self._changed: set[str] = set()
+        # The zones that the verifier is watching.
         self._watched: set[str] = set()
         self._crowded_until_mono = float("-inf")
         self._written_mono = float("-inf")
+        # When deferred zones are next passed to the verifier.
         self.due_mono = float("inf")
         self._leads = False
+        # The zones whose existing records were queued for verification under this lease.
         self._taken_up: set[str] = set()
 
     def configure(self, settings: Settings) -> None:
-        """Names that left the configuration are not verified any more."""
+        """Use new settings, and stop verifying names that are no longer configured."""
         self._settings = settings
         for zone, expected in self._expected.items():
             for key in [k for k in expected if k.name not in settings.by_name]:
@@ -61,8 +68,11 @@ class Verification:
                 self._changed.add(zone)
 
     def expect(self, zone: Zone, plans: Mapping[RRsetKey, str], now: Now) -> None:
-        """The provider has made the plans with these ids, and ``zone`` knows it: now its servers
-        should answer so. Replaces what was expected of the same RRsets."""
+        """Start verifying RRsets that were just written, replacing earlier expectations for them.
+
+        ``plans`` maps each RRset to the id of the plan that wrote it. ``zone`` must already have
+        the new records.
+        """
         if (why := self._settings.provider_of(zone.name).unverified) is not None:
             zone.unverified = why
             return
@@ -74,7 +84,7 @@ class Verification:
         self._changed.add(zone.name)
 
     def review(self, leads: bool, now: Now) -> Iterator[None]:
-        """Forgets what another writer changed, or may change now."""
+        """Drop the expectations for RRsets that have changed again, or all if the lease is lost."""
         zones, news = self._zones.by_name, self._zones.news
         self._leads = leads
         if not leads:
@@ -94,8 +104,11 @@ class Verification:
                 zone.is_answered = name in self._taken_up and not self._expected.get(name)
 
     def requests(self, is_crowded: bool, now: Now) -> list[Action]:
-        """What the verifier is to be told. ``is_crowded``: many writes wait, so zones that it does
-        not watch yet are put off."""
+        """Return `Verify` actions for the zones whose expectations changed.
+
+        ``is_crowded`` means that many writes are queued, so zones that are not watched yet are
+        deferred.
+        """
         zones, news = self._zones.by_name, self._zones.news
         told = self._changed & self._watched | self._next_zones(is_crowded, now)
         actions: list[Action] = [Verify(name, dict(self._expected[name])) for name in sorted(told)]
@@ -114,8 +127,11 @@ class Verification:
         return actions
 
     def _next_zones(self, is_crowded: bool, now: Now) -> set[str]:
-        """Zones that the verifier does not watch yet: none while it is crowded, and only so many
-        at a time, since each begins tasks."""
+        """Return the next batch of zones for the verifier to start watching.
+
+        The batch is limited because each zone starts tasks, and is empty while writes have
+        priority.
+        """
         waiting = self._changed - self._watched
         if not (is_crowded and waiting):
             self._crowded_until_mono = float("-inf")
@@ -133,9 +149,11 @@ class Verification:
         return waiting
 
     def _take_up(self, now: Now) -> Iterator[None]:
-        """Also verifies what is in DNS when a lease begins: whether all servers had it is not
-        stored, and a restart must not hide a server that lags. At the first start nothing is known
-        as ours, and may be right as it is."""
+        """Queue the records that are already in DNS for verification when a lease begins.
+
+        Verification results are not stored, and a restart must not hide a lagging server. Records
+        without a known owner are included, since at the first start they may already be correct.
+        """
         zones, owned = self._zones.by_name, self._store.decisions.owned
         for name in sorted(self._zones.news - self._taken_up):
             if (zone := zones.get(name)) is None:
@@ -160,6 +178,7 @@ class Verification:
                 self._expected[name] = expected
 
     def _compare(self, zone: Zone) -> None:
+        """Drop the expectations that no longer match the zone's records, or are now proxied."""
         expected = self._expected[zone.name]
         for key, one in list(expected.items()):
             if zone.rrsets.get(key) != one.rrset or key.name in zone.proxied:
@@ -167,7 +186,7 @@ class Verification:
                 self._changed.add(zone.name)
 
     def record(self, sighting: Sighting, zone: Zone | None, now: Now) -> list[Expected]:
-        """Returns what is published now; the verifier does not ask for it any more either."""
+        """Record a result from the verifier, and return the expectations that are now fulfilled."""
         if zone is None or not self._leads:
             return []
         expected = self._expected.get(sighting.zone, {})
@@ -188,8 +207,10 @@ class Verification:
         self._journal.log("published", text, now, plan=seen.expected.plan_id)
 
     def _log_overdue(self, zone: Zone, lagging: tuple[Lag, ...], now: Now) -> None:
-        """One entry when a server is overdue, and one when it has caught up. While it lags, another
-        change does not end that, though this one is not overdue yet."""
+        """Log once when a name server becomes overdue, and once when it has caught up.
+
+        A server stays overdue for as long as it lags, even if a newer change is not overdue yet.
+        """
         behind = {lag.server for lag in lagging}
         overdue = {lag.server: lag for lag in lagging if lag.overdue}
         before, zone.told_overdue = zone.told_overdue, (zone.told_overdue & behind) | overdue.keys()

@@ -1,8 +1,6 @@
-"""Limits how many addresses may leave DNS at once.
+"""Limits how many addresses may be withdrawn from DNS at once (`safety.md` 4.4 to 4.6).
 
-Within a window only a share of each load balancer's addresses, and of all, is out of DNS. The rest
-is *held* until a person approves it or the endpoints live again; a new window does not release it.
-Additions, and withdrawals by operators, are never limited (`safety.md` 4.4 to 4.6).
+Also tracks total outages of load balancers, and has the gate that blocks writes at startup.
 """
 
 from __future__ import annotations
@@ -24,35 +22,36 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import Flaps, GuardMemory, Held, Member, Window
 
 LOST_S_MAX = 600.0
-"""An address that was withdrawn at most this long before an outage counts as part of it."""
+"""An address withdrawn at most this long before a total outage counts as part of it."""
 RETURN_S = 10.0
-"""How much later than the first one an address may return after an outage, beside `up-after`."""
+"""After a total outage, the time beyond `up-after` that addresses get to follow the first."""
 _WHOLE = ""
-"""Stands in the stored state in place of an address: since when all of them are dead."""
+"""The stored state's placeholder address for the start of a load balancer's total outage."""
 
 
 @dataclass(slots=True)
 class Losses:
-    """Of one load balancer, as monotonic instants. ``addresses``: when verdicts withdrew each one
-    that has not lived since. ``down_since``: when every address was known to be dead; kept until
-    the others have had time to return after the first one."""
+    """The failed addresses of one load balancer, and the start of its total outage."""
 
     addresses: dict[str, float] = field(default_factory=dict)
+    """When each address that has not recovered was withdrawn for failing (monotonic)."""
     down_since: float | None = None
+    """When all addresses were known to be down; kept until the recovery grace period ends."""
 
 
 class Outages:
-    """Which addresses verdicts withdrew, and which load balancers are completely dead.
+    """Tracks the addresses withdrawn for failing, and the load balancers that are entirely down.
 
-    An outage of a whole load balancer publishes its lost addresses again; withdrawing them later
-    only undoes that (`safety.md` 4.9). Stored with the guard's state. ``version`` grows with each
-    change that must be stored.
+    A total outage publishes the withdrawn addresses again; withdrawing them later only undoes that
+    (`safety.md` 4.9). This is stored with the guard's state.
     """
 
     def __init__(self) -> None:
         self._losses: dict[str, Losses] = {}
+        # The addresses of each load balancer that need manual failback.
         self._kept_out: dict[str, set[str]] = {}
         self._oldest_mono = math.inf
+        # Incremented on each change that must be stored.
         self.version = 0
 
     def __bool__(self) -> bool:
@@ -62,11 +61,12 @@ class Outages:
         return self._losses.get(lb)
 
     def has_lost(self, member: Member) -> bool:
+        """Return whether an address was withdrawn for failing and has not recovered."""
         losses = self._losses.get(member[0])
         return losses is not None and member[1] in losses.addresses
 
     def note_lost(self, member: Member, mono: float) -> None:
-        """A verdict withdraws it. The first time counts until it lives again."""
+        """Record that an address is withdrawn for failing; the time is kept until it recovers."""
         lb, address = member
         losses = self._losses.setdefault(lb, Losses())
         if address not in losses.addresses:
@@ -75,6 +75,7 @@ class Outages:
             self.version += 1
 
     def note_living(self, lb: str, living: Collection[str]) -> None:
+        """Forget the withdrawals of the addresses that are healthy again."""
         if (losses := self._losses.get(lb)) is None:
             return
         for address in losses.addresses.keys() & living:
@@ -83,7 +84,7 @@ class Outages:
         self._drop_empty(lb, losses)
 
     def begin(self, lb: str, mono: float) -> float:
-        """Every address is known to be dead; returns since when."""
+        """Record that all addresses of a load balancer are down, and return when that began."""
         losses = self._losses.setdefault(lb, Losses())
         if losses.down_since is None:
             losses.down_since = mono
@@ -91,28 +92,28 @@ class Outages:
         return losses.down_since
 
     def end(self, lb: str) -> None:
-        """An address lives again, and the others have had time to return."""
+        """End a load balancer's total outage, once its addresses have had time to recover."""
         if (losses := self._losses.get(lb)) is not None and losses.down_since is not None:
             losses.down_since = None
             self.version += 1
             self._drop_empty(lb, losses)
 
     def forget(self, member: Member) -> None:
-        """An operator took it out: an outage does not publish it again."""
+        """Forget an address's withdrawal, so that a total outage does not publish it again."""
         self.note_living(member[0], (member[1],))
 
     def kept_out_of(self, lb: str) -> Collection[str]:
-        """Addresses that return only when a person approves it (`safety.md` 4.12)."""
+        """Return the load balancer's addresses that need manual failback (`safety.md` 4.12)."""
         return self._kept_out.get(lb, ())
 
     def keep_out(self, lb: str, addresses: Collection[str]) -> None:
-        """Verdicts withdraw them."""
+        """Require manual failback for these addresses, which are being withdrawn for failing."""
         if addresses and not (kept := self._kept_out.setdefault(lb, set())).issuperset(addresses):
             kept.update(addresses)
             self.version += 1
 
     def let_in(self, lb: str, addresses: Collection[str]) -> None:
-        """They are in DNS, or may return by themselves."""
+        """Stop requiring manual failback for these addresses."""
         if (kept := self._kept_out.get(lb)) and not kept.isdisjoint(addresses):
             self.version += 1
             if left := kept.difference(addresses):
@@ -121,7 +122,7 @@ class Outages:
                 del self._kept_out[lb]
 
     def keep(self, lbs: Collection[str]) -> None:
-        """Forgets load balancers that are not among these."""
+        """Forget all load balancers except those in ``lbs``."""
         for known in (self._losses, self._kept_out):
             for lb in known.keys() - lbs:
                 del known[lb]
@@ -131,12 +132,12 @@ class Outages:
             del self._losses[lb]
 
     def to_memory(self, now: Now) -> dict[Member, float]:
-        """Ages in seconds. What was lost too long ago for any outage to come is left out."""
+        """Return the losses as ages in seconds for storing, without those too old to matter."""
         mono = now.mono
         if self._oldest_mono < mono - LOST_S_MAX:
             self._drop_older(mono - LOST_S_MAX)
         memory: dict[Member, float] = {}
-        # Composed for every commit: after a mass failure that is some ten thousand entries.
+        # Keep this loop cheap: it runs for every commit, with up to ten thousand entries.
         for lb, losses in self._losses.items():
             if losses.down_since is not None:
                 memory[lb, _WHOLE] = max(0.0, mono - losses.down_since)
@@ -162,7 +163,7 @@ class Outages:
             self._oldest_mono = min([self._oldest_mono, *losses.addresses.values()])
 
     def restore(self, memory: Mapping[Member, float], older_s: float, now: Now) -> None:
-        """Takes over ages that were composed ``older_s`` seconds ago."""
+        """Replace the losses with stored ages that were computed ``older_s`` seconds ago."""
         self._losses, self._oldest_mono = {}, -math.inf
         for (lb, address), age_s in memory.items():
             losses, at = self._losses.setdefault(lb, Losses()), now.mono - age_s - older_s
@@ -173,31 +174,35 @@ class Outages:
 
 
 APPROVAL_S_MAX = 600.0
+"""How long an approval stays valid."""
 _OTHERS = ""
-"""Stands in the stored memory for all load balancers that lost nothing in the window."""
+"""The stored state's placeholder name for all load balancers with no withdrawal in the window."""
 
 
 class Withdrawal(NamedTuple):
-    """Addresses that one RRset is to lose. ``exempt``: taken out or approved by an operator.
-    ``dead``: dead by the agents' verdict. ``keeps_living``: the load balancer keeps a living
-    endpoint, so it is judged first. ``unlimited``: they count, but nothing holds them.
-    ``for_good``: the dead ones return only when a person approves it. ``published``: how many
-    addresses the load balancer has in DNS."""
+    """A request to withdraw addresses from one RRset, for the guard to check."""
 
     lb: str
     key: RRsetKey
     addresses: frozenset[str]
     exempt: frozenset[str]
+    """The addresses that an operator took out or approved; they do not count against the limit."""
     keeps_living: bool
+    """Whether the load balancer keeps a healthy endpoint; such requests are served first."""
     share: float
+    """The share of the load balancer's addresses that may be withdrawn per window."""
     dead: frozenset[str] = frozenset()
+    """The addresses that are unhealthy by the agents' votes."""
     unlimited: frozenset[str] = frozenset()
+    """The addresses of a failed site, which count against the limit but are never held."""
     for_good: bool = False
+    """Whether the unhealthy addresses will need manual failback."""
     published: int = 0
+    """How many addresses the load balancer has in DNS."""
 
 
 def _once(counts: Mapping[str, int]) -> Counter[str]:
-    """By plain name: a server that dies leaves all its providers, and is one death all the same."""
+    """Merge counts by DNS name, so that a failure counts once even with several providers."""
     found = Counter[str]()
     for lb, count in counts.items():
         name = plain_name(lb)
@@ -207,44 +212,51 @@ def _once(counts: Mapping[str, int]) -> Counter[str]:
 
 @dataclass(slots=True)
 class _Window:
-    """``withdrawn``: counts against the limits, ``spent`` by load balancer. ``back``: those of them
-    that were in DNS again, and have not left since. ``total``, ``lost``: what was in DNS and what
-    left, where a name that several providers have counts once. ``sizes``: ``total`` by name."""
+    """The withdrawals counted in the current time window, and the totals that limit them."""
 
     opened_mono: float
     base: dict[str, int]
+    """The number of published addresses of each load balancer when the window opened."""
     withdrawn: set[Member] = field(default_factory=set)
+    """The addresses that count against the limits."""
     spent: Counter[str] = field(default_factory=Counter)
+    """The number of withdrawals by load balancer."""
     sizes: Counter[str] = field(default_factory=Counter)
+    """The number of published addresses by DNS name, counted once across providers."""
     total: int = 0
+    """The sum of ``sizes``, on which the global limit is based."""
     lost: Counter[str] = field(default_factory=Counter)
+    """The number of withdrawals by DNS name, counted once across providers."""
     lost_total: int = 0
     back: set[Member] = field(default_factory=set)
+    """The withdrawn addresses that are in DNS again."""
 
     def __post_init__(self) -> None:
         self.sizes = _once(self.base)
         self.total = self.sizes.total()
 
     def include(self, lb: str, published: int) -> None:
-        """Addresses that were published after the window opened count in the total, too. Otherwise
-        a window that opened when there were few would let all later ones go."""
+        """Add addresses that were published after the window opened to the total.
+
+        Otherwise a window that opened with few addresses would never limit the later ones.
+        """
         name = plain_name(lb)
         more = published - self.sizes[name]
         if more > 0:
-            # A restored window does not know how many of the others are this name's.
+            # A restored window has only a sum for other names, which may include this one.
             known = min(more, self.sizes[_OTHERS])
             self.sizes[_OTHERS] -= known
             self.sizes[name] += more
             self.total += more - known
 
     def to_base(self) -> dict[str, int]:
-        """What is to be stored, with every decision: only who lost something counts by itself."""
+        """Return the totals to store; names without withdrawals are summed to save space."""
         base = {lb: self.base[lb] for lb in self.spent if lb in self.base}
         others = self.total - _once(base).total()
         return base if others <= 0 else {**base, _OTHERS: others}
 
     def charge(self, member: Member) -> bool:
-        """Whether it did not count yet."""
+        """Count a withdrawal against the limits; return False if it was already counted."""
         self.back.discard(member)
         if member in self.withdrawn:
             return False
@@ -257,12 +269,14 @@ class _Window:
         return True
 
     def lost_with(self, lb: str) -> int:
-        """How many of all will have left if one more of this load balancer does."""
+        """Return the global withdrawal count if one more address of ``lb`` were withdrawn."""
         return self.lost_total + (self.spent[lb] >= self.lost[plain_name(lb)])
 
     def drop_returned(self) -> bool:
-        """What is in DNS again does not count any more; whether there was any. Only when the room
-        is needed: otherwise each return would be a change that must be stored."""
+        """Stop counting the addresses that are in DNS again, and return whether there were any.
+
+        This is called only at the limit; otherwise every recovery would need a commit.
+        """
         if not self.back:
             return False
         self.withdrawn -= self.back
@@ -275,15 +289,27 @@ class _Window:
 
 @dataclass(slots=True)
 class Episode:
-    """Held withdrawals from one RRset, from the first until none is left."""
+    """The held withdrawals of one RRset, from the first hold until none is left."""
 
     number: int
+    """A sequence number that is part of the held change's id, so approvals cannot be reused."""
     since_mono: float
     addresses: set[str]
 
 
 class Guard:
-    """Judges withdrawals. Keeps monotonic instants, and stores ages."""
+    """Enforces the withdrawal limit, so that faulty health checks cannot empty DNS.
+
+    The first withdrawal opens a *window* of `window_s` seconds. Within it, at most a share of each
+    load balancer's addresses, and a share of all addresses, may be withdrawn. Additions, overrides
+    and approved changes are never limited.
+
+    A withdrawal beyond the limit is *held* in an `Episode`. It stays held until an operator
+    approves it, or the address recovers or leaves DNS; a new window does not release it.
+
+    The state must be durable before a withdrawal is sent, so that a restart or a new leader cannot
+    reset the limit. Times are monotonic in memory, and are stored as ages.
+    """
 
     def __init__(self) -> None:
         self._window: _Window | None = None
@@ -300,10 +326,11 @@ class Guard:
         now: Now,
         held: dict[RRsetKey, frozenset[str]],
     ) -> Iterator[None]:
-        """Fills ``held`` with what each RRset must keep for now; charges the rest to the window.
-        In steps, since thousands would hold the event loop too long.
+        """Count the allowed withdrawals against the window, and put the others in ``held``.
 
-        ``published``: addresses in DNS per load balancer, the denominator if a window opens.
+        ``published`` has the number of addresses in DNS per load balancer, on which a new window's
+        limits are based. This is a generator, since thousands of withdrawals would block the event
+        loop.
         """
         if self._window and now.mono - self._window.opened_mono >= settings.window_s:
             self._window = None
@@ -324,8 +351,7 @@ class Guard:
             yield
 
     def has_judged(self, w: Withdrawal, settings: GuardSettings, now: Now) -> bool:
-        """Whether the present window counts all these addresses, or they are held, so that `judge`
-        says the same again."""
+        """Return whether `judge` has already counted or held all these addresses."""
         episode, window = self._episodes.get(w.key), self._window
         left = w.addresses - w.exempt - (episode.addresses if episode else frozenset())
         if not left:
@@ -336,13 +362,13 @@ class Guard:
         return members <= window.withdrawn and members.isdisjoint(window.back)
 
     def note_published(self, lb: str, addresses: Iterable[str]) -> None:
-        """They are in DNS, as wanted, and no write is under way."""
+        """Record that addresses are in DNS as desired, so the window can stop counting them."""
         if (window := self._window) and window.spent.get(lb):
             members = {(lb, address) for address in addresses}
             window.back |= members & window.withdrawn
 
     def lost(self, settings: GuardSettings, now: Now) -> set[Member]:
-        """What verdicts withdrew within the present window, and what has not lived since."""
+        """Return the addresses withdrawn for failing in this window that have not recovered."""
         window = self._window
         if window is None or now.mono - window.opened_mono >= settings.window_s:
             return set()
@@ -351,7 +377,7 @@ class Guard:
     def needs_counts(
         self, withdrawals: Iterable[Withdrawal], settings: GuardSettings, now: Now
     ) -> bool:
-        """Whether `judge` needs ``published``, which takes time to count."""
+        """Return whether `judge` needs its ``published`` counts, which are expensive to compute."""
         window = self._window
         if window is not None and now.mono - window.opened_mono >= settings.window_s:
             window = None
@@ -363,8 +389,7 @@ class Guard:
         return False
 
     def _charge_again(self, w: Withdrawal, published: Mapping[str, int], now: Now) -> None:
-        """Addresses that had left before, and that only an outage published again, count first, but
-        are not held a second time."""
+        """Count, but never hold, addresses that are in DNS only because an outage restored them."""
         episode = self._episodes.get(w.key)
         latched = episode.addresses if episode else frozenset[str]()
         for address in w.addresses - w.exempt - latched:
@@ -375,6 +400,7 @@ class Guard:
     def _judge_one(
         self, w: Withdrawal, published: Mapping[str, int], settings: GuardSettings, now: Now
     ) -> frozenset[str]:
+        """Apply the limits to one RRset's withdrawal, and return the addresses that are held."""
         episode = self._episodes.get(w.key)
         kept: set[str] = set()
         for address in sorted(w.addresses - w.exempt):
@@ -408,7 +434,7 @@ class Guard:
         *,
         is_limited: bool,
     ) -> bool:
-        """Takes one address from the budget; False when there is none left."""
+        """Count one address against the limits; return False if that would exceed them."""
         window = self._window or _Window(now.mono, dict(published))
         lb = member[0]
         base = window.base.get(lb, published.get(lb, 0))
@@ -430,7 +456,7 @@ class Guard:
         return True
 
     def release(self, key: RRsetKey, addresses: Collection[str]) -> None:
-        """Life returned, or an approved withdrawal is done: these wait no longer."""
+        """End the hold on addresses, for example because they recovered or were withdrawn."""
         episode = self._episodes.get(key)
         if episode is not None and not episode.addresses.isdisjoint(addresses):
             episode.addresses.difference_update(addresses)
@@ -446,7 +472,7 @@ class Guard:
         return self._episodes
 
     def to_memory(self, flaps: Mapping[Member, Flaps], now: Now) -> GuardMemory:
-        """Everything as ages, composed at this instant."""
+        """Return a snapshot of the guard's state for storing, with times converted to ages."""
         window = self._window
         held = {
             key: Held(e.number, max(0.0, now.mono - e.since_mono), frozenset(e.addresses))
@@ -468,7 +494,7 @@ class Guard:
         )
 
     def restore(self, memory: GuardMemory, older_s: float, now: Now) -> None:
-        """Adopts the state that the previous leader composed ``older_s`` seconds ago."""
+        """Replace the guard's state with a snapshot that was taken ``older_s`` seconds ago."""
         self._window = None
         if memory.window is not None:
             opened = now.mono - memory.window.age_s - older_s
@@ -485,51 +511,53 @@ class Guard:
 
     @property
     def version(self) -> int:
-        """Grows with each change that must be durable before a withdrawal is sent."""
+        """A counter that increases with each change that must be durable before a withdrawal."""
         return self._version + self.outages.version
 
 
 def held_id(kind: str, zone: str, key: RRsetKey, addresses: Iterable[str], episode: int) -> str:
-    """Eight hexadecimal digits: one address more or another episode makes another id."""
+    """Return the id of a held change: eight hex digits hashed from its content and episode."""
     return digest_of((kind, zone, key.name, key.rtype, sorted(addresses), episode), 4).hex()
 
 
 def return_id(lb: str, address: str) -> str:
-    """The id of an address that waits to return."""
+    """Return the id of the held change for an address that awaits manual failback."""
     return held_id("return", "", RRsetKey(lb, rtype_of(address)), [address], 0)
 
 
 def is_approved(operator: OperatorState, id_: str, now: Now) -> bool:
-    """Whether a person approved exactly this change, less than ten minutes ago."""
+    """Return whether an operator approved exactly this change within the last ten minutes."""
     approval = operator.approvals.get(id_)
     return approval is not None and abs(now.wall - approval.created_wall) < APPROVAL_S_MAX
 
 
 class StartupGate:
-    """Forbids writes after a start, and withdrawals after a long stall of our event loop, until a
-    quorum of agents has reported a full round of checks (`safety.md` 3.2).
+    """Blocks writes until a quorum of agents has reported a full round of checks.
 
-    ``closed``: why nothing is written. ``no_withdrawals``: why nothing is withdrawn. ``told``:
-    either, with the number of agents heard. The first two do not change until they end, since plans
-    depend on them.
+    After startup it blocks all writes, and after a long event loop stall only withdrawals
+    (`safety.md` 3.2). The texts in ``closed`` and ``no_withdrawals`` stay constant while they are
+    set, because plans depend on them.
     """
 
     def __init__(self) -> None:
         self._started_mono: float | None = None
         self._stalled_mono: float | None = None
         self._opened = False
+        # Why all writes are blocked; None if they are not.
         self.closed: str | None = "the configuration is not loaded yet"
+        # Why withdrawals are blocked; None if they are not.
         self.no_withdrawals: str | None = None
+        # Either reason with the number of agents that have reported, for the status.
         self.told: str | None = self.closed
 
     def start(self, now: Now) -> None:
-        """The process can listen; a reload does not start it anew."""
+        """Start waiting for the agents; later calls, as on a reload, have no effect."""
         if self._started_mono is None:
             self._started_mono = now.mono
 
     @property
     def waits(self) -> bool:
-        """Whether a full round is awaited already. A further stall does not begin another one."""
+        """Whether the gate is waiting for a full round; another stall does not restart it."""
         return self._stalled_mono is not None or not self._opened
 
     @property
@@ -538,9 +566,11 @@ class StartupGate:
         return self._stalled_mono if self._opened else self._started_mono
 
     def stalled(self, ended_mono: float) -> None:
+        """Block withdrawals until a full round has been reported after the stall's end."""
         self._stalled_mono = ended_mono
 
     def refresh(self, agents: Agents, settings: Settings, now: Now) -> None:
+        """Open the gate if enough agents have reported, and update the reasons."""
         if self._started_mono is None:
             return
         heard = 0

@@ -1,8 +1,8 @@
-"""Turns plans into writes: which zone may be written now, and what must be stored first.
+"""Turns plans into writes: decides which zone may be written now, and what must be stored first.
 
-A plan goes out (as `Apply`) when the planner allows it, no gate forbids it, and what it is about to
-write is durable. The lease is checked here only to save work; the proof is the zone worker's
-`WriteGate`, directly before the first byte.
+A plan is sent (as `Apply`) when the planner allows it, no gate blocks it, and its intent is
+durable. The lease is checked here only to save work; the authoritative check is the zone worker's
+`WriteGate`, directly before the first byte is sent.
 """
 
 from __future__ import annotations
@@ -44,44 +44,45 @@ from dnslb.model.records import (
 from dnslb.model.stored_state import Owned
 
 _WORK_A_PASS = 100
-"""Load balancers and zones that are planned or sent in one pass, since other events wait for it."""
+"""The most load balancers and zones planned or sent per pass, to bound other events' delay."""
 _READY_S_MAX = 10.0
-"""What waited longer for its commit is planned anew."""
+"""A plan that waited longer than this for its commit is discarded and made again."""
 _UNDER_WAY = "a write is under way"
 _PAUSES = "waiting out zone-sync-interval-upload"
 WRITTEN_SOON = (_UNDER_WAY, _PAUSES)
-"""In `ZoneView.blocked`, if the next write only has to wait a moment."""
+"""The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
 _FEW_WRITES = 16
-"""While more writes than these wait, nothing new is verified."""
+"""While more writes than this are queued, verification of new zones is deferred."""
 FEW_NAMES = 250
-"""With more, each commit and each status costs so much that changes are gathered for them."""
+"""Above this many names, commits and statuses are expensive enough to be batched."""
 
 
 @dataclass(frozen=True, slots=True)
 class StepContext:
-    """What holds during one pass of the controller. ``flapped``: load balancers with returns or
-    flaps that may be worth storing."""
+    """The controller's state during one pass, as planning and the status builder need it."""
 
     settings: Settings
     balancers: Mapping[str, Balancer]
     flapped: Collection[str]
+    """The load balancers that may have flap history to store."""
     lease: Lease | None
     gate: StartupGate
     now: Now
 
 
 class _Ready(NamedTuple):
-    """Changes of a zone that go out as soon as ``version`` of the decisions is durable. ``made``:
-    when they were decided."""
+    """A zone's planned changes, waiting for their intent to become durable."""
 
     zone: Zone
     plan: ZonePlan
     changes: list[Change]
     version: int
+    """The version of the decisions that must be committed before the changes are sent."""
     made: Now
+    """When the changes were decided."""
 
     def changes_the_same(self, changes: Iterable[Change]) -> bool:
-        """Whatever the reasons are."""
+        """Return whether ``changes`` has the same effect on DNS, ignoring the reasons."""
         ours, theirs = (
             [(one.key, one.before, one.after) for one in each] for each in (self.changes, changes)
         )
@@ -89,11 +90,15 @@ class _Ready(NamedTuple):
 
 
 class Writer:
-    """Plans the zones where something changed: as many in each pass as `_WORK_A_PASS` allows, and
-    each of them completely.
+    """Plans the zones where something changed, and sends their writes once they are safe.
 
-    ``plans``: of the zones that are not as wanted. A plan is kept until something that it depends
-    on changes.
+    A zone moves through these stages, at most `_WORK_A_PASS` zones and names per pass:
+
+    1. Queued (``_to_plan``), after its records, its load balancers or the shared inputs changed.
+    2. Waiting until all its names are evaluated (``_incomplete``), or until the guard has seen all
+       withdrawals of a mass failure (``_asked``).
+    3. Planned, with its intent recorded but not yet sent (``_ready``). Any change queues it again.
+    4. Sent as `Apply`, once the intent is durable. `record_outcome` handles the result.
     """
 
     def __init__(
@@ -103,25 +108,27 @@ class Writer:
         self._store = store
         self._planner = Planner()
         self.history = ChangeHistory(failing_for_s)
+        # The plans of zones that are not in their desired state, kept until an input changes.
         self.plans: dict[str, ZonePlan] = {}
         self._open: dict[str, set[str]] = {}
-        """By zone: names that are not as wanted, or were not looked at yet."""
+        """By zone, the names that differ from their desired state or have not been compared yet."""
         self._withdrawing: set[str] = set()
-        """Zones from which an address may have to leave. They go first, and wait for no others."""
+        """The zones that may have to withdraw an address; they are planned first."""
         self._to_plan = Backlog(self._withdrawing.__contains__)
         self._incomplete: set[str] = set()
-        """Zones to plan as soon as all of their names are evaluated, since each write has a
-        price."""
+        """The zones to plan once all their names are evaluated, to avoid needless writes."""
         self._asked: dict[str, list[Withdrawal]] = {}
-        """Zones that wait until the guard can see the whole failure."""
+        """The zones whose withdrawals wait until the guard can see those of all zones."""
         self._judged = Backlog()
-        """Zones that waited so, and are planned when there is nothing newer."""
+        """The zones from ``_asked`` that the guard has seen; planned when nothing newer is urgent.
+        """
         self._ready: dict[str, _Ready] = {}
         self._replanned: dict[str, _Ready] = {}
-        """Those that were ready when something changed in their zone."""
+        """Ready plans that were invalidated by a change in their zone before they were sent."""
         self._basis: tuple[object, ...] = ()
         self._no_withdrawals: str | None = None
         self._due = Schedule()
+        # The approvals that each write in flight will consume, by plan id.
         self._approvals: dict[str, dict[str, tuple[RRsetKey, frozenset[str]]]] = {}
         self._held_logged: set[str] = set()
         self._journal = journal
@@ -130,7 +137,7 @@ class Writer:
         self._settings = Settings()
 
     def configure(self, settings: Settings, *, leads: bool) -> None:
-        """Names that left the configuration have no held withdrawals any more."""
+        """Use new settings, and drop the held withdrawals of removed names."""
         self.active_configuration.configure(settings, leads=leads)
         self._settings = settings
         self.verification.configure(settings)
@@ -143,7 +150,7 @@ class Writer:
             names.intersection_update(settings.by_name)
 
     def on_lease_lost(self) -> None:
-        """Drops all plans."""
+        """Drop all plans and queued work."""
         self.active_configuration.on_lease_lost()
         self._forget({*self.plans, *self._open, *self._ready})
         self._withdrawing.clear()
@@ -151,11 +158,11 @@ class Writer:
             waiting.clear()
 
     def restore_soon(self, names: Collection[str]) -> None:
-        """Also what a rival writer left there."""
+        """End the repair back-off for these names, even if another writer keeps changing them."""
         self._planner.rewrites.forgive(names)
 
     def _forget(self, zones: Collection[str]) -> None:
-        """Drops the plans of these zones."""
+        """Drop the plans and open changes of these zones."""
         for zone in zones:
             for known in (self.plans, self._open, self._ready, self._replanned):
                 known.pop(zone, None)
@@ -166,12 +173,12 @@ class Writer:
 
     @property
     def due_mono(self) -> float:
-        """When a plan may change by itself, or verification has waited long enough."""
+        """When a plan may change without an event, or deferred verification is due."""
         return min(self._due.soonest, self.verification.due_mono)
 
     @property
     def is_behind(self) -> bool:
-        """Whether more can be planned or sent at once than the last pass had room for."""
+        """Whether the last pass left work that could be planned or sent right now."""
         oldest = next(iter(self._ready.values()), None)
         is_durable = oldest is not None and oldest.version <= self._store.decisions.committed
         return bool(self._to_plan or self._judged) or is_durable
@@ -189,9 +196,11 @@ class Writer:
     def plan(
         self, evaluated: Iterable[str], unevaluated: Backlog, context: StepContext
     ) -> Generator[None, None, list[Action]]:
-        """Returns the commits and writes that are due. ``evaluated``: load balancers that may
-        differ from DNS now. ``unevaluated``: those of which that is not known yet; nothing is
-        planned or sent for them."""
+        """Plan the zones that changed, and return the commits and writes that are due.
+
+        ``evaluated`` has the load balancers that may differ from DNS now. Nothing is planned or
+        sent for those in ``unevaluated``.
+        """
         lease, now, decisions = context.lease, context.now, self._store.decisions
         self._look_at_configuration(lease, now)
         self._note_news(evaluated, context)
@@ -207,7 +216,7 @@ class Writer:
         drafts: list[Draft] = []
         for zone, balancers in self._next_zones(context.balancers, unevaluated):
             drafts.append((yield from self._planner.draft(zone, balancers, inputs)))
-        # Names without an address in DNS withdraw none, however many of them wait.
+        # Only urgent names matter to the guard: the others have no address to withdraw.
         is_whole = not (unevaluated.has_urgent or self._to_plan.has_urgent)
         drafts, kept = yield from self._judge(drafts, inputs, is_whole=is_whole)
         actions: list[Action] = []
@@ -231,7 +240,7 @@ class Writer:
         if lease is None:
             return []
         if (due := self.active_configuration.due) is not None:
-            # The next leader must know by which configuration the next write was decided.
+            # Store the configuration first: the next leader must know which one led to the write.
             commit = self._store.propose_precedent(due, now)
             return actions if commit is None else [*actions, commit]
         decisions.note_charges()
@@ -252,7 +261,7 @@ class Writer:
         return actions
 
     def _select(self, zone: Zone, plan: ZonePlan, now: Now) -> list[Change]:
-        """Return the changes that go out now: not those set aside, nor repairs without budget."""
+        """Return the changes to send now, without quarantined ones or rate-limited repairs."""
         changes = zone.quarantine.select(plan.changes, now)
         repairs: set[str] = set()
         if plan.repairs:
@@ -270,6 +279,7 @@ class Writer:
         return admitted
 
     def _look_at_configuration(self, lease: Lease | None, now: Now) -> None:
+        """Update the active configuration, and log when ours has become active."""
         waited = self.active_configuration.due
         self.active_configuration.look(
             self._store.precedent, storable=self._store.can_put_in_force(now)
@@ -279,7 +289,7 @@ class Writer:
             self._journal.log("configuration", text, now, digest=waited.digest)
 
     def _note_news(self, names: Iterable[str], context: StepContext) -> None:
-        """Notes which zones have to be planned anew."""
+        """Queue the zones that must be planned again."""
         lease, gate, now = context.lease, context.gate, context.now
         news = {*self._zones.news, *self._due.pop_due(now.mono)}
         for name in names:
@@ -315,8 +325,9 @@ class Writer:
             self._replanned.clear()
 
     def _is_settled(self, balancer: Balancer) -> bool:
-        """Whether DNS is as wanted, known as ours, with nothing held, so that it need not be
-        planned."""
+        """Return whether a load balancer needs no planning: DNS matches, is owned, and has no
+        holds.
+        """
         name = balancer.lb.name
         zone = self._zones.by_name.get(self._zones.of_owner.get(name, ""))
         if zone is None or balancer.frozen is not None or not self._zones.is_readable(zone):
@@ -342,8 +353,11 @@ class Writer:
         )
 
     def _concerned_by_stall(self, no_withdrawals: str | None) -> set[str]:
-        """Withdrawals are forbidden from now on, or allowed again. Only plans with withdrawals are
-        made anew: on a slow machine, planning everything would stall the event loop again."""
+        """Return the zones to plan again when a stall starts or stops blocking withdrawals.
+
+        Only zones with withdrawals are returned: on a slow host, planning everything would stall
+        the event loop again.
+        """
         before, self._no_withdrawals = self._no_withdrawals, no_withdrawals
         concerned: set[str] = set()
         if before is not None:
@@ -363,7 +377,7 @@ class Writer:
     def _next_zones(
         self, balancers: Mapping[str, Balancer], unevaluated: Backlog
     ) -> Iterator[tuple[Zone, list[Balancer]]]:
-        """As many as fit into one pass, each with the load balancers to look at."""
+        """Yield as many queued zones as fit into one pass, with the load balancers to compare."""
         deleting, room = self._deleting(), _WORK_A_PASS
         while room > 0 and (self._to_plan or self._judged):
             is_newer = self._to_plan.has_urgent or not self._judged
@@ -380,7 +394,7 @@ class Writer:
             elif (names or name in deleting or name in self.plans) and self._zones.is_readable(
                 zone
             ):
-                # With thousands of names, `&` would go through all of them for each zone.
+                # Avoid a set intersection, which would scan thousands of names for each zone.
                 here = [
                     one
                     for one in sorted(names)
@@ -403,9 +417,11 @@ class Writer:
     def _judge(
         self, drafts: list[Draft], inputs: PlanningInputs, *, is_whole: bool
     ) -> Generator[None, None, tuple[list[Draft], Kept]]:
-        """Returns the drafts that can be finished, and what must stay in DNS. The guard must see a
-        failure whole, however many zones it concerns. Until then, zones where it has something new
-        to decide wait."""
+        """Run the guard; return the drafts that can be finished, and the addresses that must stay.
+
+        The guard must see all withdrawals of a failure together, however many zones it affects.
+        Until it can (``is_whole``), zones with new withdrawals wait.
+        """
         others: list[Withdrawal] = []
         if is_whole:
             others = [withdrawal for each in self._asked.values() for withdrawal in each]
@@ -421,7 +437,7 @@ class Writer:
         return drafts, kept
 
     def _keep(self, zone: Zone, plan: ZonePlan) -> None:
-        """Remembers what the next passes must know of a plan."""
+        """Keep a zone's plan, its open names and its next due time for later passes."""
         name = zone.name
         self._zones.news.add(name)
         unread = self._open.pop(name, set()) - zone.names_read
@@ -436,14 +452,14 @@ class Writer:
         self._due.put(name, plan.due_mono)
 
     def _deleting(self) -> set[str]:
-        """Zones with names that a person asked to be deleted."""
+        """Return the zones that contain names whose deletion an operator requested."""
         found = (self._zones.of_owner.get(n) for n in self._store.operator.deletions)
         return {zone for zone in found if zone is not None}
 
     def _pop_durable(self, unevaluated: Backlog, now: Now) -> list[_Ready]:
-        """What may be sent now, as much as fits into one pass."""
+        """Remove and return the ready plans whose intent is durable, at most one pass's worth."""
         committed = self._store.decisions.committed
-        # In the order in which they were planned, so what is durable comes first.
+        # Plans are in the order in which they were made, so the durable ones come first.
         oldest = islice(self._ready.values(), _WORK_A_PASS)
         durable = [
             ready
@@ -458,7 +474,7 @@ class Writer:
         return [ready for ready in durable if ready.zone.name not in late]
 
     def _blocked(self, zone: Zone, context: StepContext) -> str | None:
-        """Why nothing of this zone is sent now, or None."""
+        """Return why the zone cannot be written now, or None if it can."""
         settings, lease, now = context.settings, context.lease, context.now
         if settings.dry_run:
             return "dry run: nothing is written"
@@ -480,14 +496,14 @@ class Writer:
         return None
 
     def _intend(self, zone: Zone, plan: ZonePlan, changes: list[Change], now: Now) -> None:
-        """Records what is about to be written; it must be durable before the write is sent."""
+        """Record the intent to write these changes; it must be durable before they are sent."""
         decisions = self._store.decisions
         for change in changes:
             known = decisions.owned.get(change.key)
             values = change.before.values if change.before else ()
             ttl = change.before.ttl if change.before else change.after.ttl if change.after else 0
             if known is not None:
-                # Somebody else's edit does not become ours by our wish to undo it.
+                # Do not record the external edit that we are reverting as our own values.
                 values = known.values if change.cause == "drift" else values
                 ttl = known.ttl
             intended = change.after.values if change.after else ()
@@ -498,12 +514,14 @@ class Writer:
             decisions.remember(change.key, owned)
         before = self._replanned.pop(zone.name, None)
         if before is not None and before.changes_the_same(changes):
-            # One more vote must not cost another round of heartbeats (`safety.md` 1.8).
+            # Keep the original time, so that one more vote does not cost another round of
+            # heartbeats (`safety.md` 1.8).
             now = before.made
-        # By now this version has what the guard charged for these changes, too.
+        # This version also includes what the guard counted for these changes.
         self._ready[zone.name] = _Ready(zone, plan, changes, decisions.version, now)
 
     def _send(self, ready: _Ready, context: StepContext, lease: Lease) -> list[Action]:
+        """Run the final safety check on a ready plan, and return its `Apply` action."""
         zone, plan, changes, _, made = ready
         self._zones.news.add(zone.name)
         outgoing = Plan(zone.name, tuple(changes), lease.term, zone.basis, made.boot)
@@ -525,7 +543,7 @@ class Writer:
         return [Apply(outgoing)]
 
     def record_outcome(self, outcome: WriteOutcome, now: Now) -> None:
-        """A write has ended: updates what is known of the zone, or when to try again."""
+        """Handle the result of a write: update the known records, or schedule a retry."""
         plan, result = outcome.plan, outcome.result
         approvals = self._approvals.pop(plan.id, {})
         zone = self._zones.by_name.get(plan.zone)
@@ -570,7 +588,7 @@ class Writer:
     def _remember_written(
         self, plan: Plan, receipt: Receipt, under_way: Collection[RRsetKey]
     ) -> None:
-        """Record as ours what the provider stored, which may have another TTL than the plan."""
+        """Record what the provider stored as owned; its TTL may differ from the plan's."""
         decisions = self._store.decisions
         stored = {rrset.key: rrset for rrset in receipt.rrsets}
         for change in plan.changes:
@@ -579,20 +597,22 @@ class Writer:
             if after is not None:
                 owned = as_written(plan.zone, stored.get(change.key, after), after.ttl)
             if change.key in under_way and known is not None:
-                # A later write is under way; the next leader must know its values, too.
+                # A later write is in flight, and the next leader must recognize its values too.
                 owned = owned or Owned(plan.zone, known.ttl, ())
                 earlier = earlier_than(known.intended, owned.values, known)
                 owned = replace(owned, intended=known.intended, earlier=earlier)
             decisions.remember(change.key, owned)
 
     def _use_up(self, approval: str, key: RRsetKey, addresses: frozenset[str]) -> None:
-        """What a person approved is done."""
+        """Consume an approval whose change has been written, and end the hold on its addresses."""
         self._store.decisions.guard.release(key, addresses)
         self._store.settle(held_ids=[approval])
 
     def _settle(self, written: Plan, zone: Zone) -> None:
-        """What was written as a whole needs no other plan, unless the evaluation that follows finds
-        a difference."""
+        """Close the names whose health changes were fully written, so they are not planned again.
+
+        The evaluation that follows reopens a name if it still differs.
+        """
         plan, names = self.plans.get(zone.name), self._open.get(zone.name)
         if names is None or plan is None or zone.outstanding:
             return
@@ -604,8 +624,10 @@ class Writer:
             self._withdrawing.discard(zone.name)
 
     def recognize(self, zone: Zone, now: Now) -> list[Unanswered]:
-        """After a zone was read: finds the writes whose answer was lost, but which were made. What
-        they left is ours, even if a later plan intends something else by now."""
+        """After a zone read, find and return the writes that succeeded but got no response.
+
+        Their records are recorded as owned, even if a later plan has different values by now.
+        """
         decisions = self._store.decisions
         seen = {key for key in zone.unanswered if key.name not in zone.hidden}
         found: list[Unanswered] = []
@@ -631,18 +653,18 @@ class Writer:
         return found
 
     def verify(self, leads: bool, now: Now) -> Generator[None, None, list[Action]]:
-        """What the verifier is to be told, if anything changed."""
+        """Return `Verify` actions for the zones whose expected records changed."""
         yield from self.verification.review(leads, now)
         is_crowded = leads and len(self._approvals) + len(self._ready) > _FEW_WRITES
         return self.verification.requests(is_crowded, now)
 
     def record_sighting(self, sighting: Sighting, now: Now) -> None:
-        """The verifier says what the servers of a zone answer."""
+        """Record what a zone's name servers return, and mark the confirmed changes as published."""
         zone = self._zones.by_name.get(sighting.zone)
         self.history.published(self.verification.record(sighting, zone, now), now)
 
     def _log_held(self, now: Now) -> None:
-        """One entry in the event log for each held change."""
+        """Write one event log entry for each newly held change."""
         current = self.history.held
         for id_ in sorted(current.keys() - self._held_logged):
             question = current[id_]

@@ -1,9 +1,9 @@
-"""The configuration that is in force in DNS, compared with our own.
+"""Compares this instance's configuration with the active one, by which DNS was last written.
 
-Members of a cluster can have different files for a while, or by mistake. A new leader holds what
-only its own configuration would change, until a person approves it or all voters have the same
-one. Changes of health go out meanwhile (`safety.md` 3.5). In doubt, a change comes from the
-configuration, and waits.
+Members of a cluster can have different files during a rollout, or by accident. A new leader holds
+the changes that only its own configuration would cause, until an operator approves them or all
+voters have the same configuration. Failover continues meanwhile (`safety.md` 3.5). A change with an
+uncertain cause is attributed to the configuration, and is held.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from dnslb.model.stored_state import Precedent
 
 _PRINT_BYTES = 5
 _FALLBACK = -1
+"""The pseudo-priority under which fallback addresses are hashed."""
 
 
 def _print(*facts: object) -> bytes:
@@ -26,7 +27,7 @@ def _print(*facts: object) -> bytes:
 
 
 def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
-    """That of each address; if there are several, which monitor has which."""
+    """Map each address to its priority or, if it has several, to (priority, monitor id) pairs."""
     found: dict[str, set[tuple[int, str]]] = {}
     for one in endpoints:
         found.setdefault(one.address, set()).add((one.priority, one.monitor.id))
@@ -37,9 +38,12 @@ def _priorities(endpoints: Iterable[Endpoint]) -> dict[str, object]:
 
 
 def prints_of(lb: LoadBalancer) -> bytes:
-    """Digests of a load balancer: first of the whole, then of each address with its monitors, and
-    of each address with its priority. Stored, so that the next leader can compare. Endpoints that
-    were found count as the sources that they came from, which all members decide on alike."""
+    """Return the concatenated digests of a load balancer, stored for the next leader to compare.
+
+    The first digest covers the whole load balancer. The rest cover each address with its monitors,
+    and each address with its priority. Discovered endpoints are represented by their sources, since
+    all members use the same discovery results.
+    """
     checks: dict[str, list[str]] = {}
     listed = _listed(lb)
     for endpoint in listed:
@@ -53,7 +57,7 @@ def prints_of(lb: LoadBalancer) -> bytes:
 
 
 def _listed(lb: LoadBalancer) -> tuple[Endpoint, ...]:
-    """As they are configured: what was learned of plain addresses is no change."""
+    """Return the endpoints as configured, without discovered ones or auto-detected checks."""
     listed = lb.endpoints[: len(lb.endpoints) - len(lb.found)]
     if not lb.visits.servers:
         return listed
@@ -61,7 +65,7 @@ def _listed(lb: LoadBalancer) -> tuple[Endpoint, ...]:
 
 
 class _Known:
-    """Compares one load balancer of ours with the digests of the configuration in force."""
+    """Compares one of our load balancers with its digests in the active configuration."""
 
     def __init__(self, prints: bytes, ours: LoadBalancer) -> None:
         step = _PRINT_BYTES
@@ -75,13 +79,14 @@ class _Known:
             self._checks.setdefault(endpoint.address, []).append(endpoint.monitor.id)
 
     def checked_alike(self, address: str) -> bool:
+        """Return whether the address has the same monitors in both configurations."""
         if address in self._found:
             return self._found_alike
         ids = self._checks.get(address)
         return ids is not None and _print(address, sorted(ids)) in self._prints
 
     def placed_alike(self, address: str) -> bool:
-        """Whether the address has the same priority and, if it is checked, the same monitors."""
+        """Return whether the address has the same priority and monitors in both configurations."""
         if address in self._found:
             return self._found_alike
         priority = self._priorities.get(address)
@@ -91,8 +96,11 @@ class _Known:
 
 
 def _without_configuration_changes(d: Difference, prints: bytes | None) -> Difference:
-    """``d`` without what only our configuration would change. ``prints``: digests of the load
-    balancer in the configuration in force; None if it has none of that name."""
+    """Return the difference ``d`` without the changes that only our configuration would cause.
+
+    ``prints`` has the load balancer's digests in the active configuration, or is None if that has
+    no such load balancer.
+    """
     existing = d.existing
     if prints is None:
         return d._replace(wanted=d.before, ttl=existing.ttl if existing else d.ttl)
@@ -114,26 +122,34 @@ def _without_configuration_changes(d: Difference, prints: bytes | None) -> Diffe
 
 
 class ActiveConfiguration:
-    """The configuration that is in force in DNS, compared with our own. ``in_force``: None if no
-    other instance decides here. ``due``: what is in force, but not stored yet. ``revision`` grows
-    when either may have changed."""
+    """Tracks the cluster's active configuration, and decides when ours replaces it.
+
+    Our configuration of a load balancer becomes active when none is stored, when all voters have
+    ours, when an operator approves it, or when the leader reloads and its previous one was active.
+    """
 
     def __init__(self) -> None:
         self._digest = ""
         self._printed: tuple[LoadBalancer, ...] = ()
+        # The digests of our load balancers, by name.
         self._mine: dict[str, bytes] = {}
         self._agreed = ""
         self._stored = Precedent()
         self._looked_at: tuple[object, ...] = ()
+        # The names for which our configuration is to become active.
         self._meant: set[str] = set()
         self._faulty: set[str] = set()
-        """Ours could not be read, so what is in force stays in force."""
+        """The names whose configuration here is invalid, so the active one stays in effect."""
+        # The configuration that is to become active but is not stored yet.
         self.due: Precedent | None = None
+        # Incremented whenever ``in_force`` or ``due`` may have changed.
         self.revision = 0
 
     def configure(self, settings: Settings, *, leads: bool) -> None:
-        """A leader that is reloaded puts its new configuration in force, for all load balancers
-        whose old one was."""
+        """Use new settings.
+
+        On the leader, they become active for each load balancer whose previous configuration was.
+        """
         before, stored = self._mine, self._stored.prints
         lbs = settings.loadbalancers if settings.digest else ()
         self._faulty = {lb.name for lb in lbs if lb.fault}
@@ -152,22 +168,24 @@ class ActiveConfiguration:
             self._meant |= {name for name in names if stored.get(name) == before.get(name)}
 
     def set_agreed(self, digest: str) -> None:
-        """All voters have the configuration with this digest; "": not all have the same."""
+        """Record the digest of the configuration that all voters share; "" if they differ."""
         self._agreed = digest
 
     @property
     def is_agreed(self) -> bool:
-        """Return whether all voters have this instance's configuration."""
+        """Whether all voters have this instance's configuration."""
         return self._agreed == self._digest
 
     def on_lease_lost(self) -> None:
-        """Another instance may put its configuration in force from now on."""
+        """Drop pending activations, since another instance may now activate its own."""
         self._looked_at, self._meant, self.due = (), set(), None
 
     def look(self, stored: Precedent, *, storable: bool) -> None:
-        """Called by the lease holder before each round. ``storable`` is false after a commit
-        failed: then the stored configuration stays in force for now, and changes of health go
-        on."""
+        """Compare the stored configuration with ours, and set ``due`` if it must be updated.
+
+        The lease holder calls this before planning. ``storable`` is false after a failed commit:
+        the stored configuration then stays active, and failover continues.
+        """
         basis = (stored, self._mine, self._agreed, storable)
         if len(self._looked_at) and all(map(is_, basis, self._looked_at)):
             return
@@ -186,16 +204,17 @@ class ActiveConfiguration:
 
     @property
     def in_force(self) -> Precedent | None:
+        """The active configuration; None if no other instance takes part or none is stored."""
         judged_by = self.due or self._stored
         return judged_by if self._digest and judged_by.digest else None
 
     def differs(self, name: str) -> bool:
-        """Whether another configuration of this load balancer is in force."""
+        """Return whether the active configuration of this load balancer differs from ours."""
         in_force = self.in_force
         return in_force is not None and in_force.prints.get(name) != self._mine.get(name)
 
     def part_of(self, d: Difference) -> Difference:
-        """The part of ``d`` that needs no approval; ``d`` itself if that is all."""
+        """Return the part of a difference that needs no approval, which may be ``d`` itself."""
         in_force, name = self.in_force, d.balancer.lb.name
         if in_force is None or not self.differs(name):
             return d
@@ -203,7 +222,7 @@ class ActiveConfiguration:
         return d if (free.wanted, free.ttl) == (d.wanted, d.ttl) else free
 
     def approved(self, names: Iterable[str]) -> Precedent:
-        """What is in force when a person has approved our configuration of these names."""
+        """Return the active configuration as it would be after approving ours for these names."""
         return self._with_ours(self._stored, self._meant.union(names))
 
     def _with_ours(self, base: Precedent, names: set[str]) -> Precedent:

@@ -1,4 +1,4 @@
-"""Endpoints that were found elsewhere, as the store has them."""
+"""Stores the endpoints that discovery sources return."""
 
 from __future__ import annotations
 
@@ -13,10 +13,14 @@ _FOUND_RETRY_S = 5.0
 
 
 class FoundEndpoints:
-    """The endpoints that were found elsewhere. Only what is stored is in force, so that all members
-    check and publish the same ones."""
+    """Tracks discovered endpoints and commits their changes to the store.
+
+    A result takes effect only once it is stored, so that all members check and publish the same
+    endpoints.
+    """
 
     def __init__(self) -> None:
+        # The stored endpoints, by discovery source.
         self.in_force: Found = {}
         self._news: dict[str, tuple[Target, ...]] = {}
         self._compared_with: Settings | None = None
@@ -24,20 +28,22 @@ class FoundEndpoints:
         self._not_before_mono = float("-inf")
 
     def add(self, found: Found) -> None:
-        """``found``: of some places, the newest answer."""
+        """Queue the latest results of one or more discovery sources for storing."""
         self._news.update(found)
 
     def adopt(self, found: Found) -> bool:
-        """Puts in force what is stored. Returns whether it is something else than before."""
+        """Put the stored endpoints into effect, and return whether they changed."""
         before, self.in_force = self.in_force, found
         return found != before
 
     def on_lease_lost(self) -> None:
-        """Another instance finds out by itself."""
+        """Drop unstored results; the next leader runs its own discovery."""
         self._news.clear()
 
     def propose(self, settings: Settings, store: Store, now: Now) -> list[Commit]:
-        """Stores what is new, and removes places that left the configuration."""
+        """Return a commit that stores new results and removes sources that are no longer
+        configured.
+        """
         if not self._news and settings is self._compared_with:
             return []
         if self._ticket is not None or now.mono < self._not_before_mono:
@@ -57,8 +63,10 @@ class FoundEndpoints:
         return [commit]
 
     def ended(self, ticket: int, failed: Now | None = None) -> bool:
-        """Whether this was the commit of `propose`. ``failed``: when it failed; the next answer is
-        the next attempt."""
+        """Handle the end of a commit, and return whether it was the one from `propose`.
+
+        ``failed`` is the time of the failure, if it failed. The next discovery result is the retry.
+        """
         if self._ticket != ticket:
             return False
         self._ticket = None

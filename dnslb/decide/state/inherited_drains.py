@@ -26,7 +26,7 @@ Overrides = Mapping[tuple[str, str], Override]
 
 
 def providers_by_name(settings: Settings, names: Iterable[str]) -> dict[str, dict[str, str]]:
-    """Map the DNS name of each of these load balancers to its providers and its name at each."""
+    """Map each load balancer's DNS name to its providers, and each of those to the name there."""
     found: dict[str, dict[str, str]] = {plain_name(name): {} for name in names}
     for name in settings.by_name:
         if (providers := found.get(plain_name(name))) is not None:
@@ -46,7 +46,7 @@ def inherited_overrides(
     has_absent_provider = {plain_name(name) for name in owned if name not in settings.by_name}
     originals: dict[tuple[str, str], Override] = {}
     copies: dict[tuple[str, str], Override] = {}
-    # The newest comes last and wins, as if the provider had been there for each command.
+    # Oldest first, so that the newest wins, as if the provider had been present for each command.
     for override in sorted(overrides.values(), key=lambda one: one.created_wall):
         if override.kind == "force-up":
             continue
@@ -54,8 +54,9 @@ def inherited_overrides(
         present, decided = configured[plain], set(override.decided_for)
         must_record = False
         if not decided:
-            # An older release stored it. Assume that it was given with today's providers, and
-            # record that if one is absent: after it is added back, that could not be told.
+            # An older release stored this override. Assume that it covers today's providers, and
+            # store that if a provider is absent: once it is added back, the difference could not be
+            # detected.
             decided = {p for p, name in present.items() if name in owned or name == override.lb}
             must_record = bool(decided) and plain in has_absent_provider
         heirs = {
@@ -80,7 +81,7 @@ def inherited_overrides(
 
 
 def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> list[str]:
-    """Return the subjects in ``lb`` that are the server of an override at another provider."""
+    """Return the override subjects in ``lb`` for the server overridden at another provider."""
     if override.endpoint in _subjects(lb):
         return [override.endpoint]
     origin = settings.by_name.get(override.lb)

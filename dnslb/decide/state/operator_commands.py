@@ -1,6 +1,6 @@
-"""Checks operators' commands, and turns them into changes of the stored state.
+"""Validates operators' commands, and turns them into changes of the stored state.
 
-A command is in force when its changes are durable. Runs on the lease holder only.
+A command takes effect once its changes are durable. This runs only on the lease holder.
 """
 
 from __future__ import annotations
@@ -52,9 +52,7 @@ Target = tuple[Balancer, Endpoint]
 
 @dataclass(frozen=True, slots=True)
 class LiveState:
-    """What a command is checked against; read only. ``in_force_with``: the configuration in force
-    when that of the given names is approved. ``given_up``: names whose release
-    was ordered before."""
+    """A read-only view of the controller's state, against which commands are validated."""
 
     balancers: Mapping[str, Balancer]
     zones: frozenset[str]
@@ -62,11 +60,16 @@ class LiveState:
     held: Mapping[str, Question]
     owned: Mapping[RRsetKey, Owned]
     in_force_with: Callable[[Iterable[str]], Precedent]
+    """Returns the active configuration as it would be after approving the given names."""
     given_up: Iterable[str]
+    """The names that were released earlier."""
     settings: Settings
 
     def meant(self, said: str, names: Iterable[str]) -> list[str]:
-        """Those of ``names`` that an operator means; a plain name stands for all its providers."""
+        """Return those of ``names`` that the operator's input ``said`` refers to.
+
+        A name without a provider suffix matches that name at every provider.
+        """
         plain = plain_name(said)
         alike = (name for name in names if plain_name(name) == plain)
         return sorted(name for name in alike if said in self._ways_to_say(name))
@@ -77,19 +80,22 @@ class LiveState:
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """Changes to commit, the answer when they are durable, and what they concern. ``forget``: names
-    that are not ours any more. ``reread``: zones, or names in them, to be read again."""
+    """A validated command: the state changes to commit, and the response once they are durable."""
 
     changes: tuple[StateChange, ...]
     sentence: str
     lbs: tuple[str, ...] = ()
+    """The load balancers that the command affects."""
     addresses: tuple[str, ...] = ()
+    """The addresses that the command affects."""
     forget: tuple[str, ...] = ()
+    """The names that dnslb stops owning."""
     reread: frozenset[str] = frozenset()
+    """The zones, or names in them, to read again."""
 
 
 def judge(command: Command, live: LiveState, now: Now) -> Accepted:
-    """Raises `CommandRefused` with the sentence for the operator."""
+    """Validate a command and return its effects, or raise `CommandRefused` with the reason."""
     try:
         return _judge(command, live, now)
     except InvalidValue as e:
@@ -135,13 +141,13 @@ def _reason(command: Command) -> str:
 
 
 def _until(command: Command) -> str:
-    """`` until 2026-01-31T03:12:00Z``, if it has an end."""
+    """Return the suffix `` until TIME``, or "" if the command has no expiry."""
     wall = command.expires_wall
     return "" if wall is None else f" until {phrases.instant(wall)}"
 
 
 def _loadbalancers(subject: str, live: LiveState) -> list[str]:
-    """At least one."""
+    """Return the load balancers that ``subject`` names; refuse the command if there are none."""
     name = to_shown_name(subject)
     if not (found := live.meant(name, live.balancers)):
         raise CommandRefused(f"there is no load balancer {name}; see dnslbctl endpoints")
@@ -149,7 +155,7 @@ def _loadbalancers(subject: str, live: LiveState) -> list[str]:
 
 
 def _targets(command: Command, live: LiveState) -> list[Target]:
-    """All endpoints that the command's subject names, in all load balancers or that of ``--lb``."""
+    """Return the endpoints that the command names, in all load balancers or in that of ``--lb``."""
     wanted = _only_subject(command, "exactly one endpoint")
     called = read_called(wanted)
     lbs = live.balancers
@@ -201,8 +207,10 @@ def _overrides(
 
 
 def _called(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], str]:
-    """The key of an order on this endpoint, and how people name it. An order on a plain address is
-    one on all of its checks, which may become others."""
+    """Return the key for an override of this endpoint, and the endpoint's display name.
+
+    With an auto-detected check, the key is the address, because the check may change.
+    """
     if endpoint in balancer.lb.visits.checks:
         return (balancer.lb.name, plain_id(endpoint.address)), endpoint.address
     return (balancer.lb.name, endpoint.id), endpoint.spoken
@@ -211,7 +219,7 @@ def _called(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], st
 def _override_site(
     command: Command, kind: OverrideKind, site: str, found: list[Target], live: LiveState, now: Now
 ) -> Accepted:
-    """One order for all endpoints of a site, also for those that are configured later."""
+    """Create one override for all endpoints of a site, including those configured later."""
     leaving = _by_balancer(found)
     lbs = [] if command.lb is None else [balancer.lb.name for balancer, _ in leaving]
     if kind == "drain" and not command.insist:
@@ -240,7 +248,7 @@ def _override_site(
 
 
 def _by_balancer(found: list[Target]) -> list[tuple[Balancer, set[str]]]:
-    """Each load balancer with the addresses that are meant."""
+    """Group the addresses of the given endpoints by load balancer."""
     addresses: dict[str, tuple[Balancer, set[str]]] = {}
     for balancer, endpoint in found:
         addresses.setdefault(balancer.lb.name, (balancer, set()))[1].add(endpoint.address)
@@ -248,12 +256,13 @@ def _by_balancer(found: list[Target]) -> list[tuple[Balancer, set[str]]]:
 
 
 def _concerned(found: list[Target]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the names of the affected load balancers, and the affected addresses."""
     lbs = tuple(dict.fromkeys(b.lb.name for b, _ in found))
     return lbs, tuple(dict.fromkeys(e.address for _, e in found))
 
 
 def _check_drains(found: list[Target], insist: bool, live: LiveState) -> None:
-    """As `_check_drain`, for all names. A refusal names those where the drain is possible."""
+    """Run `_check_drain` for each load balancer; a refusal lists those that allow the drain."""
     refusals, possible = [], []
     for balancer in {b.lb.name: b for b, _ in found}.values():
         try:
@@ -274,7 +283,7 @@ def _check_drains(found: list[Target], insist: bool, live: LiveState) -> None:
 
 
 def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) -> None:
-    """Refuses a drain that leaves too few living endpoints, with the arithmetic."""
+    """Refuse a drain that would leave a load balancer with too few healthy endpoints."""
     lb, living_now = balancer.lb, balancer.living
     leaving = {e.address for e in endpoints}
     losing = living_now & leaving
@@ -296,7 +305,7 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
 
 
 def _clear(command: Command, live: LiveState) -> Accepted:
-    """Ends overrides, also of endpoints and load balancers that have left the configuration."""
+    """Clear overrides, including those of endpoints that are no longer configured."""
     wanted = _only_subject(command, "exactly one endpoint")
     called = read_called(wanted)
     if (site := site_in(wanted)) is not None:
@@ -321,7 +330,7 @@ def _clear(command: Command, live: LiveState) -> Accepted:
 
 
 def _orders_in(lb: str | None, live: LiveState) -> list[tuple[str, str]]:
-    """The keys of all overrides, or of those in ``lb``."""
+    """Return the keys of all overrides, or of those in the load balancer ``lb``."""
     keys = live.operator.overrides
     if lb is None:
         return list(keys)
@@ -330,8 +339,11 @@ def _orders_in(lb: str | None, live: LiveState) -> list[tuple[str, str]]:
 
 
 def _already_clear(command: Command, live: LiveState) -> Accepted:
-    """Nothing is left to do, so that a deployment can be repeated. Raises `CommandRefused` if there
-    is no such endpoint, or if an order on more than was named is still on it."""
+    """Accept a ``clear`` that has nothing to do, so that deployment scripts can be rerun.
+
+    Raises `CommandRefused` if there is no such endpoint, or if a wider override still applies to
+    it.
+    """
     found, is_site = _targets(command, live), site_in(command.subjects[0]) is not None
     spoken = dict.fromkeys(endpoint.spoken for _, endpoint in found)
     labels = command.subjects[0] if is_site else phrases.listed([*spoken])
@@ -349,7 +361,7 @@ def _already_clear(command: Command, live: LiveState) -> Accepted:
 
 
 def _clear_site(site: str, command: Command, live: LiveState) -> Accepted:
-    """Ends the orders on the site. Those on single endpoints there stay."""
+    """Clear the overrides of a site; overrides of its individual endpoints stay."""
     subject = to_subject(site)
     keys = tuple(key for key in _orders_in(command.lb, live) if key[1] == subject)
     if not keys:
@@ -367,7 +379,7 @@ def _clear_site(site: str, command: Command, live: LiveState) -> Accepted:
 
 
 def _configured(live: LiveState, lb: str, id_: str) -> list[Endpoint]:
-    """``id_``: of an endpoint, or a plain address."""
+    """Return the configured endpoints that match ``id_``, an endpoint id or a bare address id."""
     balancer = live.balancers.get(lb)
     endpoints = balancer.lb.endpoints if balancer is not None else ()
     address = plain_address_in(id_)
@@ -392,7 +404,7 @@ def _sync(command: Command, live: LiveState) -> Accepted:
 
 
 def _learn(command: Command, live: LiveState) -> Accepted:
-    """Forgets how visitors use a name, so that it is learned from what its servers answer now."""
+    """Discard a name's auto-detected check, so that it is detected from the current responses."""
     subject = _only_subject(command, "the name of one load balancer")
     name, found = to_shown_name(subject), _loadbalancers(subject, live)
     if not (visited := [one for one in found if live.balancers[one].lb.visits.servers]):
@@ -404,7 +416,7 @@ def _learn(command: Command, live: LiveState) -> Accepted:
 
 
 def _known(subject: str, live: LiveState) -> list[str]:
-    """The load balancers and zones that it means; at least one."""
+    """Return the load balancers and zones that ``subject`` names; refuse if there are none."""
     name = to_shown_name(subject)
     if not (found := live.meant(name, {*live.balancers, *live.zones})):
         raise CommandRefused(f"{name} is neither a load balancer nor a zone of dnslb")
@@ -441,7 +453,7 @@ def _resume(command: Command, live: LiveState) -> Accepted:
 
 
 def _pause_over(names: list[str], pauses: Mapping[str, Pause], live: LiveState) -> Pause | None:
-    """One that covers any of these load balancers and zones."""
+    """Return a pause that covers any of these load balancers and zones, or None."""
     for name in names:
         zone = balancer.zone if (balancer := live.balancers.get(name)) else None
         if pause := pause_on(pauses, zone, name, live.settings.provider_of(name).name):
@@ -455,6 +467,7 @@ def _as_part_of(pause: Pause) -> str:
 
 
 def _held(command: Command, live: LiveState) -> list[Question]:
+    """Return the held changes that the command names; refuse it if any does not exist."""
     if not command.subjects:
         raise CommandRefused("the id of a held change was expected; see dnslbctl changes")
     found = []
@@ -478,7 +491,7 @@ def _held(command: Command, live: LiveState) -> list[Question]:
 
 
 def _returns(subject: str, live: LiveState) -> list[Question]:
-    """Addresses that wait to return: of a load balancer, a site or an endpoint."""
+    """Return the held failbacks of the load balancer, site or endpoint that ``subject`` names."""
     waiting = [held for held in live.held.values() if held.kind == "return"]
     with contextlib.suppress(InvalidValue):
         if names := live.meant(to_shown_name(subject), live.balancers):
@@ -531,7 +544,7 @@ def _release(command: Command, live: LiveState, now: Now) -> Accepted:
     name = to_shown_name(_only_subject(command, "the name of one released load balancer"))
     owned = {key.name for key in live.owned}
     if name not in owned:
-        # Records may be deleted, so a plain name does not stand for several providers here.
+        # A release can delete records, so require a name that identifies one provider.
         name, *others = live.meant(name, owned) or [name]
         if others:
             names = phrases.listed([name, *others])
@@ -548,6 +561,6 @@ def _release(command: Command, live: LiveState, now: Now) -> Accepted:
         request = RequestDeletion(name, Approval(name, command.by, now.wall))
         return Accepted((request,), f"the records of {name} are being deleted", (name,))
     sentence = f"{name} is not dnslb's any more; its records stay as they are"
-    # A deletion that could not be done yet, since the zone is gone, is off, too.
+    # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
     changes = (Settle(names=(name,)),) if name in live.operator.deletions else ()
     return Accepted(changes, sentence, forget=(name,))

@@ -1,8 +1,8 @@
-"""When an operator's order that was given for some time is over (`safety.md` 5.6).
+"""Decides when timed overrides and pauses expire, despite wall clock steps (`safety.md` 5.6).
 
-The wall clock can be wrong: after a boot until NTP has set it, or if its battery is empty. Boot
-time is always right, but says nothing of the time before this process. So an order ends when the
-wall clock says so, and this process has seen enough time pass.
+The wall clock can be wrong, for example after a boot until NTP sets it. The boot clock is always
+right, but does not cover the time before this process started. An override therefore expires only
+when the wall clock has reached its expiry and this process has seen enough time pass.
 """
 
 from __future__ import annotations
@@ -13,18 +13,24 @@ from dnslb.model.instant import Now
 from dnslb.model.operator_commands import OperatorState, Override, Pause
 
 STEADY_S = 60.0
-"""The wall clock is trusted once nobody has set it for this long, also after a start."""
+"""The wall clock is trusted this many seconds after startup or after its last step."""
 JUMP_S_MIN = 10.0
-"""Slewing moves the clock by up to 1.8 s an hour, which is as long as nothing may happen here."""
+"""The smallest clock change that counts as a step.
+
+Slewing moves the clock by up to 1.8 s per hour, and an hour can pass between two checks.
+"""
 _TOLERANCE_S = 1.0
 
 Order = Override | Pause
 _Period = tuple[float, float]
-"""When an order was given and when it expires. Its copies at other providers share the period."""
+"""The creation and expiry time of an override; its copies at other providers share them."""
 
 
 class OrderEnds:
-    """Call `look` at each step, and `adopt` with each new state."""
+    """Computes the remaining time of overrides and pauses from the wall and boot clocks.
+
+    Call `look` in every pass, and `adopt` with every new stored state.
+    """
 
     def __init__(self) -> None:
         self._last: Now | None = None
@@ -33,8 +39,7 @@ class OrderEnds:
         self._ends_boot: dict[_Period, float] = {}
 
     def look(self, now: Now) -> float:
-        """Returns by how many seconds somebody has set the wall clock since the last step; 0 if
-        nobody did."""
+        """Return by how many seconds the wall clock was stepped since the last call, or 0."""
         last, self._last = self._last, now
         jump_s = 0.0 if last is None else (now.wall - last.wall) - (now.boot - last.boot)
         if last is not None and abs(jump_s) < JUMP_S_MIN:
@@ -43,8 +48,10 @@ class OrderEnds:
         return jump_s
 
     def adopt(self, operator: OperatorState, now: Now, *, first: bool) -> None:
-        """``first``: these orders were given before this process began, so it cannot tell how much
-        of their time has passed."""
+        """Start timing the overrides and pauses that are new in ``operator``.
+
+        ``first`` means that they predate this process, so their elapsed time is unknown.
+        """
         before, self._operator = self._operator, operator
         if operator.overrides is before.overrides and operator.pauses is before.pauses:
             return
@@ -52,12 +59,12 @@ class OrderEnds:
         self._ends_boot = {one: at for one, at in self._ends_boot.items() if one in orders}
         for created_wall, expires_wall in orders - known if not first else ():
             given_s, left_s = expires_wall - created_wall, expires_wall - now.wall
-            # Another member's clock may have given it, and one of the two can be wrong.
+            # The times may come from another member's clock, and either clock may be wrong.
             lasts_s = left_s if 0 < left_s < given_s else given_s
             self._ends_boot[created_wall, expires_wall] = now.boot + lasts_s - _TOLERANCE_S
 
     def left_s(self, order: Order, now: Now) -> float | None:
-        """Seconds until it ends, if nobody sets the clock; None: it has no end."""
+        """Return the seconds until an override or pause expires, or None if it never does."""
         if order.expires_wall is None:
             return None
         at_boot = self._ends_boot.get((order.created_wall, order.expires_wall), self._steady_boot)

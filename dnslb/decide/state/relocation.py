@@ -1,4 +1,4 @@
-"""Finds out which records are ours where a zone is kept at another place now."""
+"""Determines which records are still ours after a zone's provider location has changed."""
 
 from __future__ import annotations
 
@@ -19,27 +19,32 @@ from dnslb.model.stored_state import Owned
 
 
 class Relocation:
-    """Finds out which of the records that were ours at one place are ours at another.
+    """Decides whether records owned at a zone's previous location are also ours at the new one.
 
-    The place is another one after a change of the configuration, and after a change of the writer,
-    since members of a cluster can have keys, mount paths and names of the server of their own.
+    A location (``place``) is the provider, server, account and owner id. It can change with a
+    reload, or with a new leader, because members can have their own keys, mount paths and server
+    names.
 
-    All of them are ours if the marker of the zone named our owner id before this instance wrote it:
-    then it is the same server or a copy, or another instance of ours writes there. If the provider
-    keeps no marker, those are ours that stand as we left them. All others are a first contact
-    (`safety.md` 3.8), which is stored before the marker is written, since the marker names us from
-    then on.
+    All records stay ours if the zone's ownership marker had our owner id before this instance wrote
+    it: it is then the same server, a copy of it, or another of our instances writes there. At a
+    provider without markers, the records that are unchanged stay ours. All others become unmanaged
+    (`safety.md` 3.8). That result is stored before the marker is written, since the marker names us
+    from then on.
 
-    The marker also lists our names. A new state directory does not know those that left the
-    configuration while their records stayed, so they are read, and are released again.
+    The marker also lists our names. A new state directory does not know the names that were removed
+    from the configuration while their records stayed, so those are read and released again.
     """
 
     def __init__(self, zones: Zones, store: Store, journal: Journal) -> None:
         self._zones = zones
         self._store = store
         self._journal = journal
+        # The zones whose marker is being read.
         self._asked: set[str] = set()
+        # For each zone found not to be ours, the version of the decisions that must be stored
+        # first.
         self._judged: dict[str, int] = {}
+        # The zone of each unconfigured name that a marker listed, until its records are read.
         self.left_behind: dict[str, str] = {}
 
     @property
@@ -47,9 +52,11 @@ class Relocation:
         return self._store.decisions.settings
 
     def requests(self, leads: bool, now: Now) -> list[ReadMarker]:
-        """Markers to read now. Their zones are left alone until it is known what is ours there."""
+        """Return the marker reads that are due; those zones are not touched until ownership is
+        known.
+        """
         decisions, zones = self._store.decisions, self._zones
-        # A dry run stores nothing, and takes no marker.
+        # A dry run need not wait for a commit: it stores nothing and claims no marker.
         settled = [z for z, v in self._judged.items() if decisions.committed >= v or not leads]
         for name in settled:
             del self._judged[name]
@@ -69,7 +76,7 @@ class Relocation:
         return [ReadMarker(name) for name in sorted(due)]
 
     def record_marker(self, event: MarkerRead, now: Now) -> frozenset[str]:
-        """Returns the names to look at again."""
+        """Decide a zone's ownership from its marker, and return the names to evaluate again."""
         self._asked.discard(event.zone)
         zone = self._zones.by_name.get(event.zone)
         if zone is None or zone.name not in self._store.decisions.in_doubt:
@@ -83,7 +90,8 @@ class Relocation:
         zone.fence_trouble = None
         token = event.token
         known = self._store.decisions.set_aside(zone.name).keys()
-        # A person's command can write a marker with this epoch into any zone.
+        # An operator's command can write a marker with this epoch to any zone, so it proves
+        # nothing.
         ours = (
             token is not None
             and token.owner_id == self._settings.owner_id
@@ -95,8 +103,11 @@ class Relocation:
         return self._zones.names_in(zone.name)
 
     def record_listed_names(self, zone: Zone, names: Iterable[str]) -> None:
-        """``names``: those that the marker listed before. If anything is remembered of the zone, a
-        name that is not was forgotten on purpose."""
+        """Start tracking the unconfigured names that a zone's marker listed before it was claimed.
+
+        This applies only if no record in the zone is known as ours. Otherwise an unknown name was
+        released on purpose.
+        """
         left = [
             name
             for name in names
@@ -110,7 +121,7 @@ class Relocation:
                 self._zones.place(name, zone.name)
 
     def record_reading(self, zone: Zone, now: Now) -> None:
-        """Remembers names that were left behind, and judges a zone without a marker."""
+        """Record left-behind names as owned, and decide ownership in a zone that has no marker."""
         capabilities = self._settings.provider_of(zone.name).capabilities
         decisions = self._store.decisions
         for name in [n for n, z in self.left_behind.items() if z == zone.name]:
@@ -133,6 +144,7 @@ class Relocation:
         self._judge(zone, same if stands else frozenset(), now)
 
     def _judge(self, zone: Zone, ours: AbstractSet[RRsetKey], now: Now) -> None:
+        """Keep the RRsets in ``ours`` as owned, forget the zone's others, and log any loss."""
         decisions = self._store.decisions
         known = decisions.set_aside(zone.name).keys()
         decisions.judge(zone.name, ours)

@@ -1,6 +1,6 @@
-"""The controller's side of the state store: what is decided, and what of it is durable.
+"""The controller's view of the state store: what has been decided, and how much is durable.
 
-Makes the commits. The daemon does the storing, and reports the end of each.
+This module builds the commits. The daemon stores them, and reports each result as an event.
 """
 
 from __future__ import annotations
@@ -50,67 +50,71 @@ from dnslb.model.zone_holder import PLACE_OF_ALL, stored_naming, with_naming
 _RETRY_S = 1.0
 _RETRY_S_MAX = 60.0
 
-# Each record is encoded with all decisions, which takes long with thousands of zones. Those that no
-# write waits for are limited to so many within so many seconds, and to a tenth of the time.
+# Each commit encodes all decisions, which is slow with thousands of zones. Commits that no write
+# waits for are limited to `_NOT_AWAITED_MAX` per `_NOT_AWAITED_S`, and to a tenth of the time.
 _NOT_AWAITED_MAX = 8
 _NOT_AWAITED_S = 2.0
 _NOT_AWAITED_REST = 10.0
 _NOT_AWAITED_REST_S_MAX = 10.0
 
-# While more writes are expected, records take a fifth of the time at most.
+# While more writes are expected, commits are spaced to take at most a fifth of the time.
 _APART_S = 0.05
 _APART_REST = 5.0
 _APART_S_MAX = 2.0
 
 
 class Decisions:
-    """What must be stored before a write is sent: our RRsets, and the guard's state.
+    """The state that must be durable before a write is sent: owned RRsets and the guard's state.
 
-    Loaded from the store; newer than the store while this instance holds the lease. Each change
-    makes a new version, and a write waits until a commit of its version is durable (`safety.md`
-    4.5).
+    It is loaded from the store, and runs ahead of the store while this instance holds the lease.
+    Each change increments ``version``, and a write waits until ``committed`` reaches its version
+    (`safety.md` 4.5).
 
-    An RRset is ours at one place: provider, server, account and owner id. Each zone is written at
-    the place of its provider. An instance that writes sets aside what was stored for another place,
-    zone by zone, until `judge` says what of it holds here (`safety.md` 3.8). One that follows has
-    nothing to judge: what the writer stored is in DNS, however that member spells the place.
-    ``committed``: the newest version that is durable. ``loads``, ``names_revision``: grow when
-    everything, or the set of owned names, is replaced.
+    An RRset is owned at one location (``place``): provider, server, account and owner id. The
+    leader sets aside the RRsets that were stored for a different location, zone by zone, until
+    `judge` says which are ours at the new one (`safety.md` 3.8). A follower sets nothing aside:
+    what the leader stored is in DNS, however the follower spells the location.
     """
 
     def __init__(self) -> None:
         self.guard = Guard()
         self._owned: dict[RRsetKey, Owned] = {}
+        # The changes to ``_owned`` that have not been proposed to the store yet.
         self._changed: dict[RRsetKey, Owned | None] = {}
         self._configured = self._settings = Settings()
+        # The location of each zone's owned records; the key `PLACE_OF_ALL` has the default.
         self._places: dict[str, str] = {}
         self._places_changed: dict[str, str] = {}
+        # By zone, the RRsets that were owned at a different location.
         self._aside: dict[str, dict[RRsetKey, Owned]] = {}
         self._guard_version = self.guard.version
         self.version = 0
+        # Incremented when the set of owned names may have changed.
         self.names_revision = 0
+        # The newest version that is durable.
         self.committed = 0
+        # Incremented when everything is replaced by the stored state.
         self.loads = 0
         self.emptied: set[str] = set()
-        """Names that lost an RRset of ours while this process ran."""
+        """The names from which an owned RRset was removed during this process's lifetime."""
         self._proxied: set[str] = set()
-        """Names whose records were behind the service's proxy when they were last read."""
+        """The names whose records were behind the provider's proxy when they were last read."""
 
     @property
     def owned(self) -> Mapping[RRsetKey, Owned]:
         return self._owned
 
     def names(self) -> set[str]:
-        """Those with records of ours, also with records that are set aside."""
+        """Return all names that have owned records, including records that are set aside."""
         return {key.name for keys in (self._owned, *self._aside.values()) for key in keys}
 
     @property
     def settings(self) -> Settings:
-        """Those of `settle_at`, with the names by which these decisions know each provider."""
+        """The settings from `settle_at`, with each provider's names as they are stored."""
         return self._settings
 
     def load(self, checkpoint: Checkpoint, guard_age_s: float, now: Now, *, leads: bool) -> None:
-        """Replaces everything by what is stored."""
+        """Replace all decisions with those in a stored checkpoint."""
         if checkpoint.places != self._places:
             self._settings = self._settings.named_by(checkpoint.places)
         self.loads += 1
@@ -127,7 +131,7 @@ class Decisions:
         self._set_aside(leads)
 
     def settle_at(self, settings: Settings, *, leads: bool) -> None:
-        """Uses the places of these providers from now on."""
+        """Use these settings' provider locations, setting aside records owned elsewhere."""
         if settings is self._configured:
             return
         self._configured = settings
@@ -143,7 +147,7 @@ class Decisions:
 
     @property
     def _usual_place(self) -> str:
-        """Of the zones that have no entry in ``_places``; "" if nothing is written."""
+        """The location of zones without an entry in ``_places``; "" if there is no provider."""
         providers = self._settings.providers
         return self._settings.provider_of("").place or (providers[0].place if providers else "")
 
@@ -151,6 +155,7 @@ class Decisions:
         return self._settings.provider_of(zone).place
 
     def _set_aside(self, leads: bool) -> None:
+        """Move the RRsets stored for a different location from ``_owned`` to ``_aside``."""
         usual = self._usual_place
         if not (leads or self._settings.dry_run):
             return
@@ -164,11 +169,12 @@ class Decisions:
         ended = {} if naming else stored_naming(self._places)
         for key, owned in list(self._owned.items()):
             here = self._place_of(owned.zone)
-            # Older releases stored no places: their state belongs to the present one.
+            # Older releases stored no locations, so assume the current one.
             place = self._places.get(owned.zone, before) or here
             holder = of_closest_zone(plain_name(owned.zone), ended) if ended else None
             if place != here and holder is not None and holder.is_final:
-                # A provider without a table follows several: the marker names us at each of them.
+                # One unnamed provider has replaced several. The marker names us at each of them and
+                # so proves nothing; forget the record.
                 self._changed[key] = None
                 del self._owned[key]
                 self.names_revision += 1
@@ -201,27 +207,25 @@ class Decisions:
         self.version += 1
 
     def compare_places(self, stored: Mapping[str, str]) -> None:
-        """Members of an older release do not store places, so they are sent again with the next
-        record."""
+        """Queue locations that the store lacks for the next commit; older members drop them."""
         if stored != self._places:
             missing = {zone: p for zone, p in self._places.items() if stored.get(zone) != p}
             self._places_changed = {**missing, **self._places_changed}
 
     @property
     def in_doubt(self) -> AbstractSet[str]:
-        """Zones where it is not known yet whether our records of another place are ours here."""
+        """The zones with set-aside records whose ownership at the current location is undecided."""
         return self._aside.keys()
 
     def set_aside(self, zone: str) -> Mapping[RRsetKey, Owned]:
-        """What was ours in this zone at another place."""
+        """Return the zone's RRsets that were owned at a different location."""
         return self._aside.get(zone, {})
 
     def judge(self, zone: str, ours: AbstractSet[RRsetKey]) -> None:
-        """Of what was set aside for the zone, these RRsets are ours here, too. The others are
-        forgotten."""
+        """Restore the zone's set-aside RRsets that are in ``ours``, and forget the others."""
         for key, owned in self._aside.pop(zone, {}).items():
             if key in self._owned:
-                continue  # It has been found in another zone meanwhile.
+                continue  # It has since been recorded as owned in another zone.
             if key in ours:
                 self._owned[key] = owned
             else:
@@ -230,7 +234,7 @@ class Decisions:
         self._note_present_place(zone)
 
     def remember(self, key: RRsetKey, owned: Owned | None) -> None:
-        """Records that an RRset is ours (None: no longer), as of the next commit."""
+        """Record an RRset as owned, or as no longer owned if None; the next commit stores this."""
         if owned is not None and (owned.proxied is True) != self.was_proxied(key.name):
             owned = replace(owned, proxied=self.was_proxied(key.name) or UNSET)
         if self._owned.get(key) == owned:
@@ -254,11 +258,11 @@ class Decisions:
         self.version += 1
 
     def was_proxied(self, name: str) -> bool:
-        """Return whether the name was behind the service's proxy when it last had records."""
+        """Return whether the name was behind the provider's proxy when it last had records."""
         return name in self._proxied
 
     def note_proxied(self, present: Iterable[RRsetKey], proxied: AbstractSet[str]) -> None:
-        """Store which names of the ``present`` RRsets are proxied. Other names keep the setting."""
+        """Record which names of the ``present`` RRsets are proxied; others keep their setting."""
         if not (proxied or self._proxied):
             return
         names = {key.name for key in present}
@@ -268,13 +272,13 @@ class Decisions:
             self.remember(key, self._owned.get(key))
 
     def note_charges(self) -> None:
-        """Call after the guard judged: new charges or episodes make a new version."""
+        """Increment the version if the guard's state changed; call after the guard has run."""
         if self.guard.version != self._guard_version:
             self._guard_version = self.guard.version
             self.version += 1
 
     def to_record(self, flaps: Mapping[Member, Flaps], now: Now) -> RecordDecisions:
-        """All changes that were not proposed to the store yet. Call `retry` if that fails."""
+        """Return all changes since the last call as one store update; call `retry` if it fails."""
         guard = self.guard.to_memory(flaps, now)
         record = RecordDecisions(dict(self._changed), guard, dict(self._places_changed))
         self._changed.clear()
@@ -282,25 +286,26 @@ class Decisions:
         return record
 
     def retry(self, record: RecordDecisions) -> None:
-        """A commit failed: its changes are proposed again with the next one."""
+        """Queue the changes of a failed commit again, so that the next commit includes them."""
         for key, owned in record.owned.items():
             self._changed.setdefault(key, owned)
         self._places_changed = {**record.places, **self._places_changed}
 
 
 class CommandResult(NamedTuple):
-    """The commit of a command has ended. ``error``: why it is not in force or, if ``uncertain``,
-    why that is unknown."""
+    """The outcome of committing an operator's command."""
 
     ticket: int
     command: Command
     accepted: Accepted
     error: str | None
+    """Why the commit failed; None if it succeeded."""
     uncertain: bool = False
+    """Whether the command may have been stored despite the error."""
 
 
 class _Proposed(NamedTuple):
-    """A record that waits to become durable, its version, and when it was composed."""
+    """A commit of decisions that is in flight, with its version and the time it was built."""
 
     ticket: int
     record: RecordDecisions
@@ -309,21 +314,37 @@ class _Proposed(NamedTuple):
 
 
 class Store:
-    """``error``: why the last commit failed, or None; matters to the lease holder only.
-    ``awaited_version``: of the decisions that must be durable before a marker is taken."""
+    """Holds the last stored state, builds commits, and tracks them until they are durable.
+
+    The store is not ready until `load`. After the lease is acquired it is *taking over*: it waits
+    for any commit of decisions that is still in flight, and then adopts the stored decisions. Plans
+    are made only when it `is_ready`.
+
+    Each commit has a ticket, and ends in `committed` or `failed`. There are four main kinds:
+
+    - Decisions (`propose_record`): one at a time, batched, and retried with back-off.
+    - Commands (`propose_command`): effective only once durable, and never retried.
+    - The active configuration (`propose_precedent`): one at a time, with its own back-off.
+    - Cleanup (`upkeep`): removes expired or consumed entries, but never while a command is in
+      flight.
+    """
 
     def __init__(self) -> None:
         self.decisions = Decisions()
         self.ends = OrderEnds()
         self._settings = Settings()
+        # The overrides that new providers inherit, until they are stored.
         self._inherited: tuple[Override, ...] = ()
         self.loaded = False
+        # Why the last commit failed, or None; only relevant on the lease holder.
         self.error: str | None = None
         self._state = StoredState()
         self._composed_mono = 0.0
         self._proposed_mono = float("-inf")
         self._put_off_until_mono = float("-inf")
+        # How long the last commit of decisions took.
         self._took_s = 0.0
+        # The version of the decisions that must be durable before a marker is claimed.
         self.awaited_version = 0
         self._flaps: Mapping[Member, Flaps] = {}
         self._taking_over = False
@@ -336,26 +357,28 @@ class Store:
         self._precedent_backoff = Backoff(_RETRY_S, _RETRY_S_MAX)
         self._backoff = Backoff(_RETRY_S, _RETRY_S_MAX)
         self._not_awaited: deque[float] = deque(maxlen=_NOT_AWAITED_MAX)
+        # Consumed approvals and finished deletions that are not yet removed from the store.
         self._spent_ids: set[str] = set()
         self._spent_names: set[str] = set()
         self._operator = self._state.operator
 
     @property
     def operator(self) -> OperatorState:
-        """Return the operators' decisions that are in effect.
+        """The operators' overrides, pauses and approvals that are in effect.
 
-        Two things count before they are stored: an approval that a write has used up is gone, and
-        a provider that was added has the overrides that it inherits."""
+        Two things apply before they are stored: an approval that a write has consumed is gone, and
+        a newly added provider has the overrides that it inherits.
+        """
         return self._operator
 
     @property
     def checkpoint(self) -> Checkpoint:
-        """As it is stored."""
+        """The checkpoint as last stored."""
         return self._state.checkpoint
 
     @property
     def precedent(self) -> Precedent:
-        """The configuration that is in force."""
+        """The active configuration as last stored."""
         return self._state.checkpoint.precedent
 
     def _set_state(self, state: StoredState) -> None:
@@ -376,8 +399,11 @@ class Store:
             self._inherited = inherited_overrides(overrides, self._settings, self.decisions.names())
 
     def load(self, state: StoredState, guard_age_s: float, now: Now, force: bool) -> None:
-        """Adopts the stored state. ``force``: also the decisions, which a lease holder knows better
-        than the store."""
+        """Adopt a state from the store.
+
+        The decisions are replaced only on the first load or with ``force``, because a lease
+        holder's own are newer than the store's.
+        """
         self._set_state(state)
         self.ends.adopt(state.operator, now, first=not self.loaded)
         self._composed_mono = now.mono - guard_age_s
@@ -398,20 +424,22 @@ class Store:
         return {override.lb for override in set(before).symmetric_difference(self._inherited)}
 
     def guard_age_s(self, now: Now) -> float:
-        """How long ago the guard memory of the stored state was composed."""
+        """Return the age of the guard's snapshot in the stored state."""
         return now.mono - self._composed_mono
 
     def on_lease_acquired(self, now: Now) -> None:
-        """Continues with what the previous lease holder stored. If that was this instance, and a
-        commit is still under way, its end is awaited first. Failures under the older lease do not
-        count."""
+        """Start taking over the state that the previous lease holder stored.
+
+        If that was this instance and a commit is still in flight, the takeover waits for it.
+        Failures under the previous lease are forgotten.
+        """
         self.error = None
         self._backoff.end()
         self._taking_over = True
         self.finish_takeover(now)
 
     def finish_takeover(self, now: Now) -> bool:
-        """Adopts the stored decisions, if that is still to be done and no commit is under way."""
+        """Complete a pending takeover unless a commit is in flight; return whether it completed."""
         if not (self._taking_over and self.loaded and self._record is None):
             return False
         self._taking_over = False
@@ -421,18 +449,18 @@ class Store:
 
     @property
     def is_ready(self) -> bool:
-        """Whether plans may be made: the stored decisions are known."""
+        """Whether the stored decisions have been adopted, so that planning may start."""
         return self.loaded and not self._taking_over
 
     def pop_flaps(self) -> Mapping[Member, Flaps]:
-        """Stored flaps that no damper has restored yet."""
+        """Return the stored flap histories that have not been restored yet, and clear them."""
         flaps = self._flaps
         if self.loaded:
             self._flaps = {}
         return flaps
 
     def remembered(self, name: str) -> tuple[str, ...] | None:
-        """The addresses that we last left at ``name``; None when it was never ours."""
+        """Return the addresses that dnslb last wrote or adopted at ``name``; None if not owned."""
         owned = self.decisions.owned
         mine = [owned.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")]
         if mine == [None, None]:
@@ -440,7 +468,7 @@ class Store:
         return tuple(value for one in mine if one is not None for value in one.values)
 
     def remembered_ttl(self, name: str) -> tuple[int | None, bool]:
-        """Return the TTL that we last left at ``name``, and whether the provider raised it."""
+        """Return the stored TTL of our records at ``name``, and whether the provider raised it."""
         found = (self.decisions.owned.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA"))
         ttls = (
             (one.ttl, one.asked_ttl is not UNSET and one.asked_ttl < one.ttl)
@@ -457,9 +485,10 @@ class Store:
         flapped: Iterable[Balancer],
         now: Now,
     ) -> Commit:
-        """Return the commit that makes a command durable. It has no effect before that ends.
+        """Return the commit that makes a command durable; the command has no effect until then.
 
-        ``flapped``: as in `propose_record`."""
+        ``flapped`` has the balancers that may have flap history to store.
+        """
         changes = accepted.changes
         if self._inherited and self._upkeep is None and not self._commands:
             # Otherwise an inherited override that this command clears would be inherited again.
@@ -484,15 +513,18 @@ class Store:
         return Commit(self._tickets, changes)
 
     def propose_alone(self, change: StateChange) -> Commit:
-        """A commit whose end concerns nobody but the caller."""
+        """Return a commit of one change whose result the caller tracks by its ticket."""
         return self._commit((change,))
 
     def propose_record(
         self, balancers: Iterable[Balancer], now: Now, *, awaited: bool = True, more: bool = False
     ) -> Commit | None:
-        """A commit of all decisions not yet durable; None when there is nothing, one is under
-        way, or the last one failed a moment ago. ``awaited``: a write waits for it; ``more``: it
-        can wait a moment for more of them. ``balancers``: those that may have flaps."""
+        """Return a commit of all decisions that are not durable yet, or None if none is due.
+
+        None is due if nothing changed, a commit is in flight, or back-off or batching delays it.
+        ``awaited`` means that a write waits for the commit, and ``more`` that further writes are
+        expected soon. ``balancers`` has those that may have flap history to store.
+        """
         decisions = self.decisions
         if self._record is not None or decisions.version == decisions.committed:
             return None
@@ -513,11 +545,12 @@ class Store:
 
     @property
     def _apart_s(self) -> float:
+        """The minimum time between two commits while more writes are expected."""
         return min(max(_APART_S, _APART_REST * self._took_s), _APART_S_MAX)
 
     @property
     def _gather_until_mono(self) -> float:
-        """Before this instant nothing is recorded that no write waits for."""
+        """The earliest time for the next commit that no write is waiting for."""
         rest_s = min(_NOT_AWAITED_REST * self._took_s, _NOT_AWAITED_REST_S_MAX)
         rested_mono = self._proposed_mono + rest_s
         if len(self._not_awaited) < _NOT_AWAITED_MAX:
@@ -525,13 +558,15 @@ class Store:
         return max(rested_mono, self._not_awaited[0] + _NOT_AWAITED_S)
 
     def can_put_in_force(self, now: Now) -> bool:
-        """Whether that did not fail a moment ago."""
+        """Return whether the back-off for storing the active configuration has ended."""
         return now.mono >= self._precedent_backoff.until_mono
 
     def propose_precedent(self, due: Precedent | None, now: Now) -> Commit | None:
-        """A commit of the configuration that is to be in force; as `propose_record`. It is
-        separate, because members of an older release do not understand it, and then only this one
-        fails."""
+        """Return a commit that makes ``due`` the active configuration, or None if none is due.
+
+        It is separate from the decisions because members of an older release do not understand it,
+        and only this commit should fail then.
+        """
         if due is None or self._precedent is not None or not self.can_put_in_force(now):
             return None
         commit = self._commit((PutInForce(due),))
@@ -539,7 +574,7 @@ class Store:
         return commit
 
     def committed(self, ticket: int, state: StoredState, now: Now) -> CommandResult | None:
-        """Returns the command that waits for this commit, if any."""
+        """Record a successful commit, and return the result of its command, if it had one."""
         if self._upkeep is not None and self._upkeep[0] == ticket:
             self._spent_ids.difference_update(self._upkeep[1].held_ids)
             self._spent_names.difference_update(self._upkeep[1].names)
@@ -564,6 +599,7 @@ class Store:
     def failed(
         self, ticket: int, sentence: str, now: Now, uncertain: bool = False
     ) -> CommandResult | None:
+        """Record a failed commit, and return the result of the command that it carried, if any."""
         self._releases_composed_mono.pop(ticket, None)
         if self._record is not None and self._record.ticket == ticket:
             self.decisions.retry(self._record.record)
@@ -580,8 +616,9 @@ class Store:
         return None if waiting is None else CommandResult(*waiting, sentence, uncertain)
 
     def settle(self, held_ids: Iterable[str] = (), names: Iterable[str] = ()) -> None:
-        """Removes approvals that were used up, and deletions that are done: at once here, and in
-        the store with the next `upkeep`."""
+        """Remove consumed approvals and finished deletions: now in memory, and with the next
+        `upkeep` in the store.
+        """
         ids, done = set(held_ids), set(names)
         if ids or done:
             self._spent_ids |= ids
@@ -591,14 +628,16 @@ class Store:
     def _can_keep_up(self, now: Now) -> bool:
         """Return whether `upkeep` may commit now.
 
-        It waits for commands: stored after one, it would undo it, for example by removing an
-        override that expired and has just been renewed."""
+        It must wait for commands in flight, or it could undo one: for example, by removing an
+        expired override that has just been renewed.
+        """
         return self._upkeep is None and not self._commands and now.mono >= self._backoff.until_mono
 
     def upkeep(self, lapsed: Iterable[str], now: Now) -> list[Action]:
-        """Commit inherited overrides, and the removal of decisions that have expired or are done.
+        """Return a commit that stores inherited overrides and removes expired or consumed entries.
 
-        ``lapsed``: the ids of rejected changes that are not held any more."""
+        ``lapsed`` has the ids of rejected changes that are no longer held.
+        """
         if not self._can_keep_up(now):
             return []
         decisions, operator = self.decisions, self._state.operator
@@ -615,7 +654,7 @@ class Store:
         ids = self._spent_ids.union(lapsed)
         ids |= {i for i, a in operator.approvals.items() if _is_stale(a.created_wall, now)}
         settled = Settle(tuple(sorted(ids)), tuple(sorted(self._spent_names)))
-        # A failed command is not retried, so an empty change finds out when the store works again.
+        # A failed command is not retried, so commit an empty change to detect the store's recovery.
         must_probe = self.error is not None and decisions.version == decisions.committed
         if settled.held_ids or settled.names or must_probe:
             changes.append(settled)
@@ -626,8 +665,10 @@ class Store:
         return [commit]
 
     def next_due(self, now: Now) -> float | None:
-        """When an override, pause or approval ends, or a failed commit is tried again. Only the
-        lease holder needs it."""
+        """Return when the next override, pause or approval expires, or a delayed commit is due.
+
+        Only the lease holder needs this.
+        """
         operator = self.operator
         left = [self.ends.left_s(order, now) for order in operator.overrides.values()]
         left += [self.ends.left_s(order, now) for order in operator.pauses.values()]
@@ -655,5 +696,8 @@ def _flaps_of(balancers: Iterable[Balancer], now: Now) -> dict[Member, Flaps]:
 
 
 def _is_stale(created_wall: float, now: Now) -> bool:
-    """Also if the clock was ahead then, so that the approval does not count once more later."""
+    """Return whether an approval has expired.
+
+    One dated far in the future counts as expired too, so that it cannot become valid later.
+    """
     return abs(now.wall - created_wall) >= APPROVAL_S_MAX

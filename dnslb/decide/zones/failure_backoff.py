@@ -1,4 +1,4 @@
-"""Failures in a row, when to try again, and what the provider refuses in one zone."""
+"""Retry back-off after provider failures, and quarantine of the RRsets that a provider refuses."""
 
 from __future__ import annotations
 
@@ -12,37 +12,38 @@ from dnslb.model.records import Change, Failure, RRsetKey
 
 _BACKOFF_S = 0.5
 BACKOFF_S_MAX = 45.0
-"""Short, so that failover works again soon after a long outage of the server."""
+"""The longest wait after a temporary failure; short, so failover resumes soon after an outage."""
 REFUSED_S = 30.0
 REFUSED_S_MAX = 300.0
-"""Longer: a person has to correct a refusal, and can try again at once by ``sync``."""
+"""The longest wait after a refusal, which needs an operator; ``dnslbctl sync`` retries at once."""
 
 
 def doubled_s(times: int, first_s: float, most_s: float) -> float:
-    """The wait after so many times in a row: ``first_s``, then twice as long each time."""
+    """Return the wait after ``times`` failures: ``first_s``, doubling up to ``most_s``."""
     return min(first_s * 2.0 ** min(times - 1, 20), most_s)
 
 
 @dataclass(slots=True)
 class Backoff:
-    """``until_mono``: nothing is tried before."""
+    """Exponential back-off for one repeated operation."""
 
     first_s: float
     most_s: float
     failures: int = 0
     until_mono: float = float("-inf")
+    """The earliest time for the next attempt."""
 
     def failed(self, mono: float) -> None:
         self.failures += 1
         self.until_mono = mono + doubled_s(self.failures, self.first_s, self.most_s)
 
     def end(self) -> None:
-        """It succeeded, or the cause may be gone."""
+        """Reset the back-off, after a success or when the cause may be gone."""
         self.failures, self.until_mono = 0, float("-inf")
 
 
 def backoff_s(failures: int, failure: Failure) -> float:
-    """Seconds until the next try: doubling, jittered, never sooner than the provider said."""
+    """Return the seconds until the next attempt: exponential with jitter, honouring Retry-After."""
     is_refusal = failure.kind == "refused"
     first, most = (REFUSED_S, REFUSED_S_MAX) if is_refusal else (_BACKOFF_S, BACKOFF_S_MAX)
     if is_refusal and failure.refused_s_max is not None:
@@ -53,17 +54,18 @@ def backoff_s(failures: int, failure: Failure) -> float:
 
 @dataclass(frozen=True, slots=True)
 class FailureStreak:
-    """Failures in a row. ``error``: what the last one said, at ``last_wall``."""
+    """A run of consecutive failures, with the time of the first and the error of the last."""
 
     failures: int
     error: str
     since_wall: float
     last_wall: float
     is_refusal: bool = False
-    """Whether the last one was a refusal, which waiting does not end."""
+    """Whether the last failure was a refusal, which retrying alone will not fix."""
 
 
 def add_failure(before: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
+    """Return the streak extended by one failure, or a new streak if ``before`` is None."""
     failures, since_wall = (
         (1, now.wall) if before is None else (before.failures + 1, before.since_wall)
     )
@@ -78,8 +80,11 @@ class _Refused(NamedTuple):
 
 
 def _units(changes: Iterable[Change]) -> dict[RRsetKey, list[Change]]:
-    """What may go out by itself: an RRset. If one of a name is removed, both go together (type ""),
-    since the name may need the other one."""
+    """Group changes into the smallest units that can be written separately, normally RRsets.
+
+    If an RRset is deleted, both RRsets of its name form one unit (with type ""), since the name may
+    depend on the other one.
+    """
     removed = {change.key.name for change in changes if change.after is None}
     units: dict[RRsetKey, list[Change]] = {}
     for change in changes:
@@ -89,30 +94,31 @@ def _units(changes: Iterable[Change]) -> dict[RRsetKey, list[Change]]:
 
 
 class Quarantine:
-    """Sets aside what the provider refuses in one zone, so that everything else goes on.
+    """Isolates the RRsets that a provider refuses in one zone, so that other changes continue.
 
-    A provider that refuses a plan does not say which change is at fault. So A and AAAA records go
-    out apart from then on: a server that accepts only one type must not keep dead addresses of the
-    other in DNS. Then the plans go out by halves, until one RRset is refused alone. That one is
-    tried again alone, ever more slowly.
+    A provider that refuses a plan does not say which change is at fault. First, A and AAAA records
+    are sent separately: a server that accepts only one type must not block the withdrawal of the
+    other. Then plans are halved until a single RRset is refused. That one is retried alone, with
+    back-off.
 
-    The search begins at once if the provider has accepted something here since the last one. Else
-    the cause is probably not one of the RRsets, such as a wrong password, and the zone waits first.
+    The search starts at once if the provider has accepted a write to this zone since the last
+    search. Otherwise the cause is probably zone-wide, such as a wrong password, and the zone backs
+    off first.
 
     RRsets that failed the readiness check need no search. They are still tried, since the check may
     be out of date, but alone and after all others, and one refusal makes all of them wait.
-
-    ``_at_most``: how many RRsets may go out together during the search; else None.
     """
 
     def __init__(self) -> None:
+        # Whether A and AAAA changes are sent separately.
         self._is_split = False
         self._has_accepted = False
+        # The most RRsets per write during a search; None if no search is in progress.
         self._at_most: int | None = None
         self._refused: dict[RRsetKey, _Refused] = {}
         self._blockers: Mapping[RRsetKey, Blocker] = {}
         self._disproved: set[Blocker] = set()
-        """Blockers in spite of which a write succeeded; their RRsets go out like any other."""
+        """The blockers that a successful write has disproved; their RRsets are sent normally."""
         self._blocked_until_mono = float("-inf")
 
     def note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
@@ -124,7 +130,7 @@ class Quarantine:
             self._disproved.intersection_update(blockers.values())
 
     def foresaw(self, changes: Collection[Change], failure: Failure) -> bool:
-        """Return whether a failed write is to be blamed on its blocker, and not on the zone.
+        """Return whether a failed write is explained by a known blocker, rather than by the zone.
 
         Not every refusal is recognizable: Knot's has no signature, so its outcome is unknown.
         """
@@ -137,7 +143,7 @@ class Quarantine:
     def select(
         self, changes: Sequence[Change], now: Now, skipped: Collection[str] = ()
     ) -> list[Change]:
-        """Return the changes that go out now: all that are not set aside, or else a single retry.
+        """Return the changes to send now: those not quarantined, or else a single retry.
 
         Changes at the ``skipped`` names are not chosen, but keep their back-off.
         """
@@ -153,7 +159,7 @@ class Quarantine:
         if len(sound) < 2:
             self._at_most = None
         if self._at_most is not None:
-            # Among thousands of additions the search takes a dozen writes.
+            # Send withdrawals first: among thousands of additions, the search takes a dozen writes.
             sound = [u for u in sound if any(change.withdrawn for change in units[u])] or sound
         due = [u for u, refused in self._refused.items() if refused.not_before_mono <= now.mono]
         due = [unit for unit in due if unit in units]
@@ -169,8 +175,10 @@ class Quarantine:
         return float("-inf") if refused is None else refused.trouble.last_wall, unit
 
     def record_refusal(self, changes: Collection[Change], failure: Failure, now: Now) -> bool:
-        """Returns whether the zone may go on at once: the refused RRset is known, or is searched
-        for."""
+        """Record a refused write, and return whether the zone may be written again at once.
+
+        It may if the refused RRset is now known, or if the search for it continues.
+        """
         units = _units(changes)
         if len(units) != 1:
             if not self._is_split and len({unit.rtype for unit in units}) > 1:
@@ -188,14 +196,14 @@ class Quarantine:
         if self._blockers_of(changes):
             self._blocked_until_mono = now.mono + wait_s
         if failure.refused_s_max is not None:
-            # One is enough to find out whether the cause is gone; each has its turn.
+            # One retry shows whether the cause is gone, so the refused RRsets take turns.
             next_mono = now.mono + min(wait_s, REFUSED_S_MAX / len(self._refused))
             for one, refused in self._refused.items():
                 self._refused[one] = refused._replace(not_before_mono=next_mono)
         return True
 
     def record_success(self, changes: Collection[Change]) -> None:
-        """What made the provider refuse one RRset may have kept others back, too."""
+        """Record a successful write; if it included a refused RRset, retry the others at once."""
         self._has_accepted = True
         if self._blockers:
             self._disproved |= self._blockers_of(changes)
@@ -205,20 +213,20 @@ class Quarantine:
             self.retry()
 
     def keep(self, units: Collection[RRsetKey]) -> None:
-        """Forgets all but these: nothing else has to be changed any more."""
+        """Forget all refusals except those of ``units``, the RRsets that still need a change."""
         if not units:
             self._is_split, self._blocked_until_mono = False, float("-inf")
         for unit in self._refused.keys() - set(units):
             del self._refused[unit]
 
     def retry(self) -> None:
-        """The cause may be gone: all may be tried again at once."""
+        """End all back-off, because the cause of the refusals may be gone."""
         self._blocked_until_mono = float("-inf")
         for unit, refused in self._refused.items():
             self._refused[unit] = refused._replace(not_before_mono=float("-inf"))
 
     def next_due(self, mono: float) -> float:
-        """When the next one may be tried again."""
+        """Return when the next quarantined RRset may be retried; infinity if none is waiting."""
         due = [refused.not_before_mono for refused in self._refused.values()]
         due.append(self._blocked_until_mono)
         return min((at for at in due if at > mono), default=float("inf"))
@@ -229,7 +237,7 @@ class Quarantine:
 
     @property
     def trouble(self) -> FailureStreak | None:
-        """The oldest one, and how many names there are."""
+        """The oldest refusal, with its name and the number of other refused names; or None."""
         if not self._refused:
             return None
         unit = min(self._refused, key=lambda unit: (self._refused[unit].trouble.since_wall, unit))

@@ -1,11 +1,10 @@
-"""Paces the lease holder's routine calls, so that they stay within each provider's budget.
+"""Paces the lease holder's routine provider calls, so that they stay within rate limits.
 
-Routine work waits here, before it is given to a zone worker. So nothing that a withdrawal needs
-ever queues behind it.
+Routine work waits here, before it reaches a zone worker, so a withdrawal never queues behind it.
 
-A zone that asks for a turn and cannot have it at once joins its provider's queue. When the budget
-allows it, the first in the queue is charged and gets a *grant*, and the zone is looked at again.
-If it asks again, it uses the grant; a grant that is not used soon expires.
+A zone that cannot have its turn at once joins its provider's queue. When the budget allows, the
+first zone in the queue is charged, gets a *grant*, and is processed again. Its next request uses
+the grant; a grant that is not used soon expires.
 """
 
 from __future__ import annotations
@@ -22,21 +21,23 @@ from dnslb.model.records import Change
 WAITS_FOR_BUDGET = "drift repair is waiting, to stay within half of the provider's rate limit"
 _GRANT_S = 10.0
 _SCAN_RESERVE = 0.5
-"""The part of a burst that periodic comparisons leave unused. Without it, the read that finds an
-emptied name would wait for minutes under a daily limit."""
+"""The share of a burst that periodic scans leave unused.
+
+Without it, the read that finds an emptied name would wait for minutes under a daily limit.
+"""
 _SEARCH_SHARE = 0.25
-"""Of the budget, for repeated searches for zones that the provider does not have."""
+"""The share of the budget for repeated lookups of zones that the provider does not have."""
 
 
 class Routine(IntEnum):
     """The kinds of routine work, in the order in which they get their turn."""
 
     RECHECK = 0
-    """Reading a zone that may have changed, for example because a name server lacks a name."""
+    """Re-reading a zone that may have changed, for example because a name server lacks a name."""
     REPAIR = 1
-    """Undoing another writer's edit."""
+    """Reverting an external edit."""
     SCAN = 2
-    """The periodic comparison of a zone."""
+    """Periodically comparing a zone with its desired state."""
 
 
 class _Grant(NamedTuple):
@@ -45,7 +46,7 @@ class _Grant(NamedTuple):
 
 
 class _Account:
-    """The budget of one provider, and the zones that wait for it."""
+    """The rate limit budget of one provider, and the zones that are waiting for it."""
 
     def __init__(self, limits: CallLimits) -> None:
         self.limits = limits
@@ -68,7 +69,7 @@ class _Account:
         return math.inf if first is None else self._ready_mono(*first[1:])
 
     def serve(self, mono: float) -> list[str]:
-        """Give all grants that the budget allows now, and return their zones."""
+        """Issue all grants that the budget allows now, and return their zones."""
         served = []
         while (first := self._first()) and self._ready_mono(*first[1:]) <= mono:
             zone, kind, cost = first
@@ -100,18 +101,18 @@ class _Account:
 
 
 class Pacing:
-    """Decides which routine work may begin. At a provider without rate limits, all of it may."""
+    """Decides when routine reads and repairs may start; without rate limits, they always may."""
 
     def __init__(self) -> None:
         self._settings = Settings()
         self._accounts: dict[str, _Account] = {}
         self._read_calls: dict[str, int] = {}
-        """By zone: the calls of its last read that made any."""
+        """By zone, the number of API calls in its last read that made any."""
         self._estimates: dict[str, int] = {}
-        """By zone: what was charged for a routine read that has not succeeded yet."""
+        """By zone, the calls charged in advance for a routine read that has not succeeded yet."""
 
     def configure(self, settings: Settings) -> None:
-        """Use these providers. What was spent stays spent."""
+        """Use new settings; a provider with unchanged limits keeps its used budget."""
         self._settings, before = settings, self._accounts
         self._accounts = {}
         for provider in settings.providers:
@@ -135,7 +136,7 @@ class Pacing:
         return [zone for account in self._accounts.values() for zone in account.serve(mono)]
 
     def forget(self, zone: str) -> None:
-        """Drop everything about a zone that has no names any more."""
+        """Drop all state for a zone that no longer has any managed names."""
         self._read_calls.pop(zone, None)
         self._estimates.pop(zone, None)
         for account in self._accounts.values():
@@ -164,7 +165,7 @@ class Pacing:
         self._estimates.pop(zone, None)
 
     def record_read(self, zone: str, calls: int, mono: float) -> None:
-        """Replace the estimate of a successful read by the ``calls`` that it made."""
+        """Correct the budget after a successful read, using the ``calls`` that it actually made."""
         estimate = self._estimates.pop(zone, None)
         if (account := self._account(zone)) is None:
             return
@@ -213,12 +214,12 @@ class Pacing:
             account.grants.pop((zone, Routine.REPAIR), None)
 
     def search_interval_s(self, name: str) -> float:
-        """Return the shortest time between two searches for a zone that does not exist."""
+        """Return the minimum time between two lookups of a zone that does not exist."""
         account = self._account(name)
         return 0.0 if account is None else account.budget.interval_s(Cost(1)) / _SEARCH_SHARE
 
     def record_searches(self, names: Collection[str], mono: float) -> None:
-        """Charge repeated searches for these names: each provider lists its zones once."""
+        """Charge repeated zone lookups for these names, at one call per provider."""
         for account in {self._account(name) for name in names}:
             if account is not None:
                 account.budget.spend(Cost(1), mono)

@@ -1,6 +1,6 @@
-"""What is known of each zone: its records as last read, its names, failures and waiting times.
+"""Tracks all zones: which names they contain, their last known records, and their failures.
 
-Says what must be read next and when a zone may be written again. Decides nothing about addresses.
+Decides which zone lookups, marker claims and reads are due, but nothing about addresses.
 """
 
 from __future__ import annotations
@@ -24,67 +24,86 @@ from dnslb.model.records import (
 )
 
 _UNSERVED_RETRY_S = 30.0
+"""How often to repeat the lookup for a name whose zone does not exist."""
 _SEARCH_S_MAX = 1.0
-"""How long a reading waits for searches, so that a zone is marked and read once for all of its
-names. If the search takes longer, the zone is read at this interval for the names found
-meanwhile."""
+"""How long a read waits for pending zone lookups, so that one read covers all of a zone's names.
+
+If the lookups take longer, the zone is read at this interval for the names found so far.
+"""
 
 
 @dataclass(slots=True)
 class _Contact:
-    """How it goes with one provider; the others do not wait for it. ``searches``: under way.
-    ``read_from_mono``: until then, readings wait for them. ``waiting``: the zones to be read, and
-    until when each of them waits. ``missed``: zones and names that failed since its last
-    success."""
+    """The lookup and retry state of one provider, kept separately so providers never block each
+    other.
+    """
 
     searches: int = 0
+    """The number of zone lookups in flight."""
     read_from_mono: float = float("-inf")
+    """Until this time, reads wait for those lookups."""
     waiting: Schedule = field(default_factory=Schedule)
+    """The zones whose read is waiting, each with the end of its wait."""
     missed: set[str] = field(default_factory=set)
+    """The zones and names that first failed after the provider's last success."""
 
 
 @dataclass(slots=True)
 class _Search:
-    """The search for the zone of one name. ``asked``: the provider whose answer is awaited.
-    ``missing``: it has no zone for the name. ``trouble``: it could not be asked."""
+    """The state of the lookup for the zone that contains one name."""
 
     asked: _Contact | None = None
+    """The provider whose response is pending; None if no lookup is in flight."""
     missing: bool = False
+    """Whether the provider has no zone for the name."""
     trouble: FailureStreak | None = None
+    """The failures of the lookup, if it is failing."""
     not_before_mono: float = float("-inf")
 
 
 _ASKED_A_PASS = 50
-"""Zones whose reading begins in one pass."""
+"""The most zone requests that start in one pass."""
 
 
 class Zones:
-    """All zones. ``news``: those that changed since the last pass, are due, or are gone; only they
-    are looked at in a pass. ``to_ask``: those that may have to be read."""
+    """The registry of all managed zones, and of the zone that each name belongs to.
+
+    For each name, `requests` first looks up its zone. It then claims that zone's ownership marker,
+    if the provider keeps one, and reads the zone. A zone can be planned only after that read.
+    """
 
     def __init__(self) -> None:
         self.by_name: dict[str, Zone] = {}
+        # The zone of each owner name.
         self.of_owner: dict[str, str] = {}
+        # The owner names in each zone.
         self._members: dict[str, set[str]] = {}
         self._searches: dict[str, _Search] = {}
         self._search_due_mono = float("inf")
         self._settings = Settings()
         self._contacts: dict[str, _Contact] = {}
+        # The names whose lookup failed or found no zone.
         self._unfound: set[str] = set()
+        # The lookup errors that have been logged since the last success.
         self._told: set[str] = set()
+        # When this instance last became the writer, and whether no other write was in flight then.
         self._alone_since_mono = float("-inf")
         self._is_calm = False
+        # The zones that changed, came due or were removed; a pass processes only these.
         self.news: set[str] = set()
+        # The zones that may need a read or a marker claim.
         self.to_ask: set[str] = set()
         self._due = Schedule()
         self._paused: set[str] = set()
-        """Zones whose marker is not taken yet because of ``_pauses``."""
+        """The zones whose marker claim is delayed by one of ``_pauses``."""
         self._pauses: frozenset[str] = frozenset()
         self.pacing = Pacing()
 
     def configure(self, settings: Settings) -> list[str]:
-        """Returns the zones that are written at another place now. How writes end that are under
-        way at the old one does not matter any more."""
+        """Use new settings, and return the zones whose provider location changed.
+
+        The outcome of writes in flight at the old location is ignored.
+        """
         before, self._settings = self._settings, settings
         self.pacing.configure(settings)
         if before.providers == settings.providers:
@@ -96,18 +115,18 @@ class Zones:
         return moved
 
     def _contact(self, name: str) -> _Contact:
-        """With the provider of this name or zone."""
+        """Return the state of the provider that serves this name or zone."""
         return self._contacts.setdefault(self._settings.provider_of(name).name, _Contact())
 
     def look(self, mono: float) -> None:
-        """Adds the zones that are due now to ``news``."""
+        """Start a pass by adding the zones that are due to ``news``."""
         self.news.update(self._due.pop_due(mono), self.pacing.serve(mono))
         self.to_ask |= self.news
         for contact in self._contacts.values():
             self.to_ask.update(contact.waiting.pop_due(mono if contact.searches else NEVER))
 
     def end_pass(self, mono: float) -> None:
-        """All ``news`` have been looked at."""
+        """End a pass by rescheduling the zones in ``news``, and clearing it."""
         upload_s = self._settings.upload_interval_s
         for name in self.news:
             zone = self.by_name.get(name)
@@ -116,9 +135,9 @@ class Zones:
         self.news.clear()
 
     def _download_s(self, zone: Zone) -> float:
-        """Return the time between two readings of a zone.
+        """Return the interval between two reads of a zone.
 
-        Where reading is cheap, a failed readiness check is repeated sooner: a corrected permission
+        Where reads are cheap, a failed readiness check is repeated sooner: fixing a permission
         changes no record, so nothing else would clear the alert.
         """
         interval_s = self._settings.download_interval_s
@@ -128,7 +147,7 @@ class Zones:
         return doubled_s(zone.blocked_readings, first_s or interval_s, interval_s)
 
     def want(self, names: Iterable[str]) -> None:
-        """Sets the owner names whose zones are needed; others are forgotten."""
+        """Set the owner names to track, starting lookups for new ones and forgetting all others."""
         wanted = set(names)
         for name in [n for n in self._searches if n not in wanted]:
             self._end_search(name)
@@ -141,8 +160,10 @@ class Zones:
         self._search_due_mono = float("-inf")
 
     def may_be_in(self, name: str, zone: str) -> bool:
-        """Whether the provider of this zone is the one to ask about ``name``. Names that left the
-        configuration stay where their records are."""
+        """Return whether ``zone`` belongs to the provider that is responsible for ``name``.
+
+        A name that is no longer configured stays at the provider that has its records.
+        """
         settings = self._settings
         if not settings.are_zones_shared_out:
             return True
@@ -152,21 +173,22 @@ class Zones:
         return owner is settings.provider_of(name)
 
     def search_again(self, names: Iterable[str]) -> None:
-        """These names may be in another zone by now. Until one is found, they stay where they
-        are."""
+        """Look up the zones of these names again; each keeps its zone until another is found."""
         for name in names:
             if name in self.of_owner and name not in self._searches:
                 self._searches[name] = _Search()
                 self._search_due_mono = float("-inf")
 
     def search_for(self, zone: str, failure: Failure) -> None:
-        """A zone that is refused as a whole may not exist any more. One name is enough to find out:
-        if it is elsewhere, all others are searched, too."""
+        """After a zone-wide refusal, check whether the zone still exists.
+
+        Looking up one name is enough: if it has moved, the others are looked up too.
+        """
         if failure.kind == "refused":
             self.search_again(sorted(self.names_in(zone))[:1])
 
     def place(self, name: str, zone: str) -> None:
-        """``name`` is in ``zone``, as found now or as stored."""
+        """Assign ``name`` to ``zone``, as a lookup or the stored state indicates."""
         self._end_search(name)
         before = self.of_owner.get(name)
         if before is not None and before != zone:
@@ -200,8 +222,10 @@ class Zones:
                 self.news.add(zone)
 
     def check_owner(self, name: str, result: str | Failure | None) -> str | Failure | None:
-        """A zone belongs to one provider. If another one has it too, for a name of its own, it must
-        not write there."""
+        """Return a lookup's result, or a failure if the zone is assigned to a different provider.
+
+        Each zone belongs to one provider. Another provider that also hosts it must not write there.
+        """
         if not isinstance(result, str):
             return result
         asked, owner = self._settings.provider_of(name), self._settings.provider_of(result)
@@ -218,8 +242,11 @@ class Zones:
         )
 
     def record_search_result(self, name: str, result: str | Failure | None, now: Now) -> bool:
-        """Returns whether to log the failure: only the first of its kind since a search succeeded,
-        because thousands of names can fail for one reason."""
+        """Record the result of a zone lookup, and return whether it is a failure to log.
+
+        Each error is logged once until a lookup succeeds, because thousands of names can fail for
+        the same reason.
+        """
         search = self._searches.get(name)
         if search is None:
             return False
@@ -255,8 +282,11 @@ class Zones:
     def note_answer(
         self, zone: str, failure: Failure | None, trouble: FailureStreak | None
     ) -> None:
-        """The first success after an outage of the provider ends the back-off of everything that
-        failed meanwhile. A zone that fails while others succeed waits ever longer."""
+        """Record whether a provider call for a zone succeeded.
+
+        The first success after a provider outage ends the back-off of everything that failed during
+        it. A zone that fails while others succeed keeps backing off.
+        """
         if failure is not None:
             self._note_missed(zone, trouble, failure)
             return
@@ -276,11 +306,11 @@ class Zones:
             self._contact(name).missed.add(name)
 
     def unserved(self) -> list[str]:
-        """Names for which the provider says that it has no zone."""
+        """Return the names for which the provider reports that it has no zone."""
         return [name for name in sorted(self._unfound) if self._searches[name].missing]
 
     def unasked(self) -> dict[str, FailureStreak]:
-        """Names whose zone could not be searched, and why."""
+        """Return the names whose zone lookup is failing, with their failures."""
         found = ((name, self._searches[name].trouble) for name in sorted(self._unfound))
         return {name: trouble for name, trouble in found if trouble is not None}
 
@@ -288,20 +318,22 @@ class Zones:
         return frozenset(self._members.get(zone, ()))
 
     def has_any(self, zone: str, names: Backlog) -> bool:
-        """Whether any of ``names`` is in ``zone``."""
+        """Return whether any of ``names`` is in ``zone``."""
         return names.has_any(self._members.get(zone, frozenset()))
 
     def has_addresses(self, name: str) -> bool:
-        """Whether anything is known to stand at ``name`` that could be withdrawn."""
+        """Return whether ``name`` is known to have address records that could be withdrawn."""
         zone = self.by_name.get(self.of_owner.get(name, ""))
         return zone is not None and ((name, "A") in zone.rrsets or (name, "AAAA") in zone.rrsets)
 
     def requests(
         self, token: FencingToken | None, now: Now, pauses: Collection[str] = ()
     ) -> list[Action]:
-        """What the providers must be asked now. ``token``: what the marker of a zone must hold
-        before the zone is read, where one is kept; None without a lease. ``pauses``: the scopes of
-        all pauses."""
+        """Return the zone lookups, marker claims and reads that are due.
+
+        ``token`` is what a zone's ownership marker must hold before the zone is read, or None
+        without a lease. ``pauses`` has the scopes of all pauses.
+        """
         settings = self._settings
         if self._paused and (scopes := frozenset(pauses)) != self._pauses:
             self.to_ask |= self._paused
@@ -313,7 +345,7 @@ class Zones:
                 for n, s in self._searches.items()
                 if s.asked is None and now.mono >= s.not_before_mono
             ]
-            # New names first, and those of a zone together, so that it is read and written once.
+            # Look up new names first, grouped by zone, so that each zone is read and written once.
             names.sort(key=lambda n: (n in self.of_owner, n.split(".")[::-1]))
             for name in names:
                 self._searches[name].asked = contact = self._contact(name)
@@ -346,7 +378,8 @@ class Zones:
             ):
                 if zone.needs_fence(token, now.mono):
                     zone.taking = token
-                    # The marker may not have room for all: names without a configuration go first.
+                    # The marker may not have room for all names, so list the unconfigured ones
+                    # first.
                     names = sorted(members, key=lambda one: (one in settings.by_name, one))
                     actions.append(TakeFence(name, token, tuple(names)))
             elif zone.needs_reading(members, self._download_s(zone), now.mono):
@@ -380,7 +413,7 @@ class Zones:
         self.to_ask.add(zone)
 
     def _waits_for_names(self, zone: Zone) -> float:
-        """Until when more of its names may be found, so that it is not marked or read yet."""
+        """Return the time until which a zone's requests wait for pending zone lookups."""
         contact = self._contact(zone.name)
         if not contact.searches or (zone.stale and zone.read_mono is not None):
             return float("-inf")
@@ -388,45 +421,48 @@ class Zones:
         return max(contact.read_from_mono, last_mono + _SEARCH_S_MAX)
 
     def _read_after_mono(self, zone: str) -> float:
-        """When no write of the previous lease holder can be under way there any more (`safety.md`
-        2.4)."""
+        """Return the time after which the previous lease holder can have no write in flight.
+
+        See `safety.md` 2.4.
+        """
         capabilities = self._settings.provider_of(zone).capabilities
         calm = capabilities.fenced or self._is_calm
         return self._alone_since_mono + (0.0 if calm else capabilities.write_s_max)
 
     def read_anew(self, zones: Collection[str], clean: bool, mono: float) -> None:
-        """After a change of the writer, or of the place of these zones. ``clean``: nobody else had
-        a write under way."""
+        """Mark zones to be claimed and read again, after a change of leader or provider location.
+
+        ``clean`` means that no other instance had a write in flight.
+        """
         self._alone_since_mono, self._is_calm = mono, clean
         self.news.update(zones)
         for name in zones:
-            if (zone := self.by_name.get(name)) is not None:  # else its provider has left
+            if (zone := self.by_name.get(name)) is not None:  # Otherwise its provider was removed.
                 zone.on_lease_acquired(self._read_after_mono(name))
         for search in self._searches.values():
             search.not_before_mono = float("-inf")
         self._search_due_mono = float("-inf")
 
     def on_lease_lost(self) -> None:
-        """The new lease holder reports what is wrong from now on."""
+        """Clear the failures of the zones in ``news``; the new lease holder reports its own."""
         for name in self.news & self.by_name.keys():
             self.by_name[name].on_lease_lost()
 
     def touch(self, zones: Iterable[str]) -> None:
-        """The provider noticed that these may have changed."""
+        """Schedule a read of zones that the provider reports as possibly changed."""
         for name in zones:
             if (zone := self.by_name.get(name)) is not None:
                 zone.touch()
                 self.news.add(name)
 
     def reread(self, names: AbstractSet[str]) -> None:
-        """An operator wants to know now: ends all back-off, and reads the zones with these names,
-        or with these owner names, again."""
+        """Read zones again now and end all back-off; ``names`` are zones, or names in them."""
         for name in {self.of_owner.get(name, name) for name in names} & self.by_name.keys():
             self.by_name[name].stale = True
         self.retry()
 
     def retry(self) -> None:
-        """The cause of the failures may be gone: ends all back-off."""
+        """End all back-off and repeat all zone lookups, because a failure's cause may be gone."""
         for zone in self.by_name.values():
             if zone.stale or zone.not_before_mono > float("-inf") or zone.trouble is not None:
                 zone.not_before_mono = float("-inf")
@@ -438,8 +474,9 @@ class Zones:
         self._search_due_mono = float("-inf")
 
     def why_unserved(self, name: str) -> str:
-        """Why nobody finds the addresses that we publish at ``name``; "" if nothing is known to
-        stand in the way."""
+        """Return why DNS does not serve the records published at ``name``; "" if no reason is
+        known.
+        """
         zone = self.by_name.get(self.of_owner.get(name, ""))
         if zone is None:
             search = self._searches.get(name)
@@ -457,13 +494,14 @@ class Zones:
         return ""
 
     def is_lost(self, name: str) -> bool:
-        """Whether what we left at ``name`` is not in DNS any more: its zone is gone, or it is in
-        another zone, which has not been read yet."""
+        """Return whether our records at ``name`` are gone: its zone was deleted, or it has moved to
+        a zone that has not been read yet.
+        """
         zone = self.by_name.get(self.of_owner.get(name, ""))
         return zone is not None and (zone.missing or name in zone.came_from)
 
     def published(self, name: str) -> tuple[str, ...] | None:
-        """The addresses at ``name`` as last read or written; None when that was never seen."""
+        """Return the addresses at ``name`` as last read or written; None if it was never read."""
         zone = self.by_name.get(self.of_owner.get(name, ""))
         if zone is None or name not in zone.names_read:
             return None
@@ -473,15 +511,18 @@ class Zones:
         return tuple(v for key in keys if key in zone.rrsets for v in zone.rrsets[key].values)
 
     def ttl(self, name: str) -> int | None:
-        """Of the addresses at ``name``, as `published` has them."""
+        """Return the TTL of the address records at ``name`` as last read or written, or None."""
         zone = self.by_name.get(self.of_owner.get(name, ""))
         keys = (RRsetKey(name, "A"), RRsetKey(name, "AAAA"))
         found = [zone.rrsets[key].ttl for key in keys if key in zone.rrsets] if zone else []
         return max(found, default=None)
 
     def is_readable(self, zone: Zone) -> bool:
-        """Whether plans may use what was read of this zone. They may during a scan, too: reads and
-        writes of a zone are done in the order in which they were asked for."""
+        """Return whether the zone's known records are current enough for planning.
+
+        They are during a periodic scan too, because a zone's reads and writes run in the order in
+        which they were requested.
+        """
         return not zone.is_unread(frozenset())
 
     def next_due(self, mono: float) -> float:

@@ -1,4 +1,4 @@
-"""When each zone or name is to be looked at next."""
+"""Work queues for zones and names: one ordered by due time, and one by urgency."""
 
 from __future__ import annotations
 
@@ -7,19 +7,18 @@ from collections.abc import Callable, Iterable, Mapping, Set as AbstractSet
 
 NEVER = float("inf")
 _STALE_MAX = 64
-"""Replaced entries that the heap of a `Schedule` may keep."""
+"""The number of outdated heap entries that a `Schedule` tolerates before it may compact."""
 
 
 class Schedule:
-    """One instant for each key, on any clock; finds those that are due without a look at the
-    rest."""
+    """A due time for each key, on any clock, with a heap to find the due keys quickly."""
 
     def __init__(self) -> None:
         self._at: dict[str, float] = {}
         self._heap: list[tuple[float, str]] = []
 
     def put(self, key: str, at: float) -> None:
-        """Replaces the instant of ``key``; infinity means never."""
+        """Set the due time of ``key``; infinity removes it."""
         if self._at.get(key, NEVER) == at:
             return
         if at == NEVER:
@@ -32,7 +31,7 @@ class Schedule:
             heapq.heapify(self._heap)
 
     def pop_due(self, until: float) -> list[str]:
-        """Removes and returns the keys that are due."""
+        """Remove and return the keys that are due at or before ``until``."""
         due: list[str] = []
         while self._heap and self._heap[0][0] <= until:
             at, key = heapq.heappop(self._heap)
@@ -43,7 +42,7 @@ class Schedule:
 
     @property
     def soonest(self) -> float:
-        """The earliest instant; infinity when there is none."""
+        """The earliest due time; infinity if there is none."""
         while self._heap and self._at.get(self._heap[0][1]) != self._heap[0][0]:
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else NEVER
@@ -54,10 +53,12 @@ class Schedule:
 
 
 class Backlog:
-    """Names that wait for their turn. Urgent ones come first, and among equals the newest, so that
-    a new failure does not wait behind thousands of others. Of those that came together, the names
-    of a zone follow one another. ``is_urgent`` is asked when a name is added, and holds until it is
-    taken. ``zone_of``: by name."""
+    """A queue of names to process, with urgent names first and then the newest first.
+
+    A new failure therefore never waits behind thousands of older entries. Names that are added
+    together are grouped by zone, using ``zone_of``. ``is_urgent`` is called when a name is added,
+    and an urgent name stays urgent until it is taken.
+    """
 
     def __init__(
         self,
@@ -89,7 +90,7 @@ class Backlog:
             (self._urgent if is_urgent else self._others)[name] = None
 
     def hurry(self, names: AbstractSet[str]) -> None:
-        """Those of them that wait are urgent now."""
+        """Mark those of ``names`` that are queued as urgent."""
         for name in sorted(self._others.keys() & names):
             self._urgent[name] = self._others.pop(name)
 

@@ -1,4 +1,4 @@
-"""What is known of one zone: its records, its marker, and what is under way."""
+"""The known state of one zone: its records, its ownership marker, and its pending requests."""
 
 from __future__ import annotations
 
@@ -27,92 +27,109 @@ from dnslb.model.status import ZoneView
 from dnslb.model.wildcards import Wildcard
 
 _UNANSWERED_MAX = 4
-"""Writes to one RRset that are remembered beside the newest: few can be under way at once."""
+"""The number of older unconfirmed writes kept per RRset; few can be in flight at once."""
 
 GATED_WAIT_S = 0.05
-"""After the lease gate kept a write back."""
+"""The retry delay after the lease check stopped a write."""
 
 
 class Unanswered(NamedTuple):
-    """A change that was sent and got no answer, so that it may have been made or not.
-    ``approvals``: ids of the held changes that it uses up, with their addresses."""
+    """A change that was sent without a response, so it may or may not have been applied."""
 
     change: Change
     plan_id: str
     approvals: Mapping[str, frozenset[str]]
+    """The approvals that the change consumes, as addresses by held change id."""
 
 
 @dataclass(slots=True)
 class Zone:
-    """What is known of one zone.
+    """The last known records of one zone, and the state of its reads, writes and marker.
 
-    ``stale``: it must be read again before it is written. ``revision`` grows whenever ``rrsets``
-    changes. ``fence``: the token that is in the zone's marker; ``taking``: the one that is being
-    written there. ``unanswered``: writes with an unknown outcome, until the RRset is read.
-    ``reading_is_void``: the reading under way was asked for under an older lease. ``touched``: the
-    zone may have changed since the last reading was asked for; writes go on meanwhile, since each
-    is compared with the zone. ``in_doubt``: left alone until `Relocation` knows what is ours here.
-    ``came_from``: names that were in another zone, and in which, until this one has been read.
-    ``missing``: the provider said that it has no such zone, and this one has not been read since.
-    ``serial_fell``: see `ZoneReading`. ``left_behind``: writes under way at the place where the
-    zone was written before; their outcome does not matter any more. ``is_answered``: the name
-    servers that can be asked have answered all that stands here. ``lagging`` to ``silent``: as in
-    `Sighting`. ``told_overdue``: servers that the event log calls overdue.
+    A zone starts out ``stale``. Under each lease its ownership marker is claimed, it is read, and
+    then it may be written. A failed read or write makes it stale again, and starts a back-off.
 
-    Reads and writes fail separately: a zone that can be read may still refuse writes. So only a
-    successful write, or nothing left to write, ends ``write_trouble``.
+    Reads and writes fail separately: a zone that can be read may still refuse writes. Only a
+    successful write, or having nothing left to write, clears ``write_trouble``.
     """
 
     name: str
     rrsets: dict[RRsetKey, RRset] = field(default_factory=dict)
     cnames: dict[str, str] = field(default_factory=dict)
     hidden: frozenset[str] = frozenset()
+    """The names that another zone is authoritative for."""
     proxied: frozenset[str] = frozenset()
     names_read: frozenset[str] = frozenset()
     basis: object = None
+    """The provider's opaque version of the zone, which is passed back with each write."""
     read_mono: float | None = None
     read_wall: float | None = None
     read_after_mono: float = float("-inf")
+    """The earliest time for a read, after which no previous leader's write can be in flight."""
     stale: bool = True
+    """Whether the zone must be read again before it is written."""
     reading: bool = False
     reading_is_void: bool = False
+    """Whether the read in flight was requested under an earlier lease, and must be ignored."""
     touched: bool = False
+    """Whether the zone may have changed since the last read was requested.
+
+    Writes continue meanwhile, since each is compared with the zone.
+    """
     outstanding: dict[str, Plan] = field(default_factory=dict)
+    """The writes in flight, by plan id."""
     left_behind: set[str] = field(default_factory=set)
+    """The ids of writes in flight at the zone's previous location, whose outcome is ignored."""
     unanswered: dict[RRsetKey, list[Unanswered]] = field(default_factory=dict)
+    """The writes with an unknown outcome, kept until their RRset is read."""
     fence: FencingToken | None = None
+    """The fencing token that the zone's ownership marker is known to hold."""
     taking: FencingToken | None = None
+    """The fencing token that is being written to the marker."""
     fence_trouble: FailureStreak | None = None
     read_trouble: FailureStreak | None = None
     write_trouble: FailureStreak | None = None
     quarantine: Quarantine = field(default_factory=Quarantine)
     not_before_mono: float = float("-inf")
+    """The end of the back-off after a failure."""
     written_mono: float = float("-inf")
     pause_s: float = 0.0
+    """The current minimum time between two writes."""
     success_wall: float | None = None
     blocked: str | None = None
+    """Why the zone's planned changes are not being sent; None if nothing blocks them."""
     revision: int = 0
+    """Incremented whenever ``rrsets`` changes."""
     told_overdue: frozenset[str] = frozenset()
+    """The name servers that have been logged as overdue."""
     lagging: tuple[Lag, ...] = ()
+    """The lagging name servers; this and the next four fields are copied from `Sighting`."""
     unasked: tuple[str, ...] = ()
     unverified: str | None = None
     answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
     silent: bool = False
     is_answered: bool = False
+    """Whether the name servers that can be queried have returned all of our records."""
     in_doubt: bool = False
+    """Whether the zone is on hold until `Relocation` has determined which records are ours."""
     came_from: dict[str, str] = field(default_factory=dict)
+    """The previous zone of each name that moved here, until this zone has been read."""
     missing: bool = False
+    """Whether the provider has reported, since the last read, that the zone does not exist."""
     serial_fell: bool = False
+    """Whether the serial must be incremented for secondaries; see `ZoneReading.serial_fell`."""
     wildcards: dict[str, Wildcard] = field(default_factory=dict)
-    """See `ZoneReading.wildcards`."""
+    """The wildcard that currently matches each name; see `ZoneReading.wildcards`."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The result of the last readiness check; the same object until it changes."""
     blocked_readings: int = 0
-    """How many readings in a row had blockers."""
+    """The number of consecutive reads that had blockers."""
 
     def on_lease_acquired(self, read_after_mono: float) -> None:
-        """Everything is read anew, not before this instant. A reading that is under way may be
-        older than another writer's last write, so it does not count."""
+        """Require a new marker claim, and a new read no earlier than ``read_after_mono``.
+
+        A read that is in flight is ignored, because it may predate another writer's last write.
+        """
         self.stale = True
         self.read_after_mono = read_after_mono
         self.reading_is_void = self.reading
@@ -120,7 +137,7 @@ class Zone:
         self.fence = self.taking = self.fence_trouble = None
 
     def on_lease_lost(self) -> None:
-        """Forgets failures: without the lease, no success would ever end them."""
+        """Clear all failures, since without the lease no success could clear them."""
         self.fence_trouble = self.read_trouble = self.write_trouble = None
         self.lagging, self.unasked, self.answered, self.silent = (), (), (), False
         self.told_overdue = frozenset()
@@ -128,19 +145,21 @@ class Zone:
         self._note_blockers({})
 
     def touch(self) -> None:
-        """The zone may have changed: it is read again at once, even if the last attempt failed.
-        What was refused may be allowed now, as after `rndc thaw`."""
+        """Schedule an immediate read because the zone may have changed, even during a back-off.
+
+        Refused changes are retried too: they may be allowed now, as after `rndc thaw`.
+        """
         self.touched = True
         self.quarantine.retry()
         if self.fence_trouble or self.read_trouble:
             self.not_before_mono = float("-inf")
 
     def begin_reading(self) -> None:
-        """A change from now on needs another reading."""
+        """Record that a read has started, so that any later change needs another one."""
         self.reading, self.touched = True, False
 
     def forget(self, name: str) -> None:
-        """``name`` is in another zone now."""
+        """Drop all state for a name that has moved to another zone."""
         self.names_read -= {name}
         self.rrsets = {key: rrset for key, rrset in self.rrsets.items() if key.name != name}
         self.unanswered = {key: sent for key, sent in self.unanswered.items() if key.name != name}
@@ -153,13 +172,18 @@ class Zone:
         self.revision += 1
 
     def needs_fence(self, token: FencingToken, mono: float) -> bool:
-        """Whether to write the marker now: once for each lease, and after a write that did not find
-        it (`safety.md` 2.2)."""
+        """Return whether to claim the ownership marker now.
+
+        It is claimed once per lease, and again after a write finds it missing (`safety.md` 2.2).
+        """
         return self.fence != token and self.taking is None and mono >= self.not_before_mono
 
     def record_fence(self, token: FencingToken, failure: Failure | None, now: Now) -> None:
-        """The marker was written, or not. What was read before that may be older than another
-        writer's last write."""
+        """Record the result of a marker claim.
+
+        On success the zone becomes stale, since an earlier read may predate another writer's last
+        write.
+        """
         self.taking = None
         if failure is None:
             self.fence, self.fence_trouble, self.stale = token, None, True
@@ -170,17 +194,17 @@ class Zone:
         self.record_marker_failure(failure, now)
 
     def record_marker_failure(self, failure: Failure, now: Now) -> None:
-        """The marker could not be read or taken."""
+        """Record a failure to read or claim the ownership marker, and back off."""
         self.fence_trouble = add_failure(self.fence_trouble, failure, now)
         self._wait_after(self.fence_trouble, failure, now)
 
     def _wait_after(self, trouble: FailureStreak, failure: Failure, now: Now) -> None:
-        """Nothing is tried in this zone before the back-off has ended."""
+        """Delay all requests for this zone until the back-off for ``failure`` has ended."""
         until_mono = now.mono + backoff_s(trouble.failures, failure)
         self.not_before_mono = max(self.not_before_mono, until_mono)
 
     def is_confirmed_by(self, reading: ZoneReading) -> bool:
-        """Whether it shows only what is known and trusted."""
+        """Return whether a read only confirms what was already known and current."""
         known = (self.names_read, self.rrsets, self.cnames, self.hidden)
         if self.wildcards != reading.wildcards or self.proxied != reading.proxied:
             return False
@@ -193,7 +217,7 @@ class Zone:
         )
 
     def record_reading(self, reading: ZoneReading, now: Now) -> bool:
-        """Returns whether the reading counts."""
+        """Store the result of a read; return False if it was ignored as from an earlier lease."""
         if self.reading_is_void:
             self.reading = self.reading_is_void = False
             return False
@@ -222,7 +246,7 @@ class Zone:
             self.quarantine.note_blockers(blockers)
 
     def record_receipt(self, plan: Plan, receipt: Receipt, now: Now) -> None:
-        """The provider accepted the plan."""
+        """Update the known records after the provider accepted a plan."""
         self.revision += 1
         new = {rrset.key: rrset for rrset in receipt.rrsets}
         for change in plan.changes:
@@ -241,7 +265,7 @@ class Zone:
             self.write_trouble = None
 
     def _end_wildcards(self, written: list[str]) -> None:
-        """Forget the wildcards that no longer answer, now that the ``written`` names exist."""
+        """Forget the wildcards that no longer match, now that the ``written`` names exist."""
         for name, wildcard in list(self.wildcards.items()):
             branch = wildcard.branch(plain_name(name))
             if any(is_within(one, branch) for one in written):
@@ -250,7 +274,7 @@ class Zone:
     def record_unanswered(
         self, plan: Plan, approvals: Mapping[str, tuple[RRsetKey, frozenset[str]]]
     ) -> None:
-        """The plan may have been written: the next reading tells."""
+        """Remember a write with an unknown outcome; the next read shows whether it was applied."""
         used: dict[RRsetKey, dict[str, frozenset[str]]] = {}
         for id_, (key, addresses) in approvals.items():
             used.setdefault(key, {})[id_] = addresses
@@ -260,22 +284,24 @@ class Zone:
             self.unanswered[change.key] = [*earlier, newest]
 
     def leave_writes_behind(self) -> None:
-        """From now on the zone is written at another place."""
+        """Stop tracking the writes in flight, because the zone's provider location has changed."""
         self.left_behind.update(self.outstanding)
         self.outstanding.clear()
         self.unanswered.clear()
 
     def record_read_failure(self, failure: Failure, now: Now) -> None:
-        """What was read before may be outdated: the zone is read again after the back-off."""
+        """Record a failed read; the zone becomes stale, and is read again after a back-off."""
         self.reading = self.reading_is_void = False
         self.stale = True
         self.read_trouble = add_failure(self.read_trouble, failure, now)
         self._wait_after(self.read_trouble, failure, now)
 
     def record_write_failure(self, failure: Failure, now: Now) -> None:
-        """The zone is read again after the back-off; at once after a first conflict, which only
-        means that somebody else was quicker. If the marker is not ours any more, it is written
-        again first, if the fence allows it."""
+        """Record a failed write, and schedule a read after a back-off.
+
+        A first conflict has no back-off, since it only means that another writer was faster. If the
+        marker is no longer ours, it is claimed again first, if fencing allows that.
+        """
         self.stale = True
         if failure.kind == "unmarked":
             self.fence = None
@@ -284,31 +310,33 @@ class Zone:
             self._wait_after(self.write_trouble, failure, now)
 
     def record_refusal(self, plan: Plan, failure: Failure, now: Now) -> None:
-        """A refused plan with one RRset concerns that one only. One with several concerns the zone,
-        until it is known which of them is at fault."""
+        """Record a refused write, which affects either one quarantined RRset or the whole zone.
+
+        A plan with several RRsets can count against the zone until the faulty one is known.
+        """
         if self.quarantine.record_refusal(plan.changes, failure, now):
             self.stale = True
         else:
             self.record_write_failure(failure, now)
 
     def nothing_to_write(self) -> None:
-        """The zone is as wanted, so failed writes do not matter any more."""
+        """Clear write failures, because the zone is already in its desired state."""
         self.quarantine.keep(())
         if not self.outstanding:
             self.write_trouble = None
 
     @property
     def trouble(self) -> FailureStreak | None:
-        """What is wrong here, if anything."""
+        """The zone's current failure, including a quarantined RRset's; None if there is none."""
         return self._own_trouble or self.quarantine.trouble
 
     @property
     def _own_trouble(self) -> FailureStreak | None:
-        """What concerns all names of the zone."""
+        """The current failure that affects all names in the zone, or None."""
         return self.fence_trouble or self.read_trouble or self.write_trouble
 
     def needs_reading(self, names: AbstractSet[str], download_s: float, mono: float) -> bool:
-        """Whether a read should be asked for now."""
+        """Return whether a read of the zone is due now."""
         if self.reading or self.outstanding or mono < self.read_after_mono:
             return False
         if self.touched:
@@ -318,25 +346,29 @@ class Zone:
         )
 
     def keys_under_way(self) -> set[RRsetKey]:
-        """RRsets with a write that has not ended."""
+        """Return the RRsets that have a write in flight."""
         return {change.key for plan in self.outstanding.values() for change in plan.changes}
 
     def is_unread(self, names: AbstractSet[str]) -> bool:
+        """Return whether the zone is stale, or any of ``names`` has not been read."""
         return self.stale or self.read_mono is None or not names <= self.names_read
 
     def note_write(self, shortest_s: float, mono: float) -> None:
-        """A write begins. While changes go on, each pause after it is twice as long as the one
-        before, so that they are gathered; the first changes go out at once."""
+        """Record the start of a write, and set the pause before the next one.
+
+        The first changes are sent at once. While changes continue, each pause doubles so that they
+        are batched.
+        """
         goes_on = mono < self.written_mono + self.pause_s + PAUSE_S_MAX
         self.pause_s = min(2 * self.pause_s, PAUSE_S_MAX) if goes_on else shortest_s
         self.written_mono = mono
 
     def may_write_at(self, upload_s: float | None) -> float:
-        """When the pause after the last write ends. ``upload_s``: its length, where it is set."""
+        """Return when the pause after the last write ends; ``upload_s``, if set, is its length."""
         return self.written_mono + (self.pause_s if upload_s is None else upload_s)
 
     def next_due(self, download_s: float, upload_s: float | None, mono: float) -> float:
-        """The next instant at which something may be possible here that is not possible now."""
+        """Return the next time at which a back-off or pause ends or a read is due."""
         due = [self.not_before_mono, self.read_after_mono, self.may_write_at(upload_s)]
         due.append(self.quarantine.next_due(mono))
         if self.read_mono is not None and not self.reading:
