@@ -23,6 +23,7 @@ from dnslb.agent.upstream import Answer, Upstream, UpstreamError
 from dnslb.errors import SourceError
 from dnslb.model.health import UNKNOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.reason import Reason
 from dnslb.net.clock import Backoff, Clock
 from dnslb.net.watchable import Watchable
 from dnslb.ports import Source
@@ -141,13 +142,13 @@ class Link:
         announced = self.announced
         assert announced is not None
         view = _View(bytes(len(announced.monitors)), False)
-        messages: dict[int, str] = {}
+        reasons: dict[int, Reason] = {}
         expiring: dict[int, float] = {}
         if report is not None:
             view = self._view(announced, report)
-            said = report.messages
+            said = report.reasons
             index = self._indices(announced, report)
-            messages = {i: said[j] for i, j in enumerate(index) if j is not None and j in said}
+            reasons = {i: said[j] for i, j in enumerate(index) if j is not None and j in said}
             if ends := report.expiring:
                 expiring = {i: ends[j] for i, j in enumerate(index) if j is not None and j in ends}
         posted = self._posted
@@ -158,7 +159,7 @@ class Link:
         body = write_statuses(
             announced,
             view.votes,
-            messages,
+            reasons,
             changed=changed,
             complete=view.complete,
             expiring=expiring,
@@ -184,12 +185,12 @@ class Link:
             log.info("%s: %s works again", self.name, what)
 
     def _view(self, announced: Announced, report: Report) -> _View:
-        votes, messages = report.votes, report.messages
+        votes, reasons = report.votes, report.reasons
         if report.monitors is announced.monitors:
-            doubted = [i for i in messages if votes[i] == UP] if announced.rich else ()
+            doubted = [i for i in reasons if votes[i] == UP] if announced.rich else ()
             return _View(votes, report.complete, frozenset(doubted))
         index = self._indices(announced, report)
-        doubts = {j for j in messages if votes[j] == UP} if announced.rich else set()
+        doubts = {j for j in reasons if votes[j] == UP} if announced.rich else set()
         return _View(
             bytes([UNKNOWN if j is None else votes[j] for j in index]),
             report.complete and None not in index,

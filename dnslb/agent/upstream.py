@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import httpx
 
 from dnslb.errors import SourceError
-from dnslb.model.health import bounded_message
+from dnslb.model.bounded_text import bounded_message
 from dnslb.net.http.client import (
     HttpAnswer,
     HttpClient,

@@ -500,7 +500,7 @@ class Votes:
             index = report.monitors.index_of.get(self._monitors.monitors[index])
         if index is None:
             return None, "not checked yet"
-        vote, message = report.votes[index], report.messages.get(index, "")
+        vote, message = report.votes[index], str(report.reasons.get(index, ""))
         if vote == UNKNOWN and not message:
             message = _why_no_vote(report, index)
         return vote, message

@@ -13,7 +13,6 @@ from dnslb.daemon.endpoint_cert_alerts import ExpiringCertificates
 from dnslb.decide.balancer import override_of
 from dnslb.metrics.families import Checks, Counters
 from dnslb.model.decision_settings import Settings
-from dnslb.model.exec_check import WARNS
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState
@@ -242,14 +241,12 @@ class Doubts:
 
 def _says_the_same(one: Report, other: Report) -> bool:
     return (
-        one.monitors is other.monitors
-        and one.votes == other.votes
-        and one.messages == other.messages
+        one.monitors is other.monitors and one.votes == other.votes and one.reasons == other.reasons
     )
 
 
 def _failing(report: Report) -> frozenset[int]:
     votes = report.votes
-    doubted = [i for i, said in report.messages.items() if votes[i] == UP and said != WARNS]
+    doubted = [i for i, why in report.reasons.items() if votes[i] == UP and why.kind != "warning"]
     dead = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
     return frozenset(doubted + dead)

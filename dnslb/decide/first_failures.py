@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from dnslb.model.exec_check import WARNS
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor
 
@@ -25,7 +24,7 @@ class FirstFailures:
         before, self._report = self._report, report
         known = self._since_mono
         if before is not None and before.monitors is report.monitors:
-            if before.votes == report.votes and before.messages == report.messages:
+            if before.votes == report.votes and before.reasons == report.reasons:
                 return
         elif before is not None and known:
             monitors, index_of = before.monitors.monitors, report.monitors.index_of
@@ -33,8 +32,8 @@ class FirstFailures:
         votes = report.votes
         self._since_mono = {
             index: known.get(index, seen_mono)
-            for index, text in report.messages.items()
-            if votes[index] == DOWN or (votes[index] == UP and text != WARNS)
+            for index, reason in report.reasons.items()
+            if votes[index] == DOWN or (votes[index] == UP and reason.kind != "warning")
         }
 
     def since_mono(self, monitor: Monitor) -> float | None:

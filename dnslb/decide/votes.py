@@ -19,13 +19,12 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.health import DOWN, UNKNOWN, UP, VOTE_WORDS, Report, Verdict
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.reason import Reason
 from dnslb.model.status import AgentView
 
 SKEW_S_MAX = 10.0
 _SKEW_SAMPLES = 32
 _ON_THE_WAY_S = 1.0
-NOT_CHECKED = "not checked: "
-"""Begins the message of a check that proved nothing for a reason on the agent's machine."""
 
 
 def fresh_until(report: Report, skew_s: float | None, age_s_max: float) -> float:
@@ -109,6 +108,10 @@ _VARYING = re.compile(r"\d{4,}")
 """Errors of the Go program name the port from which it asked. That is another one each time."""
 
 
+def _without_ports(reason: Reason) -> Reason:
+    return reason._replace(detail=_VARYING.sub("", reason.detail))
+
+
 class VoteDetails(NamedTuple):
     """Who voted what, for the sentences. ``fresh``: of each fresh agent its votes in the order of
     ``monitors``, and its report."""
@@ -116,21 +119,21 @@ class VoteDetails(NamedTuple):
     monitors: MonitorList
     fresh: tuple[tuple[bytes, Report], ...]
 
-    def said(self, index: int) -> list[str]:
-        """What each agent says that has checked this monitor; "" if it is well."""
-        said = [(v[index], _message(report, self.monitors, index)) for v, report in self.fresh]
+    def failures(self, index: int) -> list[Reason | None]:
+        """Return the failure seen by each agent that has tried this monitor; None if it is up."""
+        found = [(v[index], _reason(report, self.monitors, index)) for v, report in self.fresh]
         return [
-            "" if vote == UP else text
-            for vote, text in said
-            if vote != UNKNOWN or text.startswith(NOT_CHECKED)
+            None if vote == UP else reason
+            for vote, reason in found
+            if vote != UNKNOWN or (reason is not None and reason.kind == "not-checked")
         ]
 
-    def why_down(self, index: int) -> str:
-        """What the first agent that says "down" of this monitor gives as its reason, or ""."""
+    def why_down(self, index: int) -> Reason | None:
+        """Return the first reason that an agent gives for voting this monitor down."""
         for votes, report in self.fresh:
-            if votes[index] == DOWN and (message := _message(report, self.monitors, index)):
-                return message
-        return ""
+            if votes[index] == DOWN and (reason := _reason(report, self.monitors, index)):
+                return reason
+        return None
 
 
 class Agents:
@@ -200,15 +203,15 @@ class Agents:
         return True
 
     def _note_reworded(self, before: Report | None, report: Report) -> None:
-        if before is None or before.messages == report.messages:
+        if before is None or before.reasons == report.reasons:
             return
         if before.monitors is not report.monitors:
             return  # The votes against the new list are counted anew.
-        for index, text in report.messages.items():
-            said = before.messages.get(index, "")
-            if said == text or not report.votes[index] == before.votes[index] == DOWN:
+        for index, reason in report.reasons.items():
+            earlier = before.reasons.get(index)
+            if earlier == reason or not report.votes[index] == before.votes[index] == DOWN:
                 continue
-            if _VARYING.sub("", said) != _VARYING.sub("", text):
+            if earlier is None or _without_ports(earlier) != _without_ports(reason):
                 self._reworded.add(report.monitors.monitors[index])
 
     def first_failure_mono(self, monitor: Monitor) -> float | None:
@@ -278,7 +281,7 @@ class Agents:
                 agent.blind = UP not in seen
             report = agent.report
             agent.is_unsure = report is not None and all(
-                votes[index] != UP or _message(report, self._monitors, index)
+                votes[index] != UP or _reason(report, self._monitors, index)
                 for index in self._anchors
             )
 
@@ -356,12 +359,12 @@ class Agents:
         return VoteDetails(self._monitors, tuple(fresh))
 
 
-def _message(report: Report, monitors: MonitorList, index: int) -> str:
-    """What the agent said of a monitor in ``monitors``; "" if nothing."""
+def _reason(report: Report, monitors: MonitorList, index: int) -> Reason | None:
+    """Return the agent's reason for a monitor, given its index in ``monitors``."""
     place: int | None = index
     if report.monitors is not monitors:
         place = report.monitors.index_of.get(monitors.monitors[index])
-    return "" if place is None else report.messages.get(place, "")
+    return None if place is None else report.reasons.get(place)
 
 
 def _places(votes: Iterable[bytes], table: bytes) -> list[int]:
@@ -411,8 +414,8 @@ def _sentence(name: str, agent: _Agent) -> str:
 
 def _why_down(report: Report) -> str:
     """What it says of most of its endpoints that are down."""
-    said = [text for index, text in report.messages.items() if report.votes[index] == DOWN]
-    return "".join(text for text, _ in Counter(said).most_common(1))
+    said = [one for index, one in report.reasons.items() if report.votes[index] == DOWN]
+    return "".join(str(one) for one, _ in Counter(said).most_common(1))
 
 
 def _why_not_fresh(name: str, report: Report, agent: _Agent) -> str:

@@ -17,6 +17,7 @@ from weakref import WeakValueDictionary
 
 import msgspec
 
+from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.decide.events import (
     CommandGiven,
     CommitFailed,
@@ -60,6 +61,7 @@ from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import MonitorList
 from dnslb.model.readiness import Blocker
+from dnslb.model.reason import Reason
 from dnslb.model.records import (
     Expected,
     Failure,
@@ -393,18 +395,20 @@ class EventWriter:
             yield Monitors(number, _raw(monitors_without(report.monitors)))
         last = self._reports.get(report.agent)
         self._reports[report.agent] = report
-        votes, turned, known = "", dict[int, str](), dict[int, str]()
+        votes, turned, known = "", dict[int, str](), dict[int, Reason]()
         if last is None or last.monitors is not report.monitors:
             votes = _letters(report.votes)
         else:
-            known = dict(last.messages)
+            known = dict(last.reasons)
             turned = {i: _letters(report.votes[i : i + 1]) for i in _turned(last, report)}
             if len(turned) > _TURNED_SHARE_MAX * len(report.votes):
                 votes, turned = _letters(report.votes), {}
         messages: dict[int, str] = {}
-        if known != report.messages:
-            messages = {i: text for i, text in report.messages.items() if known.get(i) != text}
-            messages.update(dict.fromkeys(known.keys() - report.messages.keys(), ""))
+        if known != report.reasons:
+            messages = {
+                i: encode_reason(one) for i, one in report.reasons.items() if known.get(i) != one
+            }
+            messages.update(dict.fromkeys(known.keys() - report.reasons.keys(), ""))
         yield Reported(
             now,
             report.agent,
@@ -493,9 +497,9 @@ class EventReader:
         monitors = self._lists[line.monitors]
         number, last = self._reports.get(line.agent, (None, None))
         votes = b""
-        messages: Mapping[int, str] = {}
+        reasons: Mapping[int, Reason] = {}
         if last is not None and number == line.monitors:
-            votes, messages = last.votes, last.messages
+            votes, reasons = last.votes, last.reasons
         elif len(line.votes) != len(monitors):
             raise Unreadable(f"the earlier report of {line.agent} is missing")
         if line.votes:
@@ -506,14 +510,14 @@ class EventReader:
                 changed[index : index + 1] = _votes(letter)
             votes = bytes(changed)
         if line.messages:
-            merged = {**messages, **line.messages}
-            messages = {index: text for index, text in merged.items() if text}
+            news = {i: decode_reason(text) if text else None for i, text in line.messages.items()}
+            reasons = {i: one for i, one in {**reasons, **news}.items() if one is not None}
         report = Report(
             line.agent,
             monitors,
             votes,
             *line.arrived,
-            messages,
+            reasons,
             line.complete,
             line.age_s,
             line.sent_wall,

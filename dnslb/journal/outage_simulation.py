@@ -14,6 +14,7 @@ from dnslb.journal.simulated_controller import Made, Simulation, heard_at
 from dnslb.model.health import DOWN, Report
 from dnslb.model.loadbalancer import Monitor
 from dnslb.model.normalize import read_called
+from dnslb.model.reason import Reason
 from dnslb.model.sites import site_in
 from dnslb.model.status import Attention, ChangeView
 
@@ -22,7 +23,7 @@ SETTLE_S = 120.0
 LOOK_S = 600.0
 REPEAT_S = 10.0
 _AGENT = "agent:"
-_MESSAGE = "simulated"
+_SIMULATED = Reason("other", "simulated")
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,8 +116,8 @@ def _there_are(names: Sequence[str]) -> str:
 
 def _with_dead(report: Report, dead: Container[str]) -> Report:
     votes = bytearray(report.votes)
-    messages = dict(report.messages)
+    reasons = dict(report.reasons)
     for index, monitor in enumerate(report.monitors.monitors):
         if monitor.id in dead:
-            votes[index], messages[index] = DOWN, _MESSAGE
-    return replace(report, votes=bytes(votes), messages=messages)
+            votes[index], reasons[index] = DOWN, _SIMULATED
+    return replace(report, votes=bytes(votes), reasons=reasons)

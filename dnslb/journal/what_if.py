@@ -78,8 +78,8 @@ class Translator:
             return replace(report, monitors=self.monitors)
         votes = bytes(UNKNOWN if i is None else report.votes[i] for i in self._places)
         places = {old: new for new, old in enumerate(self._places) if old is not None}
-        messages = {places[i]: text for i, text in report.messages.items() if i in places}
-        return replace(report, monitors=self.monitors, votes=votes, messages=messages)
+        reasons = {places[i]: one for i, one in report.reasons.items() if i in places}
+        return replace(report, monitors=self.monitors, votes=votes, reasons=reasons)
 
 
 def retell(past: Past, settings: Settings | None, since_wall: float) -> Retold:

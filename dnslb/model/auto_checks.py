@@ -7,7 +7,6 @@ ordinary monitors, which agents of older releases understand. Pure.
 from __future__ import annotations
 
 import math
-import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -23,6 +22,7 @@ from dnslb.model.loadbalancer import (
     Protocol,
     Visits,
 )
+from dnslb.model.reason import Reason, ReasonKind
 
 NOT_FOUND = 404
 PAGE_S = 10.0
@@ -42,14 +42,15 @@ FIRST_PAGE = r"<title>\s*(Welcome to nginx!|Apache2 \w+ Default Page|Caddy works
 HAS_SITE = rf"\A(?!(?s:.{{0,999}}){FIRST_PAGE})"
 """By http, a server that has lost a site may show that page instead. By https it lacks the
 certificate."""
-NO_SITE = "it shows the first page of a new web server"
-_UNMATCHED = "the answer does not match the expression"
+NO_SITE = Reason("default-page")
 _ELSEWHERE = (300, 399)
 _WAYS: tuple[Protocol, ...] = ("https", "http")
 _STRENGTH: tuple[Protocol, ...] = ("tcp", "http", "https")
 _TOLD_MAX = 3
-_ANSWER = re.compile(r"status code is `(\d{3})`(?:: it leads to (\w+://[^,\s]+))?")
-_CERTIFICATE = "certificate: "
+_CERTIFICATE_KINDS: frozenset[ReasonKind] = frozenset(
+    {"certificate", "certificate-name", "certificate-expired"}
+)
+_DISPUTED = Reason("other", "answers only some of the agents")
 
 
 class Seen(NamedTuple):
@@ -60,7 +61,7 @@ class Seen(NamedTuple):
     host: str
     status: int = 0
     leads_to: str = ""
-    problem: str = ""
+    problem: Reason | None = None
 
     @property
     def lives(self) -> bool:
@@ -77,7 +78,8 @@ class Seen(NamedTuple):
     def answers(self) -> bool:
         """Whether somebody is there whom browsers may understand where a check does not: they speak
         HTTP/2, and know other certificates."""
-        return _CERTIFICATE in self.problem or "the answer is not HTTP" in self.problem
+        kind = self.problem and self.problem.kind
+        return kind in _CERTIFICATE_KINDS or kind == "not-http"
 
     def __str__(self) -> str:
         if self.problem:
@@ -174,19 +176,19 @@ def is_page(monitor: Monitor) -> bool:
     return monitor.expect[-len(PAGE) :] in (PAGE, LIVING)
 
 
-def seen_by(asked: Endpoint, message: str) -> Seen:
-    """``message``: what a question's check says of its failure; "" or "success" if it is good."""
+def seen_by(asked: Endpoint, failure: Reason | None) -> Seen:
+    """Return what a client gets, given why a detection check failed; None if it succeeded."""
     seen = Seen(asked.monitor.protocol, asked.monitor.host)
-    if message in ("", "success"):
+    if failure is None:
         return seen._replace(status=200)
     options = asked.monitor.http
     looks_for_site = options is not None and options.expression == HAS_SITE
-    # Older agents say what they say of any expression.
-    if NO_SITE in message or (looks_for_site and _UNMATCHED in message):
+    # To agents of 0.2.0, `HAS_SITE` is an expression like any other.
+    if failure.kind == "default-page" or (looks_for_site and failure.kind == "no-match"):
         return seen._replace(status=NOT_FOUND, problem=NO_SITE)
-    if (answer := _ANSWER.search(message)) is None:
-        return seen._replace(problem=message)
-    return seen._replace(status=int(answer[1]), leads_to=answer[2] or "")
+    if not failure.status:
+        return seen._replace(problem=failure)
+    return seen._replace(status=failure.status, leads_to=failure.leads_to)
 
 
 def agreed(answers: Sequence[Seen], quorum: int) -> Seen | None:
@@ -198,7 +200,7 @@ def agreed(answers: Sequence[Seen], quorum: int) -> Seen | None:
     for alike in (living, dead):
         if len(alike) >= quorum:
             return Counter(alike).most_common(1)[0][0]
-    return Seen(dead[0].protocol, dead[0].host, problem="answers only some of the agents")
+    return Seen(dead[0].protocol, dead[0].host, problem=_DISPUTED)
 
 
 def learn(seen: Sequence[Seen]) -> Way | None:
@@ -377,27 +379,23 @@ def told(name: str, seen: Iterable[Seen]) -> str:
 def next_step(seen: Iterable[Seen]) -> str:
     """What helps where nothing could be learned."""
     seen = tuple(seen)
-    problems = [one.problem for one in seen]
+    kinds = {one.problem.kind for one in seen if one.problem is not None}
     if any(one.status in UNKNOWN_HERE for one in seen):
         return "add the name to the configuration of the servers, or set host-header"
     if any(one.status >= 500 for one in seen):
         return "look at the logs of the servers: they answer with an error"
-    if any(_CERTIFICATE in one and "host name" in one for one in problems):
+    if "certificate-name" in kinds:
         return "give the servers a certificate for this name, or set server-name to the name in it"
-    if any(_CERTIFICATE in one and "expired" in one for one in problems):
+    if "certificate-expired" in kinds:
         return "renew the certificate of the servers"
-    if any(_CERTIFICATE in one for one in problems):
+    if "certificate" in kinds:
         return 'name the CA of the servers: ca = "/path/to/ca.pem"'
     if any(one.answers for one in seen):
         return "nothing, if it is enough that the port takes connections"
     host = seen[0].host if seen else "192.0.2.1"
     host = f"[{host}]" if ":" in host else host
-    wall = "if a firewall keeps the agents out, open it; " if _is_silent(problems) else ""
+    wall = "if a firewall keeps the agents out, open it; " if "timeout" in kinds else ""
     return (
         f"{wall}if it is no web site, say how to check it: "
         f"smtp://{host}, ssh://{host} or tcp://{host}:PORT"
     )
-
-
-def _is_silent(problems: Sequence[str]) -> bool:
-    return any("timed out" in one for one in problems)

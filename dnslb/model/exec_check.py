@@ -10,8 +10,6 @@ from dnslb.errors import InvalidValue
 EXEC = "exec"
 OK, WARNING, CRITICAL = 0, 1, 2
 """Exit codes of Nagios plugins. With any other one, a plugin could not check."""
-WARNS = "exit 1 (warning)"
-"""The message of an agent that says so while it votes up."""
 NOT_RUN_BY_AGENTS = "health agents run no commands; dnslb itself does"
 COMMAND_LENGTH_MAX = 1024
 EXPECTED_COMMAND = (

@@ -8,6 +8,7 @@ from typing import Literal, NamedTuple
 
 from dnslb.errors import InvalidValue
 from dnslb.model.loadbalancer import MonitorList
+from dnslb.model.reason import Reason
 
 VerdictState = Literal["up", "down", "unknown"]
 
@@ -24,7 +25,6 @@ class Verdict(NamedTuple):
 
 UNKNOWN, UP, DOWN = 0, 1, 2
 VOTE_WORDS: tuple[VerdictState, ...] = ("unknown", "up", "down")
-MESSAGE_LENGTH_MAX = 200
 STALL_S = 0.1
 """The event loop stalls when it stands still for longer than this (`safety.md` 3.2)."""
 LONG_STALL_S = 2.0
@@ -49,7 +49,8 @@ class Report:
     votes: bytes
     arrived_mono: float
     arrived_wall: float
-    messages: Mapping[int, str] = field(default_factory=dict)
+    reasons: Mapping[int, Reason] = field(default_factory=dict)
+    """By monitor: why the vote is not up or, while it is, why the last check failed or warns."""
     complete: bool = True
     age_s: float = 0.0
     sent_wall: float | None = None
@@ -69,10 +70,3 @@ class Report:
     def seen_mono(self) -> float:
         """When the agent saw this, on our monotonic clock."""
         return self.arrived_mono - self.age_s
-
-
-def bounded_message(text: str) -> str:
-    """An agent's text made safe to store and show: one printable line of bounded length."""
-    line = "".join(c if c.isprintable() else " " for c in text[: MESSAGE_LENGTH_MAX * 2])
-    line = " ".join(line.split())
-    return line if len(line) <= MESSAGE_LENGTH_MAX else line[: MESSAGE_LENGTH_MAX - 1] + "…"

@@ -427,6 +427,11 @@ def is_hang_up(error: ssl.SSLError) -> bool:
     return isinstance(error, ssl.SSLEOFError) or reason == "UNEXPECTED_EOF_WHILE_READING"
 
 
+def verify_sentence(error: ssl.SSLCertVerificationError) -> str:
+    """Return why the peer's certificate was rejected."""
+    return _VERIFY_SENTENCES.get(error.verify_code, error.verify_message)
+
+
 def handshake_sentence(error: BaseException) -> str:
     """What went wrong in a handshake, or right after it, in words for an operator.
 
@@ -439,8 +444,7 @@ def handshake_sentence(error: BaseException) -> str:
     if cause is None:
         return "the peer hung up during the handshake"
     if isinstance(cause, ssl.SSLCertVerificationError):
-        why = _VERIFY_SENTENCES.get(cause.verify_code, cause.verify_message)
-        return f"the peer's certificate is refused: {why}"
+        return f"the peer's certificate is refused: {verify_sentence(cause)}"
     if is_hang_up(cause):
         return "the peer hung up during the handshake"
     reason = getattr(cause, "reason", None) or ""  # set only by OpenSSL itself

@@ -17,6 +17,7 @@ from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.ports import Deliver, Watched
 from dnslb.sources.receiver.codec import WireMonitors
+from tests.reasons import decoded
 
 ONE = Monitor("tcp", "10.0.0.1", 80)
 TWO = Monitor("tcp", "10.0.0.2", 80)
@@ -98,7 +99,13 @@ class ScriptedSource:
         votes = bytes({"-": UNKNOWN, "U": UP, "D": DOWN}[letter] for letter in letters)
         complete = UNKNOWN not in votes
         report = Report(
-            "fra-1", self.monitors.value, votes, now.mono, now.wall, messages or {}, complete
+            "fra-1",
+            self.monitors.value,
+            votes,
+            now.mono,
+            now.wall,
+            decoded(messages or {}),
+            complete,
         )
         await self.deliver(report)
         await wait_all_tasks_blocked()

@@ -132,7 +132,7 @@ async def test_our_receiver_hears_what_our_agent_sees(stage: Stage, nursery: tri
             assert report.monitors is watched.value
             await dying.close()
             report = await stage.wait_votes(UP, DOWN, DOWN)
-            assert "refused" in report.messages[1]
+            assert report.reasons[1].kind == "refused"
             returned = await Endpoint.open(dying.port)
             await stage.wait_votes(UP, UP, DOWN)
             # A monitor that leaves takes nobody else's state with it.
@@ -164,7 +164,7 @@ async def test_what_another_agent_sees_fail_is_checked_at_once(
             while stage.reports[-1].votes != bytes([DOWN]):
                 receiver.doubt([monitor], "ams-1")
                 await trio.sleep(0.05)
-    assert "refused" in stage.reports[-1].messages[0], "long before the next turn"
+    assert stage.reports[-1].reasons[0].kind == "refused", "long before the next turn"
     nursery.cancel_scope.cancel()
 
 

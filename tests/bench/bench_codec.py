@@ -16,6 +16,7 @@ from pathlib import Path
 
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.reason import Reason
 from dnslb.sources.etcd.codec import Held
 from dnslb.sources.etcd.source import AgentKey, Seen
 from dnslb.sources.receiver.codec import WireMonitors, read_monitors, write_statuses
@@ -70,8 +71,8 @@ def main() -> None:
     votes = bytes([1]) * (COUNT - 1) + bytes([2])
     legacy_list = read_monitors(wire.legacy_body, rich=False)
     rich_list = read_monitors(wire.rich_body, rich=True)
-    legacy = write_statuses(legacy_list, votes, {COUNT - 1: "connection refused"})
-    rich = write_statuses(rich_list, votes, {COUNT - 1: "connection refused"})
+    legacy = write_statuses(legacy_list, votes, {COUNT - 1: Reason("refused")})
+    rich = write_statuses(rich_list, votes, {COUNT - 1: Reason("refused")})
     same = bytes(bytearray(legacy))
     etcd_same, etcd_other = etcd_values(wire, legacy)
     rows: list[tuple[str, Callable[[], object]]] = [

@@ -18,6 +18,7 @@ from pathlib import Path
 if __name__ == "__main__":
     sys.path.insert(0, sys.argv[1] if sys.argv[1:] else str(Path(__file__).resolve().parents[2]))
 
+from dnslb.compat.reasons import decode_reason
 from dnslb.decide.damping import FlapDamper
 from dnslb.model.health import VOTE_WORDS
 from dnslb.model.instant import Now
@@ -26,8 +27,8 @@ from dnslb.sources.prober.result import SUCCESS, CheckResult
 from dnslb.sources.prober.schedule import Schedule
 
 HOUR_S = 3600.0
-REFUSED = CheckResult(False, "connection refused")
-BROKEN = CheckResult(False, "status 503")
+REFUSED = CheckResult(False, decode_reason("connection refused"))
+BROKEN = CheckResult(False, decode_reason("status 503"))
 Times = Callable[[random.Random], Iterator[tuple[float, float]]]
 """For how long a server lives and is away, again and again."""
 

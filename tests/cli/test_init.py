@@ -24,6 +24,7 @@ from dnslb.cli.init.web_probe import Visit
 from dnslb.cli.init.zone_location import Place, at_service
 from dnslb.errors import DnslbError
 from dnslb.model.auto_checks import Seen, learn
+from dnslb.model.reason import Reason
 from dnslb.verify.dns_query import Server
 
 A, B = "192.0.2.1", "192.0.2.2"
@@ -77,7 +78,9 @@ def text_of(*sites: Site) -> str:
 
 
 def test_each_name_says_who_answers() -> None:
-    site = visited("www.example.org", Seen("http", A, 200), Seen("http", B, problem="timed out"))
+    site = visited(
+        "www.example.org", Seen("http", A, 200), Seen("http", B, problem=Reason("timeout"))
+    )
     text = text_of(site)
     assert f"http://www.example.org/: answered by 1 of 2 servers; {B} does not" in text
     assert f'"www.example.org" = ["{A}", "{B}"]' in text
@@ -87,7 +90,7 @@ def test_names_that_need_a_person() -> None:
     text = text_of(
         Site("old.example.org", PLACE, Standing(alias="www.example.org")),
         Site("new.example.org", PLACE, Standing()),
-        visited("gone.example.org", Seen("http", A, problem="connection refused")),
+        visited("gone.example.org", Seen("http", A, problem=Reason("refused"))),
     )
     assert "old.example.org is a CNAME for www.example.org, and dnslb writes no addresses" in text
     assert "new.example.org is not in DNS yet: write the addresses of its servers" in text

@@ -16,6 +16,7 @@ from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.sources.prober.prober import Prober
 from dnslb.sources.prober.result import CheckResult
+from tests.reasons import decoded
 from tests.sources.test_prober import HANGS, REFUSED, Scene, tcp
 
 AGENTS = ("a1", "a2", "a3")
@@ -26,7 +27,7 @@ def report(votes: Sequence[int], messages: Sequence[int] = (), **options: object
     monitors = options.pop("monitors", MONITORS)
     assert isinstance(monitors, MonitorList)
     texts = dict.fromkeys(messages, "connection refused")
-    given = Report("a1", monitors, bytes(votes), 1.0, 1.0, messages=texts)
+    given = Report("a1", monitors, bytes(votes), 1.0, 1.0, reasons=decoded(texts))
     return replace(given, **options)  # type: ignore[arg-type]
 
 

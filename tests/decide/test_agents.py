@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dnslb.model.loadbalancer import Monitor
 from tests.decide.world import World, balancer, endpoint, settings
+from tests.reasons import decoded
 
 WWW = "www.example.org"
 A, B = "192.0.2.1", "192.0.2.2"
@@ -107,7 +108,7 @@ def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
     world.vote("a1", {"192.0.2.4": "down"})
     assert suspects() == ["a1"], "others see life, and it sees none"
     refused = dict.fromkeys(range(4), "status code is 500")
-    world.vote("a1", {A: "down"}, messages=refused)
+    world.vote("a1", {A: "down"}, reasons=decoded(refused))
     (row,) = (row for row in world.status.attention if row.kind == "agent-suspect")
     assert row.sentence == "a1 sees everything down while others do not: status code is 500"
 
@@ -133,7 +134,7 @@ def test_an_agent_that_reports_but_reaches_no_endpoint_is_named() -> None:
     world.vote_all("up")
     world.wait(20)
     reasons = {0: "not checked: no route", 1: "not checked: no route"}
-    world.vote("a1", {A: "unknown", B: "unknown"}, messages=reasons)
+    world.vote("a1", {A: "unknown", B: "unknown"}, reasons=decoded(reasons))
     (row,) = world.status.attention
     assert (row.severity, row.kind, row.subject) == ("warning", "agent-suspect", "a1")
     assert row.sentence == "a1 reports, but has no vote on any endpoint; it says: no route"
@@ -151,11 +152,11 @@ def test_the_reason_that_people_read_is_the_present_one() -> None:
     world.vote("a1", {A: "down"})
     reset = "read tcp 10.0.0.1:{}->192.0.2.1:80: connection reset by peer"
     for why in ("status code is `401`", "status code is `503`", reset.format(40001)):
-        world.vote("a1", {}, messages={0: why})
+        world.vote("a1", {}, reasons=decoded({0: why}))
         (dead, _) = world.status.loadbalancers[WWW].endpoints
         assert dead.reason == f"1 of 1 agents say down ({why})"
     shown = world.status.loadbalancers[WWW]
-    world.vote("a1", {}, messages={0: reset.format(40002)})
+    world.vote("a1", {}, reasons=decoded({0: reset.format(40002)}))
     assert world.status.loadbalancers[WWW] is shown, "nothing is worth a line in the journal"
 
 

@@ -7,6 +7,7 @@ import pytest
 from dnslb.decide.events import SettingsChanged
 from dnslb.model.loadbalancer import Monitor
 from tests.decide.world import World, balancer, settings
+from tests.reasons import decoded
 
 ANCHORS = ("192.0.2.201", "192.0.2.202")
 ENDPOINTS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
@@ -83,7 +84,7 @@ def test_the_only_agent_is_in_doubt_while_no_anchor_answers() -> None:
     world.wait(30)
     silent = [m.host in (ENDPOINTS[0], *ANCHORS) for m in world.status.monitors.monitors]
     messages = {index: "no answer yet" for index, is_silent in enumerate(silent) if is_silent}
-    world.vote("a1", {"192.0.2.1": "down"}, messages=messages)
+    world.vote("a1", {"192.0.2.1": "down"}, reasons=decoded(messages))
     world.wait(1)
     world.vote("a1", "down")
     world.wait(60)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.decide.world import World, balancer, settings
+from tests.reasons import decoded
 
 WWW, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
 
@@ -33,7 +34,7 @@ def test_failover_time_includes_the_time_a_change_was_held() -> None:
 
 def test_failover_time_counts_from_the_first_failed_check() -> None:
     world = healthy()
-    world.vote(world.settings.agents[0], {}, messages={1: "no answer"})
+    world.vote(world.settings.agents[0], {}, reasons=decoded({1: "no answer"}))
     world.wait(0.5, keep_fresh=False)
     world.vote_all({B: "down"})
     assert failovers_s(world) == [pytest.approx(0.5, abs=0.1)]

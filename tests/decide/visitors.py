@@ -9,6 +9,7 @@ from dnslb.model.auto_checks import to_visit, unlearned
 from dnslb.model.health import DOWN, UP, Report
 from dnslb.model.loadbalancer import LoadBalancer, Monitor, Policy
 from tests.decide.world import World
+from tests.reasons import decoded
 
 WWW = "www.example.org"
 REFUSED = "connection refused"
@@ -46,4 +47,6 @@ def report(world: World, answers: Answers, *agents: str) -> None:
     texts = {i: text for i, text in said.items() if text}
     for agent in agents or world.settings.agents:
         at = world.now
-        world.feed(ReportArrived(Report(agent, monitors, votes, at.mono, at.wall, messages=texts)))
+        world.feed(
+            ReportArrived(Report(agent, monitors, votes, at.mono, at.wall, reasons=decoded(texts)))
+        )

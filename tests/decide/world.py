@@ -64,6 +64,7 @@ from dnslb.model.status import Status
 from dnslb.model.stored_state import PutInForce, StoredState
 from dnslb.providers import marker
 from dnslbctl.cli import Usage, parse
+from tests.reasons import decoded
 
 _KINDS: dict[type[ProviderError], FailureKind] = {
     MarkerChanged: "unmarked",
@@ -355,7 +356,9 @@ class World:
                 said[monitor.host] = WORDS[votes[monitor.host]]
         listed = bytes(said.get(m.host, UNKNOWN) for m in monitors.monitors)
         texts = {i: "connection refused" for i, v in enumerate(listed) if v == DOWN}
-        report = Report(agent, monitors, listed, self.now.mono, self.now.wall, messages=texts)
+        report = Report(
+            agent, monitors, listed, self.now.mono, self.now.wall, reasons=decoded(texts)
+        )
         self.feed(ReportArrived(replace(report, **options)))  # type: ignore[arg-type]
 
     def vote_all(self, votes: Mapping[str, str] | str) -> None:

@@ -31,6 +31,7 @@ from dnslb.model.status import (
     ZoneView,
 )
 from dnslb.net.watchable import Watchable
+from tests.reasons import decoded
 
 WALL = 1_767_225_600.0  # 2026-01-01T00:00:00Z
 NOW = Now(mono=1000.0, boot=2000.0, wall=WALL)
@@ -100,7 +101,7 @@ def lb(
 def agent(name: str, monitors: MonitorList, votes: bytes, **given: object) -> AgentView:
     """A fresh agent that said ``votes`` two seconds ago."""
     texts = {i: "connection refused" for i, vote in enumerate(votes) if vote == DOWN}
-    report = Report(name, monitors, votes, NOW.mono - 2.0, NOW.wall - 2.0, messages=texts)
+    report = Report(name, monitors, votes, NOW.mono - 2.0, NOW.wall - 2.0, reasons=decoded(texts))
     view = AgentView(
         name=name,
         fresh=True,

@@ -13,9 +13,12 @@ from pathlib import Path
 
 import trio
 
+from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.errors import ConfigError, InvalidValue
-from dnslb.model.health import UNKNOWN, VOTE_WORDS, Report, bounded_message
+from dnslb.model.bounded_text import bounded_message
+from dnslb.model.health import UNKNOWN, VOTE_WORDS, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.reason import Reason
 from dnslb.net.clock import Clock
 from dnslb.ports import Deliver, Watched
 
@@ -36,11 +39,11 @@ class RecordedReport:
     messages: Mapping[str, str] = field(default_factory=dict)
     complete: bool = True
 
-    def positioned(self, monitors: MonitorList) -> tuple[bytes, dict[int, str]]:
+    def positioned(self, monitors: MonitorList) -> tuple[bytes, dict[int, Reason]]:
         """Votes and messages against ``monitors``; what stands for none of them is left out."""
         votes = bytes(self.votes.get(monitor.url, UNKNOWN) for monitor in monitors.monitors)
         messages = {
-            index: self.messages[monitor.url]
+            index: decode_reason(self.messages[monitor.url])
             for index, monitor in enumerate(monitors.monitors)
             if monitor.url in self.messages
         }
@@ -86,8 +89,10 @@ def write_report(report: Report, *, since_mono: float) -> str:
         "agent": report.agent,
         "votes": votes,
     }
-    if report.messages:
-        entry["messages"] = {urls[index]: text for index, text in report.messages.items()}
+    if report.reasons:
+        entry["messages"] = {
+            urls[index]: encode_reason(one) for index, one in report.reasons.items()
+        }
     if not report.complete:
         entry["complete"] = False
     return json.dumps(entry, ensure_ascii=False)
@@ -190,7 +195,7 @@ class Replay:
             agent=entry.agent,
             monitors=monitors,
             votes=votes,
-            messages=messages,
+            reasons=messages,
             arrived_mono=now.mono,
             arrived_wall=now.wall,
             complete=entry.complete,

@@ -35,6 +35,7 @@ from dnslb.model.records import (
 from dnslb.model.stored_state import GuardMemory, Owned, RecordDecisions, StoredState
 from dnslb.model.wildcards import Wildcard
 from tests.decide.world import balancer, settings
+from tests.reasons import decoded
 
 NOW = Now(1.5, 2.5, 3.25)
 NAME, ZONE = "www.example.org", "example.org"
@@ -49,7 +50,9 @@ EVENTS = (
     events.SettingsChanged(SETTINGS),
     events.EndpointsFound(FOUND),
     events.MembersCompared("digest"),
-    events.ReportArrived(Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, {1: "no"})),
+    events.ReportArrived(
+        Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, decoded({1: "no"}))
+    ),
     events.ReportArrived(
         Report(
             "a2",
@@ -142,7 +145,7 @@ def test_none_is_forgotten() -> None:
         (
             Report,
             (
-                "agent monitors votes arrived_mono arrived_wall messages complete age_s sent_wall "
+                "agent monitors votes arrived_mono arrived_wall reasons complete age_s sent_wall "
                 "stored via expiring cut_off"
             ),
         ),

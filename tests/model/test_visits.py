@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.compat.reasons import decode_reason
 from dnslb.model.auto_checks import (
     HAS_SITE,
     LIVING,
-    NO_SITE,
     PAGE,
     Known,
     Seen,
@@ -26,12 +26,14 @@ from dnslb.model.auto_checks import (
 )
 from dnslb.model.http_options import HttpOptions, Sourced
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
+from dnslb.model.reason import Reason
 
 NAME = "www.example.org"
 ELSEWHERE = (
     "status code is `302`: it leads to https://login.example.com, which is not this endpoint"
 )
 REFUSED = "connection refused"
+NO_SITE = "it shows the first page of a new web server"
 UNMATCHED = "the answer does not match the expression"
 """What agents of 0.2.0 say."""
 SELF_SIGNED = "certificate: it is self-signed, not issued by our CA"
@@ -42,7 +44,8 @@ def seen(**answers: tuple[str, str]) -> list[Seen]:
     servers = [to_visit(NAME, f"192.0.2.{i}") for i, _ in enumerate(answers, 1)]
     told = [message for pair in answers.values() for message in pair]
     told = [f"status code is `{one}`" if one.isdigit() else one for one in told]
-    return [seen_by(*pair) for pair in zip(questions(servers), told, strict=True)]
+    failures = [decode_reason(one) if one else None for one in told]
+    return [seen_by(*pair) for pair in zip(questions(servers), failures, strict=True)]
 
 
 def checks(server: Endpoint, way: Way) -> list[str]:
@@ -190,4 +193,4 @@ def test_a_password_is_asked_for_by_https_only() -> None:
     lb = LoadBalancer(NAME, (asked,), visits=unlearned([server]))
     (unknown,) = with_ways((lb,), {NAME: Known(Way("http", 80), ("192.0.2.1",))}, {})
     assert unknown.endpoints == (asked,)
-    assert learn([seen_by(asked, "status code is `200`")]) == Way("https", 443)
+    assert learn([seen_by(asked, Reason("status", status=200))]) == Way("https", 443)

@@ -52,8 +52,10 @@ def serving(answers: Callable[[str, str], bytes]) -> endpoints.Serve:
 async def explained(monitor: Monitor, trust: Trust | None = None, **options: bool) -> str:
     lived = {"has_lived": False, **options}
     with trio.fail_after(PATIENCE_S):
-        why = (await http.check(monitor, trust, NAMES)).message
-        return why + await http_diagnosis.explain(monitor, NAMES, trust or Trust(), why, **lived)
+        why = (await http.check(monitor, trust, NAMES)).reason
+        return str(why) + await http_diagnosis.explain(
+            monitor, NAMES, trust or Trust(), why, **lived
+        )
 
 
 @pytest.mark.parametrize(
@@ -161,7 +163,7 @@ async def test_a_report_says_it_and_goes_on_saying_it() -> None:
 
     async def deliver(report: Report) -> None:
         await trio.lowlevel.checkpoint()
-        messages.extend(report.messages.values())
+        messages.extend(map(str, report.reasons.values()))
         if "succeeds" in "".join(messages[-1:]) and prober.counts.bad > 5:
             assert report.votes == bytes([DOWN])
             is_repeated.set()

@@ -16,8 +16,9 @@ from dnslb.model.loadbalancer import Monitor
 from dnslb.sources.prober.check_runner import Checker
 from dnslb.sources.prober.checks.http import Trust
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, RunningCheck
+from dnslb.sources.prober.result import NOTHING_ASKED, SUCCESS, CheckResult, RunningCheck, failed
 from tests.patience import PATIENCE_S
+from tests.reasons import outcome
 from tests.sources import endpoints
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
@@ -83,7 +84,7 @@ async def test_http_checks_are_collected_by_key() -> None:
         found = await collected(checker, 10)
     for key, result in found.items():
         expected = (True, "success") if key.startswith("good") else (False, "status code is `200`")
-        assert result[:2] == expected
+        assert outcome(result) == expected
 
 
 async def test_a_good_http_check_is_repeated_once_beside_the_connection_that_it_left() -> None:
@@ -94,7 +95,7 @@ async def test_a_good_http_check_is_repeated_once_beside_the_connection_that_it_
             while not told:
                 await checker.wait()
                 told = checker.collect()
-        assert told == [("a", (True, "success")), ("a", None)]
+        assert told == [("a", SUCCESS), ("a", None)]
         assert checker.collect() == []
 
 
@@ -103,7 +104,7 @@ async def test_checks_that_are_redirected_wake_their_collector() -> None:
     async with serving as port, checking() as (checker, waker):
         checker.start("a", monitor("http", port))
         await woken(checker, waker)
-        assert checker.collect() == [("a", (False, "stopped after 10 redirects"))]
+        assert checker.collect() == [("a", failed("stopped after 10 redirects"))]
         assert checker.collect() == []
 
 
@@ -125,7 +126,7 @@ async def woken(checker: Checker[str], waker: Waker) -> None:
 async def test_protocol_none_needs_nothing() -> None:
     async with checking() as (checker, _):
         assert checker.start("a", monitor("none", 80)) == NOTHING_ASKED
-    assert NOTHING_ASKED == (True, "unknown")
+    assert outcome(NOTHING_ASKED) == (True, "unknown")
 
 
 async def test_a_cancelled_tcp_check_is_never_heard_of_again() -> None:
@@ -243,7 +244,7 @@ async def test_a_whole_check_is_bounded_by_its_time_out(
 ) -> None:
     with endpoints.silent() as port:
         result = await check_once(monitor(protocol, port, timeout_s=0.5), CheckContext(Trust()))
-    assert result[:2] == (False, "timed out after 0.5 s")
+    assert outcome(result) == (False, "timed out after 0.5 s")
     assert trio.current_time() == pytest.approx(0.5)
 
 
@@ -253,7 +254,7 @@ async def test_an_endpoint_that_connects_and_hangs(
 ) -> None:
     async with endpoints.serving(endpoints.hang) as port:
         result = await check_once(monitor(protocol, port, timeout_s=2.0), CheckContext(Trust()))
-    assert result[:2] == (False, "timed out after 2 s")
+    assert outcome(result) == (False, "timed out after 2 s")
     assert trio.current_time() == pytest.approx(2.0)
 
 
@@ -268,7 +269,7 @@ async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
 
     async with endpoints.serving(trickle) as port:
         result = await check_once(monitor("http", port, timeout_s=1.0), CheckContext(Trust()))
-    assert result[:2] == (False, "timed out after 1 s")
+    assert outcome(result) == (False, "timed out after 1 s")
 
 
 async def test_one_check_of_each_protocol_by_itself() -> None:

@@ -9,12 +9,14 @@ from pathlib import Path
 import pytest
 import trio
 
+from dnslb.compat.reasons import decode_reason
 from dnslb.errors import InvalidValue
 from dnslb.model.loadbalancer import Endpoint, Monitor
 from dnslb.sources.prober.checks import exec as exec_check
 from dnslb.sources.prober.checks.http import Trust
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.receiver.codec import read_monitors
+from tests.reasons import outcome
 from tests.sources import both_ways
 from tests.sources.statuses import HTTP, wire
 
@@ -48,7 +50,7 @@ async def test_exit_codes(
     monkeypatch.setenv("TOKEN", "s3cret")
     one = monitor(f"exec://192.0.2.1:25{plugin} {{host}} '{{port}} a' {code}")
     result = await both_ways.check_without_task(one)
-    assert result == (healthy, message.format(plugin))
+    assert outcome(result) == (healthy, message.format(plugin))
 
 
 async def test_more_exit_codes_can_mean_dead(plugin: Path) -> None:
@@ -78,7 +80,7 @@ async def test_only_some_run_at_once(plugin: Path, monkeypatch: pytest.MonkeyPat
         most = max(most, running)
         await trio.lowlevel.checkpoint()
         running -= 1
-        return exec_check.CheckResult(True, "success")
+        return exec_check.CheckResult(True, decode_reason("success"))
 
     monkeypatch.setattr(exec_check, "check", run)
     many = [monitor(f"exec://192.0.2.1{plugin} {n}") for n in range(3 * exec_check.AT_ONCE_MAX)]

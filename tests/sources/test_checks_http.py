@@ -9,9 +9,11 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
+from dnslb.compat.reasons import decode_reason
 from dnslb.model.loadbalancer import Monitor
 from dnslb.sources.prober.checks.http import first_target, server_name
 from dnslb.sources.prober.result import CheckResult
+from tests.reasons import outcome
 from tests.sources import both_ways, endpoints
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -25,13 +27,13 @@ async def answered(*pieces: bytes, **options: object) -> CheckResult:
 
 @pytest.mark.parametrize("status", [200, 204, 299])
 async def test_an_expected_code_is_healthy(status: int) -> None:
-    assert await answered(b"HTTP/1.1 %d Fine\r\n\r\n" % status) == (True, "success")
+    assert outcome(await answered(b"HTTP/1.1 %d Fine\r\n\r\n" % status)) == (True, "success")
 
 
 @pytest.mark.parametrize("status", [300, 301, 304, 404, 503, 999])
 async def test_any_other_code_is_named_as_healthagent_does(status: int) -> None:
     head = b"HTTP/1.1 %d Bad\r\nContent-Length: 0\r\n\r\n" % status
-    assert await answered(head) == (False, f"status code is `{status}`")
+    assert outcome(await answered(head)) == (False, f"status code is `{status}`")
 
 
 async def test_expected_codes_are_the_monitors() -> None:
@@ -102,10 +104,10 @@ async def test_interim_answers_are_passed_over() -> None:
 )
 async def test_the_status_line_decides_whatever_is_odd_behind_it(head: bytes) -> None:
     """curl takes most of these for 200 as well."""
-    assert await answered(head) == (True, "success")
-    assert await answered(head.replace(b"200", b"503")) == (False, "status code is `503`")
+    assert outcome(await answered(head)) == (True, "success")
+    assert outcome(await answered(head.replace(b"200", b"503"))) == (False, "status code is `503`")
     interim = b"HTTP/1.1 103 Early Hints\r\nServer : app\r\nno colon\r\n\r\n"
-    assert await answered(interim, head) == (True, "success")
+    assert outcome(await answered(interim, head)) == (True, "success")
 
 
 async def test_a_head_may_end_with_the_connection() -> None:
@@ -132,7 +134,7 @@ async def test_a_head_may_end_with_the_connection() -> None:
     ],
 )
 async def test_what_is_not_http_is_a_failed_check(answer: bytes) -> None:
-    assert await answered(answer) == (False, "the answer is not HTTP")
+    assert outcome(await answered(answer)) == (False, "the answer is not HTTP")
 
 
 @pytest.mark.parametrize(
@@ -146,7 +148,7 @@ async def test_what_is_not_http_is_a_failed_check(answer: bytes) -> None:
 )
 async def test_what_is_read_is_bounded(endless: bytes) -> None:
     result = await answered(endless)
-    assert result == (False, "the answer's head is longer than 307200 bytes")
+    assert outcome(result) == (False, "the answer's head is longer than 307200 bytes")
 
 
 @pytest.mark.parametrize(
@@ -159,7 +161,7 @@ async def test_what_is_read_is_bounded(endless: bytes) -> None:
     ],
 )
 async def test_an_endpoint_that_hangs_up(begun: bytes) -> None:
-    assert await broken_off(begun) == (False, "hung up before answering")
+    assert outcome(await broken_off(begun)) == (False, "hung up before answering")
 
 
 async def broken_off(begun: bytes) -> CheckResult:
@@ -169,15 +171,15 @@ async def broken_off(begun: bytes) -> CheckResult:
 
 @pytest.mark.parametrize("rest", [b"", b"Content-", b"Content-Length: 9\r\n", b"\r\nbo"])
 async def test_a_complete_status_line_is_the_answer(rest: bytes) -> None:
-    assert await broken_off(b"HTTP/1.1 200 OK\r\n" + rest) == (True, "success")
-    failed = CheckResult(False, "status code is `503`")
+    assert outcome(await broken_off(b"HTTP/1.1 200 OK\r\n" + rest)) == (True, "success")
+    failed = CheckResult(False, decode_reason("status code is `503`"))
     assert await broken_off(b"HTTP/1.1 503 No\r\n" + rest) == failed
 
 
 async def test_a_location_that_breaks_off_leads_nowhere() -> None:
     for rest in (b"", b"Loca", b"Location: /hea"):
         result = await broken_off(b"HTTP/1.1 302 Found\r\n" + rest)
-        assert result == (False, "status code is `302`")
+        assert outcome(result) == (False, "status code is `302`")
 
 
 async def test_an_endpoint_that_resets() -> None:
@@ -188,13 +190,13 @@ async def test_an_endpoint_that_resets() -> None:
 
     async with endpoints.serving(serve) as port:
         result = await both_ways.check(Monitor("http", "127.0.0.1", port))
-    assert result == (False, "hung up before answering")
+    assert outcome(result) == (False, "hung up before answering")
 
 
 async def test_a_closed_port() -> None:
     with endpoints.refusing() as port:
         result = await both_ways.check(Monitor("http", "127.0.0.1", port))
-    assert result == (False, "connection refused")
+    assert outcome(result) == (False, "connection refused")
 
 
 @given(

@@ -14,6 +14,7 @@ from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import Trust
 from dnslb.sources.prober.result import CheckFailed, CheckResult
+from tests.reasons import outcome
 from tests.sources import endpoints
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
@@ -42,7 +43,7 @@ async def checked(
 
 async def test_a_certificate_for_the_address(trust: Trust) -> None:
     result = await checked(trust, AUTHORITY.issue_cert("127.0.0.1"))
-    assert result == (True, "success")
+    assert outcome(result) == (True, "success")
 
 
 async def test_a_certificate_for_the_host_header(trust: Trust) -> None:
@@ -85,7 +86,7 @@ async def test_the_host_header_is_the_server_name_sent(trust: Trust) -> None:
 async def test_a_certificate_that_is_refused(
     trust: Trust, certificate: trustme.LeafCert, host_header: str | None, why: str
 ) -> None:
-    assert await checked(trust, certificate, host_header) == (False, f"certificate: {why}")
+    assert outcome(await checked(trust, certificate, host_header)) == (False, f"certificate: {why}")
 
 
 @pytest.mark.parametrize("wall", [0.0, 2e9])
@@ -124,7 +125,7 @@ async def test_an_endpoint_without_tls(trust: Trust) -> None:
 
     async with endpoints.serving(serve) as port:
         result = await http.check(Monitor("https", "127.0.0.1", port), trust)
-    assert result == (False, "the peer does not speak TLS")
+    assert outcome(result) == (False, "the peer does not speak TLS")
 
 
 @pytest.mark.parametrize("before_handshake", [True, False])
@@ -136,7 +137,7 @@ async def test_an_endpoint_that_hangs_up(trust: Trust, before_handshake: bool) -
             await stream.receive_some(4096)
 
     result = await checked(trust, certificate, serve=leave)
-    assert result == (False, "hung up before answering")
+    assert outcome(result) == (False, "hung up before answering")
 
 
 async def test_a_host_header_that_cannot_be_a_server_name_is_our_mistake(trust: Trust) -> None:
@@ -160,7 +161,7 @@ def test_a_machine_that_trusts_nobody_proves_nothing(
     monkeypatch.delenv("CURL_CA_BUNDLE", raising=False)
     with pytest.raises(CheckFailed) as caught:
         Trust().context()
-    assert caught.value.result == (
+    assert outcome(caught.value.result) == (
         None,
         "not checked: this machine has no CA certificates",
     )

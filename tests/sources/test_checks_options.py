@@ -101,7 +101,7 @@ async def test_the_first_page_of_a_server_is_no_site(title: str) -> None:
         monitor = replace(asked.monitor, port=port)
         result = await both_ways.check_without_task(monitor)
         assert await http.check(monitor) == result
-    assert result.message == ("success" if title == "Our shop" else NO_SITE)
+    assert result.message == ("success" if title == "Our shop" else str(NO_SITE))
 
 
 async def test_a_private_ca_and_another_name() -> None:

@@ -16,6 +16,7 @@ from dnslb.net.tls import TlsFiles
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import Trust
 from dnslb.sources.prober.result import CheckResult
+from tests.reasons import outcome
 from tests.sources import both_ways, endpoints
 
 AUTHORITY = trustme.CA()
@@ -84,7 +85,7 @@ async def test_a_redirect_is_judged_by_where_it_leads(redirect: int) -> None:
     async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
         assert (await checked(site)).healthy
         site.paths = {"/healthz": "/ready?token=1", "/ready?token=1": 503}
-        assert await checked(site) == (
+        assert outcome(await checked(site)) == (
             False,
             f"redirected to http://127.0.0.1:{site.port}/ready: status code is `503`",
         )
@@ -140,7 +141,7 @@ async def test_an_expected_code_is_final() -> None:
 )
 async def test_any_form_of_location(location: str, target: str) -> None:
     async with open_site({"/a/healthz": location, target: 200}) as site:
-        assert await checked(site, path="/a/healthz") == (True, "success")
+        assert outcome(await checked(site, path="/a/healthz")) == (True, "success")
         assert site.asked[1] == (target, f"127.0.0.1:{site.port}")
 
 
@@ -193,7 +194,7 @@ async def test_a_redirect_elsewhere_is_not_followed(location: str, shown: str) -
 async def test_a_location_that_cannot_be_read(location: str) -> None:
     async with open_site({"/healthz": location}) as site:
         result = await checked(site)
-    assert result == (False, "status code is `301`: its Location cannot be read")
+    assert outcome(result) == (False, "status code is `301`: its Location cannot be read")
 
 
 async def test_the_number_of_requests_is_that_of_go() -> None:
@@ -202,9 +203,9 @@ async def test_the_number_of_requests_is_that_of_go() -> None:
     async with open_site({**chain, "/9": 200}) as site:
         assert (await checked(site, path="/0")).healthy
     async with open_site({**chain, "/10": 200}) as site:
-        assert await checked(site, path="/0") == (False, "stopped after 10 redirects")
+        assert outcome(await checked(site, path="/0")) == (False, "stopped after 10 redirects")
     async with open_site({"/healthz": "/healthz"}) as site:
-        assert await checked(site) == (False, "stopped after 10 redirects")
+        assert outcome(await checked(site)) == (False, "stopped after 10 redirects")
         assert len(site.asked) == 10
 
 
@@ -213,11 +214,11 @@ async def test_from_http_to_https(trust: Trust) -> None:
     async with open_site({"/": 200}, "www.example.org", "127.0.0.1") as secure:
         for host in ("127.0.0.1", "www.example.org"):
             async with open_site({"/healthz": f"https://{host}:{secure.port}/"}) as site:
-                assert await checked(site, trust) == (True, "success")
+                assert outcome(await checked(site, trust)) == (True, "success")
     async with open_site({"/": 200}, "other.example.org") as secure:
         there = f"https://127.0.0.1:{secure.port}/"
         async with open_site({"/healthz": there}) as site:
-            assert await checked(site, trust) == (
+            assert outcome(await checked(site, trust)) == (
                 False,
                 f"redirected to {there}: certificate: it is for another address",
             )
@@ -236,7 +237,7 @@ async def test_a_machine_that_trusts_nobody_cannot_judge_a_redirect_to_https(
 async def test_a_redirect_to_a_closed_port() -> None:
     with endpoints.refusing() as port:
         async with open_site({"/healthz": f"http://127.0.0.1:{port}/"}) as site:
-            assert await checked(site) == (
+            assert outcome(await checked(site)) == (
                 False,
                 f"redirected to http://127.0.0.1:{port}/: connection refused",
             )

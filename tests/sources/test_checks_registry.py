@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from dnslb.cli.check import endpoints as endpoint_trial
+from dnslb.compat.reasons import decode_reason
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
 from dnslb.sources.prober.check_runner import Checker
 from dnslb.sources.prober.checks.http import Trust
@@ -15,7 +16,7 @@ from dnslb.sources.prober.checks.registry import CHECK_TYPES, CheckContext
 from dnslb.sources.prober.result import CheckResult
 from tests.sources import both_ways, endpoints
 
-FAILURE = CheckResult(False, "SERVFAIL")
+FAILURE = CheckResult(False, decode_reason("SERVFAIL"))
 
 
 @pytest.fixture
@@ -51,4 +52,4 @@ async def test_type_without_a_diagnosis_gets_no_http_diagnosis() -> None:
     async with endpoints.serving(endpoints.hang) as port, trio.open_nursery() as nursery:
         with Checker[str](nursery, Trust(), lambda: None) as checker:
             monitor = Monitor("tcp", "127.0.0.1", port)
-            assert await checker.explain(monitor, (), FAILURE.message, has_lived=True) == ""
+            assert await checker.explain(monitor, (), FAILURE.reason, has_lived=True) == ""

@@ -6,8 +6,9 @@ import errno
 
 import pytest
 
-from dnslb.model.health import MESSAGE_LENGTH_MAX
+from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX
 from dnslb.sources.prober.result import failed_at_once, failed_later, not_checked, timed_out
+from tests.reasons import outcome
 
 
 @pytest.mark.parametrize(
@@ -19,7 +20,7 @@ from dnslb.sources.prober.result import failed_at_once, failed_later, not_checke
     ],
 )
 def test_what_the_endpoint_says_is_its_answer_at_any_time(code: int, message: str) -> None:
-    assert failed_at_once(code)[:2] == failed_later(code)[:2] == (False, message)
+    assert outcome(failed_at_once(code)) == outcome(failed_later(code)) == (False, message)
 
 
 @pytest.mark.parametrize(
@@ -49,7 +50,7 @@ def test_what_this_machine_lacks_is_never_down(code: int) -> None:
     ],
 )
 def test_who_says_that_there_is_no_way_decides(code: int, message: str) -> None:
-    assert failed_later(code)[:2] == (False, message)
+    assert outcome(failed_later(code)) == (False, message)
     assert failed_at_once(code).healthy is None
 
 
@@ -61,7 +62,7 @@ def test_what_fails_before_anything_was_sent_is_ours(code: int) -> None:
 
 
 def test_an_unheard_of_error_later_is_the_endpoints() -> None:
-    assert failed_later(errno.EPROTO)[:2] == (False, "protocol error")
+    assert outcome(failed_later(errno.EPROTO)) == (False, "protocol error")
 
 
 def test_sentences_are_short_and_steady() -> None:

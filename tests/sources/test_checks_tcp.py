@@ -16,6 +16,7 @@ import trio
 from dnslb.model.loadbalancer import Monitor
 from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.result import CheckFailed
+from tests.reasons import outcome
 from tests.sources import endpoints
 
 LOOPBACK = "127.0.0.1"
@@ -35,13 +36,13 @@ def no_descriptor_left() -> Iterator[None]:
 
 async def test_a_listener_is_healthy() -> None:
     async with endpoints.serving(endpoints.hang) as port:
-        assert await tcp.check_tcp(Monitor("tcp", LOOPBACK, port)) == (True, "success")
+        assert outcome(await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))) == (True, "success")
 
 
 async def test_a_closed_port_is_refused() -> None:
     with endpoints.refusing() as port:
         result = await tcp.check_tcp(Monitor("tcp", LOOPBACK, port))
-    assert result == (False, "connection refused")
+    assert outcome(result) == (False, "connection refused")
 
 
 async def test_ipv6() -> None:
@@ -98,7 +99,7 @@ async def test_a_cancelled_check_closes_its_socket() -> None:
 async def test_no_descriptor_left_is_not_down() -> None:
     with no_descriptor_left():
         result = await tcp.check_tcp(Monitor("tcp", LOOPBACK, 80))
-    assert result == (None, "not checked: this process has no file descriptor left")
+    assert outcome(result) == (None, "not checked: this process has no file descriptor left")
 
 
 async def test_what_our_own_routes_refuse_is_not_down() -> None:
@@ -112,7 +113,7 @@ def test_a_socket_connected_to_itself_is_nobodys_answer() -> None:
         sock.bind((LOOPBACK, 0))
         port = sock.getsockname()[1]
         sock.connect((LOOPBACK, port))
-        assert tcp.finish(sock, port) == (False, "connection refused")
+        assert outcome(tcp.finish(sock, port)) == (False, "connection refused")
 
 
 def test_a_connection_that_was_made_then_reset_was_made() -> None:
@@ -124,11 +125,11 @@ def test_a_connection_that_was_made_then_reset_was_made() -> None:
             accepted, _ = listener.accept()
             accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             accepted.close()
-            assert tcp.finish(sock, port) == (True, "success")
+            assert outcome(tcp.finish(sock, port)) == (True, "success")
 
 
 def test_a_refusal_of_connect_itself_is_the_endpoints(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket.socket, "connect_ex", lambda *_: errno.ECONNREFUSED)
     with pytest.raises(CheckFailed) as caught:
         tcp.begin(LOOPBACK, 80)
-    assert caught.value.result == (False, "connection refused")
+    assert outcome(caught.value.result) == (False, "connection refused")

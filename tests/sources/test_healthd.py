@@ -11,7 +11,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP
+from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX
+from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.net.clock import Clock
 from dnslb.net.listeners import ListenError
 from dnslb.net.tls import TlsError
@@ -30,6 +31,7 @@ from dnslb.sources.receiver.receiver import (
     DoubtQueue,
     HealthdReceiver,
 )
+from tests.reasons import texts
 from tests.sources.receiver_stage import BLANK, HTTP, SIX, TCP, Stage, monitor_list, running, status
 
 
@@ -115,7 +117,7 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(stage: Stage) -> 
     assert report.agent == "fra-1"
     assert report.monitors is stage.monitors.value
     assert report.votes == bytes([DOWN, UP, UNKNOWN])
-    assert report.messages == {0: "status code is `503`"}
+    assert texts(report.reasons) == {0: "status code is `503`"}
     assert report.complete
     assert report.via == "receiver"
     assert before.mono <= report.arrived_mono <= after.mono

@@ -8,9 +8,11 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import SourceError
-from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP
+from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX
+from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.loadbalancer import Monitor
 from dnslb.sources.receiver.codec import CONTRADICTION, UNPRINTABLE, Matched
+from tests.reasons import decoded, texts
 from tests.sources.statuses import (
     BLANK,
     BODIES,
@@ -95,7 +97,7 @@ def test_an_empty_configuration_is_an_empty_list() -> None:
 
 def test_a_report_in_the_order_of_the_list() -> None:
     found = legacy(wire(HTTP, OTHER), status(HTTP, True, "success"), status(OTHER, False, "no"))
-    assert found == Matched(bytes([UP, DOWN]), {1: "no"}, True, "position")
+    assert found == Matched(bytes([UP, DOWN]), decoded({1: "no"}), True, "position")
 
 
 def test_position_tells_two_monitors_of_one_address_apart() -> None:
@@ -109,7 +111,7 @@ def test_position_means_nothing_to_an_agent_that_did_not_fetch_this_list() -> No
     statuses = (status(HTTP, False), status(TCP, True), status(OTHER, False))
     found = legacy(monitors, *statuses, trust_position=False)
     assert found.votes == bytes([UNKNOWN, UNKNOWN, DOWN])
-    assert found.messages == {0: CONTRADICTION, 1: CONTRADICTION}
+    assert found.reasons == {0: CONTRADICTION, 1: CONTRADICTION}
     assert found.complete
 
 
@@ -212,7 +214,7 @@ def test_rich_statuses_go_by_id_in_any_order() -> None:
         status(HTTP, True, id=HTTP.id),
         status(TCP, False, id=TCP.id),
     ]
-    expected = Matched(bytes([UP, DOWN, DOWN]), {2: "refused"}, True, "id")
+    expected = Matched(bytes([UP, DOWN, DOWN]), decoded({2: "refused"}), True, "id")
     assert rich(monitors, *statuses) == expected
     assert rich(monitors, statuses[1], statuses[2], statuses[0]) == expected
 
@@ -253,19 +255,19 @@ def test_one_id_twice_is_one_vote_or_none() -> None:
 )
 def test_messages_are_bounded_and_printable(message: str, shown: str | None) -> None:
     found = legacy(wire(HTTP), status(HTTP, False, message))
-    assert found.messages.get(0) == shown
+    assert texts(found.reasons).get(0) == shown
 
 
 def test_what_is_well_keeps_no_message() -> None:
-    assert legacy(wire(HTTP), status(HTTP, True, "success")).messages == {}
+    assert legacy(wire(HTTP), status(HTTP, True, "success")).reasons == {}
 
 
 def test_cleaning_messages_has_a_limit_of_its_own() -> None:
     monitors = [Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(1000)]
     found = legacy(wire(*monitors), *(status(monitor, False, "a\tb") for monitor in monitors))
     assert found.votes == bytes([DOWN]) * 1000
-    assert found.messages[0] == "a b"
-    assert found.messages[999] == UNPRINTABLE
+    assert str(found.reasons[0]) == "a b"
+    assert found.reasons[999] == UNPRINTABLE
 
 
 @pytest.mark.parametrize(

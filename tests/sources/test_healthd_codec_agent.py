@@ -8,9 +8,11 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import SourceError
-from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP
+from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX
+from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.http_options import HttpOptions, Sourced
 from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.reason import Reason
 from dnslb.sources.receiver.codec import (
     STATUSES_BYTES_MAX,
     Announced,
@@ -18,6 +20,7 @@ from dnslb.sources.receiver.codec import (
     read_monitors,
     write_statuses,
 )
+from tests.reasons import decoded, texts
 from tests.sources.statuses import BLANK, BODIES, HTTP, OTHER, SIX, TCP, wire
 
 
@@ -30,10 +33,12 @@ def test_what_one_end_announces_and_posts_the_other_reads(is_rich: bool) -> None
     monitors = wire(HTTP, TCP, OTHER, slots=(0, 1, 0, 2))
     announced = both_ends(monitors, rich=is_rich)
     assert announced.monitors.monitors == (HTTP, TCP, OTHER)
-    body = write_statuses(announced, bytes([DOWN, UP, UNKNOWN]), {0: "refused"}, changed={0})
+    body = write_statuses(
+        announced, bytes([DOWN, UP, UNKNOWN]), decoded({0: "refused"}), changed={0}
+    )
     found = monitors.match(body, rich=is_rich)
     assert found.votes == bytes([DOWN, UP, UNKNOWN])
-    assert found.messages == {0: "refused"}
+    assert texts(found.reasons) == {0: "refused"}
     assert not found.complete
 
 
@@ -105,7 +110,9 @@ def test_what_endpoints_are_published_under_comes_across() -> None:
 def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
     none = Monitor("none", "10.0.0.3", 1)
     announced = both_ends(wire(HTTP, OTHER, none, TCP), rich=False)
-    body = write_statuses(announced, bytes([UP, DOWN, UP, UNKNOWN]), {1: "refused"}, changed={1})
+    body = write_statuses(
+        announced, bytes([UP, DOWN, UP, UNKNOWN]), decoded({1: "refused"}), changed={1}
+    )
     assert body == (
         b'[{"IP":"10.0.0.1","Port":80,"Healthy":true,"Message":"success","DidChange":false},'
         b'{"IP":"10.0.0.2","Port":443,"Healthy":false,"Message":"refused","DidChange":true},'
@@ -128,10 +135,10 @@ def test_a_check_that_proves_nothing_does_not_look_like_one_to_come() -> None:
 def test_a_receiver_that_knows_reasons_hears_why_a_check_proves_nothing() -> None:
     monitors = wire(HTTP, SIX, TCP)
     announced = both_ends(monitors, rich=True)
-    votes, said = bytes([UP, UNKNOWN, UNKNOWN]), {1: "no route"}
+    votes, said = bytes([UP, UNKNOWN, UNKNOWN]), decoded({1: "no route"})
     body = write_statuses(announced, votes, said, complete=True, has_reasons=True)
     found = monitors.match(body, rich=True)
-    assert (found.votes, found.messages, found.complete) == (votes, said, True)
+    assert (found.votes, found.reasons, found.complete) == (votes, said, True)
     body = write_statuses(announced, votes, said, complete=False, has_reasons=True)
     assert not monitors.match(body, rich=True).complete
     assert "no route" not in write_statuses(announced, votes, said, complete=True).decode()
@@ -187,7 +194,7 @@ def test_any_bytes_are_a_list_or_a_sentence(body: bytes, is_rich: bool) -> None:
 def test_a_mass_failure_is_still_small_enough_to_be_told() -> None:
     monitors = wire(*(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000)))
     announced = both_ends(monitors, rich=False)
-    messages = dict.fromkeys(range(9000), "m" * MESSAGE_LENGTH_MAX)
+    messages = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))
     body = write_statuses(announced, bytes([DOWN]) * 9000, messages)
     assert len(body) <= STATUSES_BYTES_MAX
     assert monitors.match(body, rich=False).votes == bytes([DOWN]) * 9000

@@ -171,7 +171,7 @@ async def test_an_unchanged_body_is_the_same_votes_later(
     await stage.take(nursery, stage.post(True, False))
     first, second = stage.reports
     assert second.votes is first.votes
-    assert second.messages is first.messages
+    assert second.reasons is first.reasons
     assert (first.arrived_mono, second.arrived_mono) == (0.0, 30.0)
     assert second.arrived_wall - first.arrived_wall == 30.0
 

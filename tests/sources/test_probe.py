@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from dnslb.compat.reasons import decode_reason
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.loadbalancer import Monitor
 from dnslb.sources.prober.monitor_state import (
@@ -17,7 +18,7 @@ from dnslb.sources.prober.monitor_state import (
 )
 from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
 
-BAD = CheckResult(False, "connection refused")
+BAD = CheckResult(False, decode_reason("connection refused"))
 LOCAL = not_checked("no file descriptor left")
 
 
@@ -96,7 +97,7 @@ def test_what_proves_nothing_is_not_followed_up() -> None:
     at = it.next_at
     checked(it, LOCAL, at)
     assert it.next_at == pytest.approx(at + 1.0)
-    assert (it.streak.vote, it.message) == (UNKNOWN, "not checked: no file descriptor left")
+    assert (it.streak.vote, str(it.reason)) == (UNKNOWN, "not checked: no file descriptor left")
 
 
 def test_a_turn_that_comes_during_a_check_is_taken_when_that_ends() -> None:
@@ -123,12 +124,12 @@ def test_in_flight_from_start_to_landing() -> None:
 
 def test_messages_say_why_the_vote_is_not_up_or_may_soon_not_be() -> None:
     it = probe()
-    assert it.message == NOT_CHECKED_YET
+    assert it.reason == NOT_CHECKED_YET
     told = []
-    timed_out = CheckResult(False, "timed out after 1 s")
+    timed_out = CheckResult(False, decode_reason("timed out after 1 s"))
     for result in (BAD, SUCCESS, BAD, timed_out, SUCCESS, SUCCESS):
         checked(it, result, it.next_at)
-        told.append((it.streak.vote, it.message))
+        told.append((it.streak.vote, str(it.reason or "")))
     assert told == [
         (UNKNOWN, "connection refused"),
         (UP, ""),
@@ -144,5 +145,5 @@ def test_a_vote_that_nothing_renews_is_given_up() -> None:
     checked(it, SUCCESS, 105.0)
     assert not it.forget_if_older(45.0, 105.0 + 57.0)
     assert it.forget_if_older(45.0, 105.0 + 57.1)
-    assert (it.streak.vote, it.message) == (UNKNOWN, NOT_CHECKED_LATELY)
+    assert (it.streak.vote, it.reason) == (UNKNOWN, NOT_CHECKED_LATELY)
     assert not it.forget_if_older(45.0, 105.0 + 60.0)

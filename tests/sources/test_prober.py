@@ -13,6 +13,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.compat.reasons import decode_reason
 from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import FakeClock
@@ -28,9 +29,10 @@ from dnslb.sources.prober.schedule import (
     RECHECK_RATE,
     RECHECKS_AT_ONCE,
 )
+from tests.reasons import texts
 from tests.sources import endpoints
 
-REFUSED = CheckResult(False, "connection refused")
+REFUSED = CheckResult(False, decode_reason("connection refused"))
 HANGS = None
 
 
@@ -153,15 +155,15 @@ async def test_the_first_reports(autojump_clock: MockClock) -> None:
         await trio.sleep(5)
     first, *_, last = scene.reports
     assert (first.votes, first.complete) == (bytes(3), False)
-    assert first.messages == dict.fromkeys(range(3), NOT_CHECKED_YET)
+    assert first.reasons == dict.fromkeys(range(3), NOT_CHECKED_YET)
     assert (last.votes, last.complete) == (bytes([UP, UP, DOWN]), True)
-    assert last.messages == {2: "connection refused"}
+    assert texts(last.reasons) == {2: "connection refused"}
     assert {report.agent for report in scene.reports} == {"fra-1"}
     assert {report.via for report in scene.reports} == {"prober"}
     completes = [report.complete for report in scene.reports]
     assert completes == sorted(completes)
     told = next(report for report in scene.reports if report.complete)
-    assert NOT_CHECKED_YET not in told.messages.values()
+    assert NOT_CHECKED_YET not in told.reasons.values()
 
 
 async def test_reports_are_stamped_by_the_clock(autojump_clock: MockClock) -> None:
@@ -214,7 +216,7 @@ async def test_changed_votes_and_first_failures_are_news(autojump_clock: MockClo
         scene.answers[monitor] = SUCCESS
         await trio.sleep(5)
         (doubt,) = scene.reports
-        assert (doubt.votes, doubt.messages) == (bytes([UP]), {0: "connection refused"})
+        assert (doubt.votes, texts(doubt.reasons)) == (bytes([UP]), {0: "connection refused"})
         scene.answers[monitor] = REFUSED
         await trio.sleep(2)
         scene.answers[monitor] = HANGS
@@ -316,7 +318,7 @@ async def test_a_hanging_endpoint_is_down_after_two_time_outs(autojump_clock: Mo
         while scene.last.votes != bytes([UP, DOWN]):
             await scene.told.wait()
         assert trio.current_time() - died_at <= 1.1 + 0.2 + 2 * 2
-        assert scene.last.messages == {1: "timed out after 2 s"}
+        assert texts(scene.last.reasons) == {1: "timed out after 2 s"}
         assert prober.counts.timed_out == 2
         assert scene.cancelled == 2
 
@@ -329,7 +331,7 @@ async def test_local_trouble_is_not_down(autojump_clock: MockClock) -> None:
         scene.answers = dict.fromkeys((tcp(1), tcp(2)), trouble)
         await trio.sleep(20)
         assert scene.last.votes == bytes([UNKNOWN, UNKNOWN])
-        assert scene.last.messages == dict.fromkeys((0, 1), trouble.message)
+        assert scene.last.reasons == dict.fromkeys((0, 1), trouble.reason)
         assert DOWN not in b"".join(report.votes for report in scene.reports)
         scene.answers = {}
         await trio.sleep(1.1)
@@ -440,7 +442,7 @@ async def test_votes_do_not_outlive_what_they_rest_on(autojump_clock: MockClock)
         await trio.sleep(120)
         # The second's turn came last: it has waited for both others to time out.
         assert scene.last.votes[1] == UNKNOWN
-        assert scene.last.messages[1] == NOT_CHECKED_LATELY
+        assert scene.last.reasons[1] == NOT_CHECKED_LATELY
         nursery.cancel_scope.cancel()
 
 
@@ -495,7 +497,7 @@ async def test_death_and_return_on_real_sockets() -> None:
             prober = Prober("fra-1", open_checks=opening)
             nursery.start_soon(prober.run, scene.deliver, scene.monitors)
             await wait_votes(scene, [UP, UP, DOWN, DOWN, UP])
-            assert scene.last.messages == {
+            assert texts(scene.last.reasons) == {
                 2: "connection refused",
                 3: "timed out after 0.1 s",
             }
@@ -504,7 +506,7 @@ async def test_death_and_return_on_real_sockets() -> None:
             assert trips[3:] == [None, None]
             status[0] = 503
             await wait_votes(scene, [DOWN, UP, DOWN, DOWN, UP])
-            assert scene.last.messages[0] == "status code is `503`"
+            assert texts(scene.last.reasons)[0] == "status code is `503`"
             status[0] = 204
             await wait_votes(scene, [UP, UP, DOWN, DOWN, UP])
             nursery.cancel_scope.cancel()

@@ -9,10 +9,12 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.errors import ConfigError
-from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP, Report
+from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX
+from dnslb.model.health import DOWN, UNKNOWN, UP, Report
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from tests.doubles import replay
 from tests.doubles.replay import RecordedReport, read_recording, write_report
+from tests.reasons import decoded
 
 WEB = Monitor("http", "192.0.2.1", 80)
 MAIL = Monitor("tcp", "2001:db8::1", 25)
@@ -57,7 +59,7 @@ def test_an_empty_recording_is_one() -> None:
 def test_votes_take_the_positions_of_a_list() -> None:
     entry = RecordedReport(0, "a", {MAIL.url: DOWN, WEB.url: UP}, {MAIL.url: "gone"})
     monitors = MonitorList((WEB, OTHER, MAIL))
-    assert entry.positioned(monitors) == (bytes([UP, UNKNOWN, DOWN]), {2: "gone"})
+    assert entry.positioned(monitors) == (bytes([UP, UNKNOWN, DOWN]), decoded({2: "gone"}))
     assert entry.positioned(MonitorList()) == (b"", {})
 
 
@@ -137,14 +139,14 @@ def test_what_is_written_reads_as_it_was() -> None:
         bytes([UP, DOWN, UNKNOWN]),
         arrived_mono=103.25,
         arrived_wall=0.0,
-        messages={1: "connection refused – „oh“"},
+        reasons=decoded({1: "connection refused – „oh“"}),
         complete=False,
     )
     written = write_report(report, since_mono=100.0)
     assert "\n" not in written
     (entry,) = read_recording(written, "rec")
     assert (entry.at_s, entry.agent, entry.complete) == (3.25, "fra-1", False)
-    assert entry.positioned(report.monitors) == (report.votes, report.messages)
+    assert entry.positioned(report.monitors) == (report.votes, report.reasons)
 
 
 def test_monitors_of_one_url_that_disagree_are_written_as_unknown() -> None:

@@ -17,6 +17,7 @@ from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.doubles import replay
 from tests.doubles.replay import RecordedReport, Replay
+from tests.reasons import texts
 
 WEB = Monitor("http", "192.0.2.1", 80)
 MAIL = Monitor("tcp", "192.0.2.2", 25)
@@ -55,7 +56,7 @@ async def test_reports_are_told_at_their_times(autojump_clock: MockClock) -> Non
         (105.0, "a", bytes([UP, UP]), True),
         (3700.0, "a", bytes([UNKNOWN, UNKNOWN]), True),
     ]
-    assert told[1].messages == {0: "connection refused"}
+    assert texts(told[1].reasons) == {0: "connection refused"}
     assert {report.age_s for report in told} == {0.0}
     assert {report.via for report in told} == {"replay"}
     assert told[0].arrived_wall == 1_767_225_700.0

@@ -11,6 +11,7 @@ from collections.abc import Callable
 
 import pytest
 
+from dnslb.compat.reasons import decode_reason
 from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.sources.prober.monitor_state import (
@@ -23,7 +24,7 @@ from dnslb.sources.prober.monitor_state import (
     RELOADS_S_MAX,
     Probe,
 )
-from dnslb.sources.prober.result import AGAIN, SUCCESS, CheckResult, not_checked
+from dnslb.sources.prober.result import AGAIN, SUCCESS, CheckResult, failed, not_checked
 from dnslb.sources.prober.schedule import (
     BATCH_MAX,
     COSTLY_MAX,
@@ -34,8 +35,9 @@ from dnslb.sources.prober.schedule import (
     ProberCounts,
     Schedule,
 )
+from tests.reasons import texts
 
-REFUSED = CheckResult(False, "connection refused")
+REFUSED = CheckResult(False, decode_reason("connection refused"))
 PHASES = (0.001, 0.3, 0.6, 0.999)
 """Of an interval: when something happens."""
 Answered = tuple[CheckResult, float] | None
@@ -291,7 +293,7 @@ def test_a_server_that_answers_too_late_each_time_is_down() -> None:
     )
     world.run_until(64.0)
     assert world.schedule.votes == bytes([DOWN])
-    assert world.schedule.messages == {0: "timed out after 1 s"}
+    assert texts(world.schedule.reasons) == {0: "timed out after 1 s"}
 
 
 @pytest.mark.parametrize(("is_dead", "vote"), [(True, DOWN), (False, UP)])
@@ -337,7 +339,7 @@ def test_local_trouble_counts_as_checked_and_votes_unknown() -> None:
     world = World(monitor_list(tcp(1)), lambda m, at: (not_checked("no port left"), 0.0))
     world.run_until(3.5)
     assert world.news[-1][1:] == (bytes([UNKNOWN]), True)
-    assert world.schedule.messages == {0: "not checked: no port left"}
+    assert texts(world.schedule.reasons) == {0: "not checked: no port left"}
     assert len(world.starts[tcp(1)]) == 4
     assert world.schedule.counts.local == 4
 
@@ -467,7 +469,7 @@ def test_what_stays_in_the_list_keeps_its_vote_and_its_cadence() -> None:
     first = world.starts[tcp(2)][0]
     assert not world.schedule.adopt(monitor_list(tcp(3), tcp(2)), world.now)
     assert world.schedule.votes == bytes([UNKNOWN, UP])
-    assert world.schedule.messages == {0: NOT_CHECKED_YET}
+    assert world.schedule.reasons == {0: NOT_CHECKED_YET}
     assert not world.is_complete()
     assert world.schedule.has_news
     world.run_until(10.0)
@@ -525,7 +527,7 @@ def test_what_lives_by_definition_is_never_checked() -> None:
     world.run_until(100.0)
     assert world.starts.keys() == {tcp(9)}
     assert world.schedule.votes == bytes([UP] * 4)
-    assert world.schedule.messages == {}
+    assert world.schedule.reasons == {}
     world.schedule.forget_older(45.0, 1000.0)
     assert world.schedule.votes == bytes([UP, UP, UP, UNKNOWN])
 
@@ -616,7 +618,7 @@ def test_votes_that_nothing_renews_are_forgotten() -> None:
     world.schedule.forget_older(45.0, 50.0)
     assert world.schedule.votes == bytes([UNKNOWN])
     assert world.schedule.has_news
-    assert world.schedule.messages
+    assert world.schedule.reasons
 
 
 def test_memory_of_moved_alarms_is_bounded() -> None:
@@ -755,7 +757,7 @@ def dying_world(answers: Answer, *, fall: int = 2) -> World:
 def test_a_silent_host_that_lived_is_asked_twice_at_once(fall: int) -> None:
     world = dying_world(silent, fall=fall)
     world.run_until(11.5)
-    assert world.schedule.messages == {0: NO_ANSWER_YET}
+    assert world.schedule.reasons == {0: NO_ANSWER_YET}
     assert world.news[-1][1] == bytes([UP]), "told, so that others look as well"
     world.run_until(20.0)
     (died_at,) = [at for at, votes, _ in world.news if votes == bytes([DOWN])]
@@ -802,7 +804,7 @@ def test_one_lost_answer_is_no_failure() -> None:
     counts = world.schedule.counts
     assert (counts.bad, counts.timed_out) == (0, 0)
     assert world.schedule.votes == bytes([UP])
-    assert world.schedule.messages == {}
+    assert world.schedule.reasons == {}
     assert world.schedule.in_flight == 0
 
 
@@ -870,9 +872,10 @@ def back_after(death_s: float, protocol: str = "tcp", **options: float) -> tuple
     path = "/check" if protocol == "exec" else ""
     monitor = Monitor(protocol, "192.0.2.1", 80, path, **options)  # type: ignore[arg-type]
     dead = range(100, 100 + round(death_s))
+    failure = failed("connection refused") if protocol == "exec" else REFUSED
 
     def answer(_: Monitor, at: float) -> tuple[CheckResult, float]:
-        return (REFUSED if int(at) in dead else SUCCESS, 0.001)
+        return (failure if int(at) in dead else SUCCESS, 0.001)
 
     world = World(monitor_list(monitor), answer)
     world.run_until(100.0 + death_s + 100.0)

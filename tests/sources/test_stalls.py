@@ -16,6 +16,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.compat.reasons import decode_reason
 from dnslb.decide.events import LoopStalled, ReportArrived, Woke
 from dnslb.model.health import DOWN, LONG_STALL_S, STALL_S, Report
 from dnslb.model.loadbalancer import Monitor
@@ -29,7 +30,7 @@ from tests.decide.world import World, balancer, settings
 NAME = "www.example.org"
 QUICK, SLOW, REFUSING, SILENT = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 LIVING, DYING = (QUICK, SLOW), (REFUSING, SILENT)
-REFUSED = CheckResult(False, "connection refused")
+REFUSED = CheckResult(False, decode_reason("connection refused"))
 SENT_AGAIN_S = 1.0
 RAN_S_MAX = 7.0
 """Two checks of a silent endpoint, each with the second more that a stall gives it."""

@@ -10,6 +10,7 @@ import trio
 
 from dnslb.sources.etcd import client
 from tests.patience import PATIENCE_S
+from tests.reasons import texts
 from tests.system.etcd import StartEtcd, Store, stored_list
 from tests.system.etcd_stage import LIST, A, B, bench, listing, quick
 
@@ -34,7 +35,7 @@ async def test_what_is_found_is_stored_and_what_changes_arrives(etcd: StartEtcd,
         assert found.sent_wall is not None
         # A Time has whole seconds.
         assert found.sent_wall == pytest.approx(reported_at, abs=1.5)
-        assert found.messages == {1: "dial tcp: connection refused"}
+        assert texts(found.reasons) == {1: "dial tcp: connection refused"}
         await b.wait_live()
         assert b.source.api == api
         store.report("ams", {A: True, B: True})

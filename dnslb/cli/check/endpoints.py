@@ -140,7 +140,7 @@ def _judge(
     for name, servers in visits.items():
         seen = {
             server.endpoint: [
-                seen_by(check, results[check.monitor].message) for check in server.checks
+                seen_by(check, results[check.monitor].failure) for check in server.checks
             ]
             for server in servers
         }

@@ -22,6 +22,7 @@ from dnslb.model.auto_checks import (
 )
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.loadbalancer import Endpoint, Monitor
+from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks.http import Trust, ask, first_target, server_name
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
 from dnslb.sources.prober.checks.tcp import check_tcp
@@ -78,10 +79,10 @@ class Visitor:
         way = learn(found)
         return Visit(found, way, await self._lost(servers, found, way) if way else ())
 
-    async def _ask(self, one: Endpoint) -> str:
+    async def _ask(self, one: Endpoint) -> Reason | None:
         context = CheckContext(self._trust, self._published[one.address])
         async with self._limit:
-            return (await check_once(one.monitor, context)).message
+            return (await check_once(one.monitor, context)).failure
 
     async def _lost(
         self, servers: Sequence[Endpoint], seen: Sequence[Seen], way: Way

@@ -223,9 +223,11 @@ def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
 def _reason_of(agent: AgentView) -> str:
     """Return the reason that an agent gives most often for its unknown votes, or ""."""
     report = agent.report
-    said = report.messages.items() if report is not None else ()
-    reasons = Counter(text for i, text in said if report and report.votes[i] == UNKNOWN)
-    return "".join(text.removeprefix("not checked: ") for text, _ in reasons.most_common(1))
+    said = report.reasons.items() if report is not None else ()
+    reasons = Counter(one for i, one in said if report and report.votes[i] == UNKNOWN)
+    return "".join(
+        one.detail if one.kind == "not-checked" else str(one) for one, _ in reasons.most_common(1)
+    )
 
 
 def of_more(last: Attention, more: int) -> Attention:

@@ -31,6 +31,7 @@ from dnslb.model.auto_checks import (
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import HTTP_PROTOCOLS, LoadBalancer
+from dnslb.model.reason import Reason
 from dnslb.model.stored_state import RecordWays
 
 RELEARN_S = 30.0
@@ -64,7 +65,7 @@ class Learning:
         self._not_before_mono = float("-inf")
         self._proposed: dict[str, Known | None] = {}
         self._refusal = ""
-        self._heard: list[tuple[bytes, Mapping[int, str]]] = []
+        self._heard: list[tuple[bytes, Mapping[int, Reason]]] = []
 
     def configure(self, settings: Settings) -> None:
         """``settings``: with what is in force."""
@@ -98,7 +99,7 @@ class Learning:
         if not self._configured:
             return
         names = self._configured.intersection(evaluated)
-        heard = [(votes, report.messages) for votes, report in details.fresh]
+        heard = [(votes, report.reasons) for votes, report in details.fresh]
         if heard != self._heard:
             self._heard = heard
             names = names.union(self._open)
@@ -156,8 +157,8 @@ class Learning:
         found = []
         for one in (*lb.visits.checks, *lb.visits.asked):
             if one.monitor.protocol in HTTP_PROTOCOLS:
-                said = details.said(details.monitors.index_of[one.monitor])
-                seen = agreed([seen_by(one, text) for text in said], self._quorum)
+                failures = details.failures(details.monitors.index_of[one.monitor])
+                seen = agreed([seen_by(one, why) for why in failures], self._quorum)
                 if seen is None:
                     return []
                 found.append(seen)
@@ -247,7 +248,7 @@ def _unclear(name: str, seen: list[Seen], known: Known | None) -> Note | None:
 def _unseen(balancer: Balancer, details: VoteDetails) -> Note | None:
     """Where some servers live, and others never did."""
     lb = balancer.lb
-    failing: dict[str, str] = {}
+    failing: dict[str, Reason] = {}
     for one in lb.visits.checks:
         why = details.why_down(details.monitors.index_of[one.monitor])
         if why and one.address in lb.visits.unseen and one.address not in balancer.living:

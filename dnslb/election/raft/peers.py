@@ -9,16 +9,19 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from itertools import islice
 from typing import Annotated
 
 import msgspec
 import trio
 from msgspec import Meta, Struct
 
+from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.election.raft.log import MEMBERS_MAX, decode
 from dnslb.errors import InvalidValue
+from dnslb.model.bounded_text import bounded_message
 from dnslb.model.cluster import ClusterCommand, ClusterReply
-from dnslb.model.health import UNKNOWN, VOTE_WORDS, Report, bounded_message
+from dnslb.model.health import UNKNOWN, VOTE_WORDS, Report
 from dnslb.model.loadbalancer import MonitorList
 from dnslb.model.operator_commands import Command, CommandReply
 from dnslb.model.status import Severity
@@ -254,7 +257,8 @@ class ReportRelay:
             self.send(peer, MonitorIds(tuple(monitor.id for monitor in report.monitors.monitors)))
         now = self.clock.now()
         told_age_s = None if report.sent_wall is None else now.wall - report.sent_wall
-        messages = dict(list(report.messages.items())[:REPORT_MESSAGES_MAX])
+        reasons = islice(report.reasons.items(), REPORT_MESSAGES_MAX)
+        messages = {index: encode_reason(reason) for index, reason in reasons}
         self.send(
             peer,
             RelayedReport(
@@ -311,10 +315,10 @@ class ReportRelay:
             agent=message.agent,
             monitors=ours,
             votes=votes,
-            messages={
-                here[place]: bounded_message(text)
+            reasons={
+                here[place]: decode_reason(line)
                 for place, text in message.messages.items()
-                if place in here
+                if place in here and (line := bounded_message(text))
             },
             arrived_mono=now.mono,
             arrived_wall=now.wall,

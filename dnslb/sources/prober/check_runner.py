@@ -19,6 +19,7 @@ import trio
 
 from dnslb.errors import LocalError
 from dnslb.model.loadbalancer import Monitor
+from dnslb.model.reason import Reason
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks import exec as exec_check, http, tcp
 from dnslb.sources.prober.checks.http import RequestTarget, Trust
@@ -37,7 +38,7 @@ from dnslb.sources.prober.result import (
 )
 
 _ONCE = select.EPOLLOUT | select.EPOLLONESHOT
-_REDIRECTED = CheckResult(None, "redirected")
+_REDIRECTED = CheckResult(None, Reason("other", "redirected"))
 BATCH_MAX = 128
 """Results taken in one go: some milliseconds, so that nobody else waits long for the loop."""
 
@@ -140,7 +141,7 @@ class Checker(Generic[K]):
         return _Connecting(key, sock, monitor.port, self._connecting, self._epoll, visit)
 
     async def explain(
-        self, monitor: Monitor, names: Collection[str], why: str, *, has_lived: bool
+        self, monitor: Monitor, names: Collection[str], why: Reason, *, has_lived: bool
     ) -> str:
         """What to say behind ``why`` a check failed."""
         if (diagnose := CHECK_TYPES[monitor.protocol].diagnose) is None:

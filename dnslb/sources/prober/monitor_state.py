@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import math
 
-from dnslb.model.exec_check import WARNS
-from dnslb.model.health import DOWN, UNKNOWN, UP, bounded_message
+from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.loadbalancer import Monitor
+from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks.registry import CHECK_TYPES
 from dnslb.sources.prober.result import CheckResult, RunningCheck
 
@@ -139,9 +139,9 @@ while it loads an application anew. Visitors wait, and are served. A server that
 same."""
 RELOADS_S_MAX = 3.0
 """The same in seconds, unless the time-out itself is longer."""
-NO_ANSWER_YET = "no answer yet"
-NOT_CHECKED_YET = "not checked yet"
-NOT_CHECKED_LATELY = "not checked for too long"
+NO_ANSWER_YET = Reason("other", "no answer yet")
+NOT_CHECKED_YET = Reason("other", "not checked yet")
+NOT_CHECKED_LATELY = Reason("other", "not checked for too long")
 
 
 class Probe:
@@ -159,7 +159,7 @@ class Probe:
 
     ``turn``: its place among all turns (`phase`). ``checked_round``: the newest round in
     which a check of it ended. ``alarm_at``: when the schedule is to look at it next.
-    ``flight``: what ends the check under way. ``message``: why the vote is not up, or, while it is,
+    ``flight``: what ends the check under way. ``reason``: why the vote is not up, or, while it is,
     why the last check failed or that it warns.
     ``asked_at``: when the newest check was sent. ``round_trip_s``: how long the answer to the
     last check took; None where none came. ``still_s``: what `Schedule.still_s` was at its start.
@@ -192,8 +192,8 @@ class Probe:
         "is_gone",
         "is_silent",
         "is_waiting",
-        "message",
         "monitor",
+        "reason",
         "round_trip_s",
         "second",
         "slow_at",
@@ -214,9 +214,9 @@ class Probe:
         first_at = now + turn * monitor.interval_s
         self.cadence = Cadence(first_at - first_at % GRID_S, monitor.interval_s)
         self.streak = Streak(monitor.rise, monitor.fall)
-        self.message = NOT_CHECKED_YET
+        self.reason: Reason | None = NOT_CHECKED_YET
         self.check_type = CHECK_TYPES[monitor.protocol]
-        self.explained = ""
+        self.explained: Reason | None = None
         self.has_lived = self.was_explained = False
         self.checked_at = self.asked_at = self.turned_at = now
         self.round_trip_s: float | None = None
@@ -237,7 +237,7 @@ class Probe:
         self._overdue = False
         if self.asks_nobody:
             self.streak.good()
-            self.message, self.checked_at, self.checked_round = "", NEVER, NEVER
+            self.reason, self.checked_at, self.checked_round = None, NEVER, NEVER
 
     @property
     def asks_nobody(self) -> bool:
@@ -346,11 +346,11 @@ class Probe:
             if streak.is_failing:
                 self.bring_forward(self._follow_up_at)
         if not result.healthy:
-            if result.message != self.explained:
-                self.message, self.explained = result.message, ""
+            if result.reason != self.explained:
+                self.reason, self.explained = result.reason, None
         elif streak.vote == UP:
-            self.message = WARNS if result.message == WARNS else ""
-            self.explained, self.was_explained = "", False
+            self.reason = result.reason if result.reason.kind == "warning" else None
+            self.explained, self.was_explained = None, False
         if streak.vote == before:
             return False
         self.turned_at = now
@@ -368,11 +368,11 @@ class Probe:
         after_s = max(self.monitor.timeout_s / 2, self.retry_s(now))
         return self.began_at + after_s if after_s < self.monitor.timeout_s else NEVER
 
-    def explain(self, why: str, explanation: str) -> bool:
-        """Adds to the message if it still says ``why``; whether it does."""
-        if self.message != why:
+    def explain(self, why: Reason, explanation: str) -> bool:
+        """Append to the reason's detail if the reason is still ``why``; return whether it is."""
+        if self.reason != why:
             return False
-        self.message, self.explained = bounded_message(why + explanation), why
+        self.reason, self.explained = why._replace(detail=why.detail + explanation), why
         return True
 
     def forget_if_older(self, age_s_max: float, now: float) -> bool:
@@ -384,7 +384,7 @@ class Probe:
         if self.streak.vote == UNKNOWN:
             return False
         self.streak.lost()
-        self.message, self.explained = NOT_CHECKED_LATELY, ""
+        self.reason, self.explained = NOT_CHECKED_LATELY, None
         return True
 
 

@@ -8,16 +8,28 @@ from __future__ import annotations
 
 import errno
 import os
+from functools import lru_cache
 from typing import NamedTuple, Protocol
 
-from dnslb.model.health import bounded_message
+from dnslb.model.bounded_text import bounded_message
+from dnslb.model.reason import Reason
 
 
 class CheckResult(NamedTuple):
     """``healthy`` None: the check proves nothing, for a reason that lies with us."""
 
     healthy: bool | None
-    message: str
+    reason: Reason
+
+    @property
+    def message(self) -> str:
+        """The text for operators."""
+        return str(self.reason)
+
+    @property
+    def failure(self) -> Reason | None:
+        """The reason, unless the check succeeded."""
+        return None if self.healthy else self.reason
 
 
 class RunningCheck(Protocol):
@@ -38,19 +50,18 @@ class CheckFailed(Exception):
     """Carries the result of a check that cannot go on, inside this package."""
 
     def __init__(self, result: CheckResult) -> None:
-        super().__init__(result.message)
+        super().__init__(result.reason)
         self.result = result
 
 
-SUCCESS = CheckResult(True, "success")
-AGAIN = CheckResult(None, "to be made again")
+SUCCESS = CheckResult(True, Reason("other", "success"))
+AGAIN = CheckResult(None, Reason("other", "to be made again"))
 """A check that failed while a connection was held, which may have taken its place (`held`)."""
-NOTHING_ASKED = CheckResult(True, "unknown")
+NOTHING_ASKED = CheckResult(True, Reason("other", "unknown"))
 """Protocol ``none``, in healthagent's word."""
 
-REFUSED = "connection refused"
+REFUSED = Reason("refused")
 _WORDS = {
-    errno.ECONNREFUSED: REFUSED,
     errno.ECONNRESET: "connection reset",
     errno.ECONNABORTED: "connection aborted",
     errno.EPIPE: "connection reset",
@@ -58,7 +69,11 @@ _WORDS = {
     errno.EHOSTDOWN: "host is down",
     errno.ENETUNREACH: "network is unreachable",
     errno.EACCES: "refused by a firewall on the way",
-    errno.ETIMEDOUT: "timed out",
+}
+_REMOTE = {
+    errno.ECONNREFUSED: CheckResult(False, REFUSED),
+    errno.ETIMEDOUT: CheckResult(False, Reason("timeout")),
+    **{code: CheckResult(False, Reason("other", text)) for code, text in _WORDS.items()},
 }
 _LOCAL_WORDS = {
     errno.EMFILE: "this process has no file descriptor left",
@@ -95,16 +110,22 @@ def failed_later(code: int) -> CheckResult:
     return _local(code) if code in _LOCAL_LATER else _remote(code)
 
 
+def failed(text: str) -> CheckResult:
+    """Return a failure of a kind that no decision depends on."""
+    return CheckResult(False, Reason("other", text))
+
+
+@lru_cache(64)
 def timed_out(timeout_s: float) -> CheckResult:
-    return CheckResult(False, f"timed out after {timeout_s:g} s")
+    return CheckResult(False, Reason("timeout", f" after {timeout_s:g} s"))
 
 
 def not_checked(why: str) -> CheckResult:
-    return CheckResult(None, bounded_message(f"not checked: {why}"))
+    return CheckResult(None, Reason("not-checked", bounded_message(why)))
 
 
 def _remote(code: int) -> CheckResult:
-    return CheckResult(False, _WORDS.get(code) or os.strerror(code).lower())
+    return _REMOTE.get(code) or failed(os.strerror(code).lower())
 
 
 def _local(code: int) -> CheckResult:

@@ -18,11 +18,14 @@ from typing import Literal, TypeVar
 
 import msgspec
 
+from dnslb.compat.reasons import decode_reason, encode_reason
 from dnslb.errors import InvalidValue, SourceError
+from dnslb.model.bounded_text import MESSAGE_LENGTH_MAX, bounded_message
 from dnslb.model.exec_check import EXEC
-from dnslb.model.health import DOWN, MESSAGE_LENGTH_MAX, UNKNOWN, UP, bounded_message
+from dnslb.model.health import DOWN, UNKNOWN, UP
 from dnslb.model.http_options import HttpOptions, Method, Sourced
 from dnslb.model.loadbalancer import Monitor, MonitorList
+from dnslb.model.reason import Reason
 
 MONITORS_TYPE = "application/vnd.dnslb.monitors+json"
 DOUBTS_TYPE = "application/vnd.dnslb.doubts+json"
@@ -46,8 +49,8 @@ for it (170 bytes on average), or 10,000 with the longest that dnslb keeps."""
 YEAR_10000 = 253_402_300_800
 """In seconds since 1970; no certificate ends later (RFC 5280 4.1.2.5)."""
 
-CONTRADICTION = "this agent's statuses contradict each other"
-UNPRINTABLE = "(message left out)"
+CONTRADICTION = Reason("other", "this agent's statuses contradict each other")
+UNPRINTABLE = Reason("other", "(message left out)")
 # Cleaning a message that is not plain costs; this many of one report bound the time it takes.
 CLEANED_MAX = 200
 
@@ -139,7 +142,7 @@ class Matched:
     """
 
     votes: bytes
-    messages: Mapping[int, str]
+    reasons: Mapping[int, Reason]
     complete: bool
     how: How
     strangers: int = 0
@@ -270,8 +273,8 @@ class Matcher:
         if last is not None:
             # Equal values are the same objects, so that comparing them is fast.
             votes = last.votes if found.votes == last.votes else found.votes
-            messages = last.messages if found.messages == last.messages else found.messages
-            found = replace(found, votes=votes, messages=messages)
+            reasons = last.reasons if found.reasons == last.reasons else found.reasons
+            found = replace(found, votes=votes, reasons=reasons)
         self._basis, self._found = basis, found
         return found
 
@@ -283,7 +286,7 @@ def _straight(statuses: Sequence[AnyStatus], how: How) -> Matched:
         told = [i for i, status in enumerate(statuses) if status.message]
     else:
         told = [i for i, vote in enumerate(votes) if vote == DOWN] if DOWN in votes else []
-    return Matched(votes, _messages((i, statuses[i]) for i in told), True, how)
+    return Matched(votes, _reasons((i, statuses[i]) for i in told), True, how)
 
 
 def _tally(
@@ -292,7 +295,7 @@ def _tally(
     """One vote per monitor out of (monitor, status); statuses that disagree make it unknown."""
     votes = bytearray(count)
     spoken: dict[int, AnyStatus] = {}
-    contradicted: dict[int, str] = {}
+    contradicted: dict[int, Reason] = {}
     complete = True
     for i, status in pairs:
         if _is_blank(status):
@@ -306,18 +309,18 @@ def _tally(
         elif votes[i] != DOWN - status.healthy:
             votes[i] = UNKNOWN
             contradicted[i] = CONTRADICTION
-    messages = _messages(spoken.items())
-    return Matched(bytes(votes), {**messages, **contradicted}, complete, how, strangers)
+    reasons = _reasons(spoken.items())
+    return Matched(bytes(votes), {**reasons, **contradicted}, complete, how, strangers)
 
 
 def _is_blank(status: Status | RichStatus) -> bool:
     return not status.ip and not status.port
 
 
-def _messages(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, str]:
+def _reasons(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, Reason]:
     """What agents say of what is not well. That a check succeeded needs no words; only the legacy
     form has some."""
-    messages: dict[int, str] = {}
+    reasons: dict[int, Reason] = {}
     cleaned = 0
     for i, status in statuses:
         text = status.message
@@ -325,9 +328,13 @@ def _messages(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, str]:
             continue
         if len(text) > MESSAGE_LENGTH_MAX or not text.isprintable() or "  " in text:
             cleaned += 1
-            text = bounded_message(text) if cleaned <= CLEANED_MAX else UNPRINTABLE
-        messages[i] = text
-    return messages
+            if cleaned > CLEANED_MAX:
+                reasons[i] = UNPRINTABLE
+                continue
+            text = bounded_message(text)
+        if text:
+            reasons[i] = decode_reason(text)
+    return reasons
 
 
 def _to_wire_http(
@@ -455,7 +462,7 @@ def _from_rich(item: RichMonitor, http: HttpOptions | None) -> Monitor:
 def write_statuses(
     announced: Announced,
     votes: bytes,
-    messages: Mapping[int, str],
+    reasons: Mapping[int, Reason],
     *,
     changed: Container[int] = (),
     complete: bool = False,
@@ -464,14 +471,15 @@ def write_statuses(
 ) -> bytes:
     """The body to POST: one status per entry of the list, in its form and order.
 
-    ``votes`` and ``messages`` go by ``announced.monitors``. ``changed``: indices whose vote is
+    ``votes`` and ``reasons`` go by ``announced.monitors``. ``changed``: indices whose vote is
     another than in the last POST. An unknown vote is a blank status: not checked yet. When all
     was checked (``complete``) and the vote is unknown all the same, the rich form leaves it out, or
     says why if ``has_reasons``.
     """
+    messages = {i: encode_reason(reason) for i, reason in reasons.items()}
     body = b""
     for message_length_max in (MESSAGE_LENGTH_MAX, 60, 0):
-        reasons = messages if complete and has_reasons and message_length_max else {}
+        of_unknown = messages if complete and has_reasons and message_length_max else {}
         statuses = [
             _to_status(
                 announced,
@@ -482,12 +490,12 @@ def write_statuses(
                 changed,
                 message_length_max,
                 expiring,
-                reasons,
+                of_unknown,
             )
             for slot, i in enumerate(announced.entries)
             # In the legacy form the place counts: there is no leaving out.
             if not announced.rich
-            or (i is not None and (not complete or votes[i] != UNKNOWN or i in reasons))
+            or (i is not None and (not complete or votes[i] != UNKNOWN or i in of_unknown))
         ]
         body = _encode(statuses)
         # A mass failure has many messages: it must not become too large to be told.
@@ -505,9 +513,9 @@ def _to_status(
     changed: Container[int],
     message_length_max: int,
     expiring: Mapping[int, float],
-    reasons: Mapping[int, str],
+    of_unknown: Mapping[int, str],
 ) -> Status | RichStatus:
-    """``reasons``: of votes that are unknown, though their checks have ended."""
+    """``of_unknown``: the messages of votes that are unknown, though their checks have ended."""
     ip, port, healthy, message = "", 0, False, ""
     if i is not None and votes[i] != UNKNOWN:
         monitor = announced.monitors.monitors[i]
@@ -516,7 +524,7 @@ def _to_status(
         if healthy and not announced.rich:
             message = "unknown" if monitor.protocol == "none" else "success"
     elif i is not None:
-        message = reasons.get(i, "")[:message_length_max]
+        message = of_unknown.get(i, "")[:message_length_max]
     did_change = i in changed
     if announced.rich:
         expires = 0 if i is None else int(expiring.get(i, 0))

@@ -16,7 +16,8 @@ from dataclasses import dataclass, field
 import trio
 
 from dnslb.errors import SourceError
-from dnslb.model.health import Report, bounded_message
+from dnslb.model.bounded_text import bounded_message
+from dnslb.model.health import Report
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.model.status import Severity
@@ -222,7 +223,7 @@ class AgentPosts:
             votes=found.votes,
             arrived_mono=post.arrived.mono,
             arrived_wall=post.arrived.wall,
-            messages=found.messages,
+            reasons=found.reasons,
             complete=found.complete,
             via="receiver",
             expiring=found.expiring,

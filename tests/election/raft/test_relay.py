@@ -27,6 +27,7 @@ from dnslb.model.loadbalancer import Monitor, MonitorList
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
 from tests.election.raft.daemons import raft_cluster
+from tests.reasons import decoded, texts
 
 Clock = trio.testing.MockClock
 ONE, TWO, THREE = (Monitor.from_url(f"tcp://192.0.2.{i}:80") for i in (1, 2, 3))
@@ -37,7 +38,7 @@ def report(agent: str, votes: bytes = bytes((UP, DOWN)), **more: object) -> Repo
     now = FakeClock().now()
     given: dict[str, object] = {
         "monitors": LIST,
-        "messages": {1: "refused"},
+        "reasons": decoded({1: "refused"}),
         "arrived_mono": now.mono,
         "arrived_wall": now.wall,
         **more,
@@ -75,7 +76,7 @@ async def hand(given: Report, ours: MonitorList, later_s: float = 0.0) -> list[R
 
 async def test_a_report_arrives_with_its_age(autojump_clock: Clock) -> None:
     (got,) = await hand(report("a", age_s=2.0), LIST, later_s=3.0)
-    assert (got.agent, got.votes, got.messages, got.complete) == (
+    assert (got.agent, got.votes, texts(got.reasons), got.complete) == (
         *("a", bytes((UP, DOWN)), {1: "refused"}),
         True,
     )
@@ -94,7 +95,7 @@ async def test_the_agents_own_time_travels_as_an_age(autojump_clock: Clock) -> N
 async def test_votes_are_read_by_monitor_where_the_lists_differ(autojump_clock: Clock) -> None:
     (got,) = await hand(report("a"), MonitorList((THREE, TWO, ONE), (0, 1, 2)))
     assert got.votes == bytes((UNKNOWN, DOWN, UP))
-    assert got.messages == {1: "refused"}
+    assert texts(got.reasons) == {1: "refused"}
     assert not got.complete, "it says nothing about one of ours"
 
 

@@ -6,11 +6,12 @@ from __future__ import annotations
 import math
 import os
 
-from dnslb.model.exec_check import CRITICAL, OK, WARNING, WARNS
-from dnslb.model.health import bounded_message
+from dnslb.model.bounded_text import bounded_message
+from dnslb.model.exec_check import CRITICAL, OK, WARNING
 from dnslb.model.loadbalancer import Monitor
+from dnslb.model.reason import Reason
 from dnslb.net.subprocesses import run_command, without_secrets
-from dnslb.sources.prober.result import SUCCESS, CheckResult, not_checked
+from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 
 AT_ONCE_MAX = 16
 """Commands that run at the same time."""
@@ -32,9 +33,9 @@ async def check(monitor: Monitor) -> CheckResult:
         return not_checked(f"{program} cannot be started: {why}")
     said = end.last_words.partition("|")[0].strip()  # performance data follows
     if end.code == CRITICAL or end.code in monitor.dead_codes:
-        return CheckResult(False, bounded_message(said or f"{program} ended with code {end.code}"))
+        return failed(bounded_message(said or f"{program} ended with code {end.code}"))
     if end.code == OK:
         return SUCCESS
     if end.code == WARNING:
-        return CheckResult(True, WARNS)
+        return CheckResult(True, Reason("warning"))
     return not_checked(f"{program} ended with code {end.code}{said and f': {said}'}")

@@ -21,12 +21,20 @@ import trio
 
 from dnslb.errors import ConfigError, InvalidValue
 from dnslb.model.auto_checks import HAS_SITE, NO_SITE
-from dnslb.model.health import bounded_message
+from dnslb.model.bounded_text import bounded_message
 from dnslb.model.http_options import Method
 from dnslb.model.loadbalancer import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.names import to_name
+from dnslb.model.reason import Reason
 from dnslb.net.clock import OLDEST_WALL, wall_s
-from dnslb.net.tls import TlsFiles, client_context, handshake_sentence, is_hang_up, knows_anybody
+from dnslb.net.tls import (
+    TlsFiles,
+    client_context,
+    handshake_sentence,
+    is_hang_up,
+    knows_anybody,
+    verify_sentence,
+)
 from dnslb.sources.prober.checks import tcp
 from dnslb.sources.prober.checks.http_codec import (
     HUNG_UP,
@@ -35,7 +43,14 @@ from dnslb.sources.prober.checks.http_codec import (
     Answer,
     Exchange,
 )
-from dnslb.sources.prober.result import SUCCESS, CheckFailed, CheckResult, failed_later, not_checked
+from dnslb.sources.prober.result import (
+    SUCCESS,
+    CheckFailed,
+    CheckResult,
+    failed,
+    failed_later,
+    not_checked,
+)
 
 _PORTS = {"http": 80, "https": 443}
 _HAS_SITE = re.compile(HAS_SITE)
@@ -46,7 +61,11 @@ _TARGET_SAFE = "!$%&'()*+,/:;=?@[]~"
 
 
 class RedirectRefused(Exception):
-    """A redirect that is not followed; ``str()`` says where it leads and what to do."""
+    """A redirect that is not followed; ``reason`` lacks only the status code."""
+
+    def __init__(self, reason: Reason) -> None:
+        super().__init__(reason)
+        self.reason = reason
 
 
 class RequestTarget(NamedTuple):
@@ -106,14 +125,13 @@ def redirect_target(
         scheme = parts.scheme or _scheme(place.secure)
         host, port = _host(parts), parts.port
     except ValueError as error:
-        raise RedirectRefused("its Location cannot be read") from error
+        raise RedirectRefused(Reason("status", ": its Location cannot be read")) from error
     port = port or _PORTS.get(scheme, 0)
     authority = _authority(scheme, host, port)
     if scheme not in _PORTS or not _is_own(host, monitor, names):
-        raise RedirectRefused(
-            f"it leads to {scheme}://{authority}, which is not this endpoint; "
-            "to take it for healthy, set expect = [200, 399]"
-        )
+        advice = ", which is not this endpoint; to take it for healthy, set expect = [200, 399]"
+        leads_to = bounded_message(f"{scheme}://{authority}")
+        raise RedirectRefused(Reason("external-redirect", advice, leads_to=leads_to))
     if (scheme, host, port) == _origin(monitor):
         port = monitor.port
     target = _target(f"{parts.path}?{parts.query}" if parts.query else parts.path)
@@ -251,9 +269,10 @@ REQUESTS_MAX = 10
 """Of one check; where Go's http.Client stops, too (net/http, defaultCheckRedirect)."""
 CHUNK = 4096
 _HUNG_UP_CODES = frozenset({errno.ECONNRESET, errno.EPIPE})
-_TOO_MANY = CheckResult(False, f"stopped after {REQUESTS_MAX} redirects")
+_TOO_MANY = failed(f"stopped after {REQUESTS_MAX} redirects")
 _NOT_YET_VALID = 9  # x509_vfy.h
-_REFUSED_CERTIFICATE = "the peer's certificate is refused: "
+_CERTIFICATE_REASONS = {10: Reason("certificate-expired"), 62: Reason("certificate-name")}
+"""By X509_V_ERR_* code."""
 
 _Stream = trio.abc.Stream
 
@@ -330,6 +349,11 @@ def _good(status: int) -> GoodAnswer:
     return answer
 
 
+@cache
+def _bad(status: int) -> CheckResult:
+    return CheckResult(False, Reason("status", status=status))
+
+
 def judge(
     monitor: Monitor, place: RequestTarget, answer: Answer, names: Collection[str]
 ) -> CheckResult | RequestTarget:
@@ -338,18 +362,16 @@ def judge(
         text = "" if monitor.http is None else monitor.http.text
         if text.encode() in answer.body:
             return _good(answer.status)
-        return _told(place, CheckResult(False, bounded_message(f"the answer lacks {text!r}")))
+        return _told(place, failed(f"the answer lacks {text!r}"))
     if answer.status == SWITCHING_PROTOCOLS:
         return NOT_HTTP  # nobody asked for another protocol
-    # healthagent's sentence, to the letter: dashboards and people know it.
-    sentence = f"status code is `{answer.status}`"
     if not answer.location:
-        return _told(place, CheckResult(False, sentence))
+        return _told(place, _bad(answer.status))
     try:
         target = redirect_target(monitor, place, answer.location, names)
         return target._replace(method=_method_after(monitor, place, answer.status))
     except RedirectRefused as elsewhere:
-        return _told(place, CheckResult(False, bounded_message(f"{sentence}: {elsewhere}")))
+        return _told(place, CheckResult(False, elsewhere.reason._replace(status=answer.status)))
 
 
 def _method_after(monitor: Monitor, place: RequestTarget, status: int) -> Method | None:
@@ -368,14 +390,14 @@ def expression_of(monitor: Monitor) -> str | None:
 def _searched(found: bool | None) -> CheckResult:
     if found is None:
         return not_checked("the regular expression takes too long; write a simpler one")
-    return SUCCESS if found else CheckResult(False, "the answer does not match the expression")
+    return SUCCESS if found else CheckResult(False, Reason("no-match"))
 
 
 def _told(place: RequestTarget, result: CheckResult) -> CheckResult:
     """The result of a request that a redirect led to says so."""
     if result.healthy is None or not place.redirected:
         return result
-    return result._replace(message=bounded_message(f"redirected to {place}: {result.message}"))
+    return result._replace(reason=result.reason._replace(redirected_to=str(place)))
 
 
 async def ask(
@@ -496,10 +518,10 @@ def _broken(error: trio.BrokenResourceError) -> CheckResult:
         if isinstance(cause, ssl.SSLCertVerificationError):
             if cause.verify_code == _NOT_YET_VALID and wall_s() < OLDEST_WALL:
                 return not_checked("the clock of this machine is years behind")
-            why = handshake_sentence(cause).removeprefix(_REFUSED_CERTIFICATE)
-            return CheckResult(False, bounded_message(f"certificate: {why}"))
+            known = _CERTIFICATE_REASONS.get(cause.verify_code)
+            return CheckResult(False, known or Reason("certificate", verify_sentence(cause)))
         if isinstance(cause, ssl.SSLError):
-            return CheckResult(False, bounded_message(handshake_sentence(cause)))
+            return failed(handshake_sentence(cause))
         if isinstance(cause, OSError):
             return broken_off(cause)
         cause = cause.__cause__ or cause.__context__

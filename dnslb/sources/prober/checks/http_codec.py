@@ -11,7 +11,8 @@ from typing import NamedTuple
 from dnslb import __version__
 from dnslb.model.http_options import HttpOptions, Method
 from dnslb.model.loadbalancer import Monitor
-from dnslb.sources.prober.result import CheckFailed, CheckResult
+from dnslb.model.reason import Reason
+from dnslb.sources.prober.result import CheckFailed, CheckResult, failed
 
 HEAD_BYTES_MAX = 300 * 1024
 """Of an answer's status line and headers, interim answers included; curl's own limit."""
@@ -20,8 +21,8 @@ BODY_BYTES_MAX = 32 * 1024
 SEARCHED_BYTES_MAX = 64 * 1024
 """Of a body that the monitor expects something of."""
 SWITCHING_PROTOCOLS = 101
-HUNG_UP = CheckResult(False, "hung up before answering")
-NOT_HTTP = CheckResult(False, "the answer is not HTTP")
+HUNG_UP = failed("hung up before answering")
+NOT_HTTP = CheckResult(False, Reason("not-http"))
 
 _REDIRECTS = frozenset({301, 302, 303, 307, 308})
 _WITHOUT_BODY = frozenset({204, 304})
@@ -38,7 +39,7 @@ _STATUS_LINE = re.compile(
 )
 _PREFIX = b"HTTP/"
 _CHUNK_SIZE = re.compile(rb"[0-9A-Fa-f]{1,8}")
-_TOO_LONG = CheckResult(False, f"the answer's head is longer than {HEAD_BYTES_MAX} bytes")
+_TOO_LONG = failed(f"the answer's head is longer than {HEAD_BYTES_MAX} bytes")
 
 
 class Answer(NamedTuple):

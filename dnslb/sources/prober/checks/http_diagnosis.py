@@ -15,6 +15,7 @@ import trio
 from dnslb.errors import InvalidValue
 from dnslb.model.http_options import HttpOptions
 from dnslb.model.loadbalancer import DEFAULT_PATH, Monitor, to_address
+from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import http
 from dnslb.sources.prober.checks.http import Trust
 from dnslb.sources.prober.checks.http_codec import NOT_HTTP
@@ -24,21 +25,21 @@ WORDS_LENGTH_MAX = 80
 _NO_WORDS = re.compile(
     rb"<(head|script|style)\b.*?</\1\s*>|<!--.*?-->|<[^>]*>", re.DOTALL | re.IGNORECASE
 )
-_NO_LOGIN = "status code is `401`"
+_NO_LOGIN = Reason("status", status=401)
 _MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNORECASE)
 
 
 async def explain(
-    monitor: Monitor, names: Collection[str], trust: Trust, why: str, *, has_lived: bool
+    monitor: Monitor, names: Collection[str], trust: Trust, why: Reason, *, has_lived: bool
 ) -> str:
-    """What to say behind ``why``, the message of a check that failed with an answer."""
+    """What to say behind ``why``, the reason of a check that failed with an answer."""
     asked = f" at {http.first_target(monitor)}"
     if not has_lived and http.expression_of(monitor) is None:
         for attempt, settings in _attempts(monitor, names):
             with trio.move_on_after(monitor.timeout_s):
                 if (await http.check(attempt, trust, names)).healthy:
                     return f"{asked}; it succeeds with {' and '.join(settings)}"
-    if why == NOT_HTTP.message:
+    if why == NOT_HTTP.reason:
         return f"{asked}; it succeeds with tcp://{monitor.host_port}"
     words = ""
     with trio.move_on_after(monitor.timeout_s):

@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple, assert_never
 import trio
 
 from dnslb.model.loadbalancer import PROTOCOLS, Monitor, Protocol
+from dnslb.model.reason import Reason
 from dnslb.sources.prober.checks import exec as exec_check, http, http_diagnosis, tcp
 from dnslb.sources.prober.checks.http import Keeper, RequestTarget, Trust
 from dnslb.sources.prober.result import NOTHING_ASKED, CheckResult, timed_out
@@ -43,10 +44,16 @@ class CheckContext(NamedTuple):
 
 
 class Diagnose(typing.Protocol):
-    """Returns text to append to ``why``, the message of a check that got a bad response."""
+    """Returns text to append to ``why``, the reason of a check that got a bad response."""
 
     async def __call__(
-        self, monitor: Monitor, names: Collection[str], trust: Trust, why: str, *, has_lived: bool
+        self,
+        monitor: Monitor,
+        names: Collection[str],
+        trust: Trust,
+        why: Reason,
+        *,
+        has_lived: bool,
     ) -> str: ...
 
 

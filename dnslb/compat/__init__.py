@@ -1,0 +1,1 @@
+"""Encodings that exist only because other releases read or write them. Pure."""

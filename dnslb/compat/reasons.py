@@ -1,0 +1,67 @@
+"""A `Reason` as the ``Message`` of an agent's status, in a relayed report and in the journal.
+
+These formats carry only text, and release 0.3.0 makes decisions by searching it. The phrases here
+are therefore a wire format: never reword them. Operators read the text of `dnslb.model.reason`.
+
+    message = ["redirected to " URL ": "] phrase detail
+
+Any other text, such as an error of the Go agent, is the detail of the kind ``other``.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from functools import lru_cache
+
+from dnslb.model.bounded_text import bounded_message
+from dnslb.model.reason import Reason, ReasonKind
+
+_PHRASES: Mapping[ReasonKind, str] = {
+    "refused": "connection refused",
+    "timeout": "timed out",
+    "not-http": "the answer is not HTTP",
+    "no-match": "the answer does not match the expression",
+    "default-page": "it shows the first page of a new web server",
+    "certificate-name": "certificate: it is for another host name",
+    "certificate-expired": "certificate: it has expired",
+    "certificate": "certificate: ",  # after the longer phrases that begin with it
+    "warning": "exit 1 (warning)",
+    "not-checked": "not checked: ",
+    "other": "",  # last, because it matches any text
+}
+_KINDS = {phrase: kind for kind, phrase in _PHRASES.items()}
+_MESSAGE = re.compile(
+    r"(?:redirected to (?P<redirected_to>\S+): )?"
+    r"(?:status code is `(?P<status>[1-9][0-9]{2})`(?:: it leads to (?P<leads_to>\w+://[^,\s]+))?"
+    rf"|(?P<phrase>{'|'.join(map(re.escape, _KINDS))}))"
+)
+
+
+@lru_cache(4096)
+def encode_reason(reason: Reason) -> str:
+    """Return the message that every release understands."""
+    if reason.kind == "status":
+        phrase = f"status code is `{reason.status}`"
+    elif reason.kind == "external-redirect":
+        phrase = f"status code is `{reason.status}`: it leads to {reason.leads_to}"
+        if reason.detail[:1] not in ("", ",", " "):
+            phrase += " "  # only a comma or a blank ends the URL
+    else:
+        phrase = _PHRASES[reason.kind]
+    if reason.redirected_to:
+        phrase = f"redirected to {reason.redirected_to}: {phrase}"
+    return bounded_message(phrase + reason.detail)
+
+
+@lru_cache(4096)
+def decode_reason(message: str) -> Reason:
+    """Return the facts in a message of any release, including one that was truncated."""
+    found = _MESSAGE.match(message)
+    assert found is not None, "the phrase of the kind 'other' is empty"
+    detail, redirected_to = message[found.end() :], found["redirected_to"] or ""
+    if found["status"] is None:
+        return Reason(_KINDS[found["phrase"]], detail, redirected_to=redirected_to)
+    leads_to = found["leads_to"] or ""
+    kind: ReasonKind = "external-redirect" if leads_to else "status"
+    return Reason(kind, detail, int(found["status"]), leads_to, redirected_to)

@@ -1,0 +1,70 @@
+"""Why a check did not simply succeed: the facts, and the text that operators read.
+
+Decisions use the fields of a `Reason`, never its text, so the text here can be reworded freely.
+What agents and members send each other is spelled in `dnslb.compat.reasons`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Literal, NamedTuple
+
+from dnslb.model.bounded_text import bounded_message
+
+ReasonKind = Literal[
+    "other",  # no decision depends on it; `Reason.detail` is the whole text
+    "refused",
+    "timeout",
+    "status",  # an unexpected HTTP status code
+    "external-redirect",  # a redirect to another host, which is not followed
+    "not-http",
+    "no-match",  # the body does not match the regular expression
+    "default-page",  # the page that a web server shows after its installation
+    "certificate-name",
+    "certificate-expired",
+    "certificate",  # the server's certificate is rejected for any other reason
+    "warning",  # a command exited with WARNING, which counts as healthy
+    "not-checked",  # a problem on the agent's machine; the check proves nothing
+]
+
+_TEXTS: Mapping[ReasonKind, str] = {
+    "other": "",
+    "refused": "connection refused",
+    "timeout": "timed out",
+    "status": "status code is `{status}`",
+    "external-redirect": "status code is `{status}`: it leads to {leads_to}",
+    "not-http": "the answer is not HTTP",
+    "no-match": "the answer does not match the expression",
+    "default-page": "it shows the first page of a new web server",
+    "certificate-name": "certificate: it is for another host name",
+    "certificate-expired": "certificate: it has expired",
+    "certificate": "certificate: ",
+    "warning": "exit 1 (warning)",
+    "not-checked": "not checked: ",
+}
+
+
+class Reason(NamedTuple):
+    """Why a check failed, warned or proved nothing. ``str()`` gives the text for operators."""
+
+    kind: ReasonKind
+    detail: str = ""
+    """Free text that directly follows the text of the kind, with its own leading separator."""
+    status: int = 0
+    """The HTTP status code, for ``status`` and ``external-redirect``."""
+    leads_to: str = ""
+    """The scheme and authority that an ``external-redirect`` points to."""
+    redirected_to: str = ""
+    """The URL of the request that failed, if the check followed a redirect to it."""
+
+    def __str__(self) -> str:
+        return _render(self)
+
+
+@lru_cache(4096)
+def _render(reason: Reason) -> str:
+    text = _TEXTS[reason.kind].format(status=reason.status, leads_to=reason.leads_to)
+    if reason.redirected_to:
+        text = f"redirected to {reason.redirected_to}: {text}"
+    return bounded_message(text + reason.detail)

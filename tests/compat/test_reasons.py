@@ -1,0 +1,92 @@
+"""The messages that agents, members and journals of all releases exchange.
+
+The strings in this file are wire formats. Do not update them when a message is reworded.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import get_args
+
+import pytest
+
+from dnslb.compat.reasons import decode_reason, encode_reason
+from dnslb.model.reason import Reason, ReasonKind
+
+URL = "https://www.example.org:8443/a"
+LOGIN = "https://login.example.com"
+MESSAGES = {
+    "dial tcp 192.0.2.1:80: i/o timeout": Reason("other", "dial tcp 192.0.2.1:80: i/o timeout"),
+    "connection refused": Reason("refused"),
+    "timed out after 1 s": Reason("timeout", " after 1 s"),
+    "status code is `503`": Reason("status", status=503),
+    f"status code is `404` at {URL}": Reason("status", f" at {URL}", 404),
+    f"status code is `302`: it leads to {LOGIN}, which is not this endpoint": Reason(
+        "external-redirect", ", which is not this endpoint", 302, LOGIN
+    ),
+    f"redirected to {URL}: status code is `403`": Reason("status", status=403, redirected_to=URL),
+    f"redirected to {URL}: hung up": Reason("other", "hung up", redirected_to=URL),
+    "the answer is not HTTP": Reason("not-http"),
+    "the answer does not match the expression": Reason("no-match"),
+    "it shows the first page of a new web server": Reason("default-page"),
+    "certificate: it is for another host name": Reason("certificate-name"),
+    "certificate: it has expired": Reason("certificate-expired"),
+    "certificate: it has been revoked": Reason("certificate", "it has been revoked"),
+    "exit 1 (warning)": Reason("warning"),
+    "not checked: no route": Reason("not-checked", "no route"),
+}
+SEARCHED_BY_0_3_0 = {
+    r"status code is `\d{3}`": {"status", "external-redirect"},
+    r"status code is `\d{3}`: it leads to \w+://[^,\s]+": {"external-redirect"},
+    "it shows the first page of a new web server": {"default-page"},
+    "the answer does not match the expression": {"no-match"},
+    "the answer is not HTTP": {"not-http"},
+    "certificate: ": {"certificate", "certificate-name", "certificate-expired"},
+    "certificate: .*host name": {"certificate-name"},
+    "certificate: .*expired": {"certificate-expired"},
+    "timed out": {"timeout"},
+    r"^exit 1 \(warning\)$": {"warning"},
+    "^not checked: ": {"not-checked"},
+}
+"""What that release looks for in a message, and the kinds that it must find it in. Earlier releases
+only display messages."""
+
+
+def test_every_kind_has_a_pinned_message() -> None:
+    assert {reason.kind for reason in MESSAGES.values()} == set(get_args(ReasonKind))
+
+
+@pytest.mark.parametrize(("message", "reason"), MESSAGES.items())
+def test_messages_keep_their_spelling_in_both_directions(message: str, reason: Reason) -> None:
+    assert encode_reason(reason) == message
+    assert decode_reason(message) == reason
+
+
+@pytest.mark.parametrize(("pattern", "kinds"), SEARCHED_BY_0_3_0.items())
+def test_release_0_3_0_recognises_exactly_the_intended_kinds(pattern: str, kinds: set[str]) -> None:
+    found = {one.kind for one in MESSAGES.values() if re.search(pattern, encode_reason(one))}
+    assert found == kinds
+
+
+def test_truncated_message_is_relayed_unchanged() -> None:
+    for message in MESSAGES:
+        for length in range(1, len(message)):
+            truncated = message[:length].strip()
+            assert encode_reason(decode_reason(truncated)) == truncated
+
+
+def test_reworded_detail_does_not_become_part_of_the_redirect_target() -> None:
+    reason = Reason("external-redirect", "; not followed", 302, LOGIN)
+    assert decode_reason(encode_reason(reason)).leads_to == LOGIN
+
+
+def test_phrase_quoted_in_a_detail_is_not_taken_for_the_kind() -> None:
+    reason = Reason("other", "the answer lacks 'status code is `200`'")
+    assert decode_reason(encode_reason(reason)) == reason
+
+
+def test_server_text_is_sent_and_shown_as_one_bounded_line() -> None:
+    reason = Reason("status", " a\x1b[2J\n" + "x" * 1000, 500)
+    for text in (encode_reason(reason), str(reason)):
+        assert text.isprintable()
+        assert len(text) == 200

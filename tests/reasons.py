@@ -1,0 +1,24 @@
+"""Conversions between reasons and text, for tests that state either."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from dnslb.compat.reasons import decode_reason
+from dnslb.model.reason import Reason
+from dnslb.sources.prober.result import CheckResult
+
+
+def decoded(messages: Mapping[int, str]) -> dict[int, Reason]:
+    """Return the reasons of an agent that sends these messages."""
+    return {index: decode_reason(message) for index, message in messages.items()}
+
+
+def texts(reasons: Mapping[int, Reason]) -> dict[int, str]:
+    """Return the reasons as operators read them."""
+    return {index: str(reason) for index, reason in reasons.items()}
+
+
+def outcome(result: CheckResult) -> tuple[bool | None, str]:
+    """Return whether a check succeeded, and the text that operators read."""
+    return result.healthy, result.message
