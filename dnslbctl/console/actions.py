@@ -23,7 +23,7 @@ from dnslbctl.console.forms.base import Form, Judgement
 from dnslbctl.console.forms.preview import UNKNOWN, choices, key_of
 from dnslbctl.console.multiselect import MARKED_MAX
 from dnslbctl.console.recovery_advice import Remedies
-from dnslbctl.console.rows import REPAIR
+from dnslbctl.console.rows import CLEAR, PROLONG, RELEASE, REPAIR, RESUME, SYNC
 from dnslbctl.console.screens.form import FormScreen, Propose
 from dnslbctl.console.screens.page import Fetch, Page
 from dnslbctl.console.screens.recovery_commands import Repair
@@ -308,11 +308,11 @@ class Actions(App[None]):
             return
         about = self._attention()
         others = {
-            "Release": self.action_release,
-            "Resume": self.action_resume,
-            "Clear": self.action_clear,
-            "Prolong": self.action_drain,
-            "Sync": self.action_sync,
+            RELEASE: self.action_release,
+            RESUME: self.action_resume,
+            CLEAR: self.action_clear,
+            PROLONG: self.action_drain,
+            SYNC: self.action_sync,
             REPAIR: self.action_repair,
         }
         if about is not None and (other := others.get(self.rows.step_of(about))) is not None:

@@ -125,7 +125,7 @@ class Frame:
         if step:
             hints = (("x", step, "decide"), *(hint for hint in hints if hint[0] != "x"))
         if self._rows.picture.known and self._rows.picture.status["pauses"]:
-            hints = tuple((k, "Resume" if w == "Pause" else w, a) for k, w, a in hints)
+            hints = tuple((k, "Resume" if a == "pause" else w, a) for k, w, a in hints)
         text = Text(no_wrap=True, overflow="crop")
         last = _LAST if pane in ("endpoints", "changes") and not self._read_only else ()
         for key, word, action in (*hints, *_MORE, *last):

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Sequence
 
-from dnslbctl.console.rows import condition
+from dnslbctl.console.rows import is_lagging
 from dnslbctl.pages.alerts import incidents
+from dnslbctl.quorum import is_lost
 from dnslbctl.viewmodel import OPEN, Balancer, Key, Picture
 
 PANES = ("now", "endpoints", "members", "changes", "events")
@@ -20,8 +21,6 @@ SORTS: dict[str, dict[str, str]] = {
 }
 """How a pane can be sorted, the usual way first, and the column whose heading stands for it."""
 _ENDED = ("published", "superseded")
-_TROUBLES = {"lost": 0, "catching up": 1}
-"""Conditions of members that stand above the others."""
 
 
 def matches(words: Sequence[str], text: str) -> bool:
@@ -88,7 +87,7 @@ def member_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hasha
     if sort == NAMES:
         found.sort(key=lambda m: m["id"])
     else:
-        found.sort(key=lambda m: _TROUBLES.get(condition(m)[1], len(_TROUBLES)))
+        found.sort(key=lambda m: (not is_lost(m), not is_lagging(m)))
     return [m["id"] for m in found]
 
 

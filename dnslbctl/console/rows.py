@@ -22,17 +22,20 @@ BEHIND_ENTRIES = 100
 VOTES = {"u": ("good", "dim"), "d": ("bad", "bad"), "?": ("unknown", "dim")}
 CHANGES = {**words.CHANGES, "applying": ("to", "key"), "applied": ("good", "ok")}
 """Here people look on while they are carried out."""
+DECIDE, CLEAR, RELEASE = "Decide", "Clear", "Release"
+RESUME, SYNC, PROLONG = "Resume", "Sync", "Prolong"
+"""Labels of what ``x`` does about an alert. Code compares them by these names only."""
 REPAIR = "Repair"
 """The step for which the console has only commands to copy: that of each problem without a form."""
 ZONE_ERRORS = ("zone-error", "zone-errors")
 _UNNAMED = ("outage", "server-silent")
 """Kinds whose sentence is enough."""
 _STEPS = {
-    "released": "Release",
-    "paused": "Resume",
-    **dict.fromkeys(ZONE_ERRORS, "Sync"),
-    "held-return": "Decide",
-    "ending-drain": "Prolong",
+    "released": RELEASE,
+    "paused": RESUME,
+    **dict.fromkeys(ZONE_ERRORS, SYNC),
+    "held-return": DECIDE,
+    "ending-drain": PROLONG,
 }
 _BAD_EVENTS = frozenset({"frozen", "write-failed", "zone-error", "state-store", "resigned"})
 _WARNING_EVENTS = frozenset({"held", "notice", "stall", "config-refused", "config-problem"})
@@ -89,9 +92,9 @@ class Rows(Sight):
         """What ``x`` does about it here; "": nothing."""
         kind = row["kind"]
         if self.picture.held_in(row):
-            return "Decide"
+            return DECIDE
         if kind.startswith("endless-"):
-            return "Clear"
+            return CLEAR
         if kind in ZONE_ERRORS and "server" in row["about"]:
             return REPAIR  # a comparison would fail, too
         if kind in _STEPS:
@@ -263,6 +266,12 @@ class Rows(Sight):
         self._events = {}
 
 
+def is_lagging(member: messages.Member) -> bool:
+    """Return whether another member is reachable, but far behind the leader's log."""
+    is_reached = not member["self"] and bool(member.get("reached"))
+    return is_reached and (member["lag"] or 0) >= BEHIND_ENTRIES
+
+
 def condition(member: messages.Member) -> tuple[str, str, str]:
     """A member's state as mark, word and tone."""
     if member["self"]:
@@ -272,7 +281,7 @@ def condition(member: messages.Member) -> tuple[str, str, str]:
         return "unknown", "not seen", "dim"
     if not reached:
         return "bad", "lost", "bad"
-    if (member["lag"] or 0) >= BEHIND_ENTRIES:
+    if is_lagging(member):
         return "warn", "catching up", "warn"
     return "good", "ok", "ok"
 
