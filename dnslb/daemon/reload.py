@@ -28,19 +28,21 @@ from dnslb.net.sdnotify import Notifier
 _AFTER_RESTART = "this takes effect after a restart"
 
 
-def differences_needing_restart(old: Config, new: Config) -> tuple[str, ...]:
-    """One sentence for each setting that differs and needs a restart. Tables of the file change at
-    once, except for the providers'."""
-    sentences = list(_differences(old, new, "-"))
+def differences_needing_restart(old: Config, new: Config) -> dict[str, str]:
+    """Return a message by name for each setting that differs and needs a restart.
+
+    Tables of the file change at once, except for the providers'.
+    """
+    sentences = dict(_differences(old, new, "-"))
     after = {one.provider_name: one for one in new.providers}
     for one in old.providers:
         if one.provider_name in after:
             where = f"provider.{one.provider_name}."
-            sentences += _differences(one, after[one.provider_name], where)
-    return tuple(sentences)
+            sentences.update(_differences(one, after[one.provider_name], where))
+    return sentences
 
 
-def _differences(old: Config, new: Config, prefix: str) -> Iterator[str]:
+def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, str]]:
     """``prefix``: stands before the name of a setting. Of one provider among several, only its own
     settings are compared."""
     for flag in FLAGS:
@@ -53,9 +55,11 @@ def _differences(old: Config, new: Config, prefix: str) -> Iterator[str]:
             change = "has changed"
         else:
             change = f"has changed from {_shown(before)} to {_shown(after)}"
-        yield f"{prefix}{flag.name} {change}: {_AFTER_RESTART}"
+        setting = prefix + flag.name
+        yield setting, f"{setting} {change}: {_AFTER_RESTART}"
     if old.octodns and new.octodns and old.octodns.table != new.octodns.table:
-        yield f"[{prefix.removeprefix('-')}octodns] has changed: {_AFTER_RESTART}"
+        table = f"[{prefix.removeprefix('-')}octodns]"
+        yield table, f"{table} has changed: {_AFTER_RESTART}"
 
 
 def change_of_providers(old: Config, new: Config) -> str | None:
@@ -193,13 +197,9 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     for warning in config.warnings:
         log.warning("%s", warning)
     waiting = differences_needing_restart(running, config)
-    for sentence in waiting:
+    for setting, sentence in waiting.items():
         instance.alerts.put(
-            "info",
-            RESTART,
-            sentence.partition(" ")[0],
-            sentence,
-            "restart this instance when it suits",
+            "info", RESTART, setting, sentence, "restart this instance when it suits"
         )
     instance.counters.reloads += 1
     lbs, later = len(config.loadbalancers), len(waiting)
@@ -207,7 +207,7 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     if later:
         message += f"; {phrases.plural(later, 'setting')} to be in force after a restart"
     instance.note("config-reloaded", message)
-    return CommandReply(True, (message, *map(str, config.warnings), *waiting))
+    return CommandReply(True, (message, *map(str, config.warnings), *waiting.values()))
 
 
 def _refuse(instance: Instance, problems: ConfigProblems) -> None:

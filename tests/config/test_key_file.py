@@ -139,5 +139,5 @@ def test_a_new_key_needs_no_restart(loader: Loader, key_file: KeyFile) -> None:
     old = loader.load(toml)
     key_file(KEY.replace("dnslb-key", "other-key"))
     new = loader.load(toml)
-    assert differences_needing_restart(old, new) == ()
+    assert differences_needing_restart(old, new) == {}
     assert old.place_after(new) == new.place != old.place

@@ -117,7 +117,7 @@ def test_a_reload_can_change_the_zones_and_tells_what_it_cannot(
     toml = INTERNAL.format(tmp_path)
     before = loader.load(toml)
     after = loader.load(toml.replace("corp.example", "lab.example") + "file-shared = true")
-    (told,) = differences_needing_restart(before, after)
+    (told,) = differences_needing_restart(before, after).values()
     assert told.startswith("provider.internal.file-shared has changed from off to on: ")
     assert change_of_providers(before, after) is None
     more = loader.load(toml + toml.replace("internal", "b").replace(str(tmp_path), "/tmp"))

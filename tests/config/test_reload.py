@@ -12,7 +12,7 @@ from tests.config.loading import MINIMAL, Loader
 
 
 def test_the_same_again(loader: Loader) -> None:
-    assert differences_needing_restart(loader.load("port = 1"), loader.load("port = 1")) == ()
+    assert differences_needing_restart(loader.load("port = 1"), loader.load("port = 1")) == {}
 
 
 @pytest.mark.parametrize(
@@ -29,7 +29,7 @@ def test_the_same_again(loader: Loader) -> None:
     ],
 )
 def test_what_a_reload_puts_into_force(loader: Loader, toml: str) -> None:
-    assert differences_needing_restart(loader.load(""), loader.load(toml)) == ()
+    assert differences_needing_restart(loader.load(""), loader.load(toml)) == {}
 
 
 def test_what_it_does_not(loader: Loader, tmp_path: Path) -> None:
@@ -38,7 +38,7 @@ def test_what_it_does_not(loader: Loader, tmp_path: Path) -> None:
         f'port = 2\nlisten = "::1"\nprovider = "file"\nfile-dir = "{tmp_path}"\n'
         'verify-servers = "off"\nverify-timeout = "2m"'
     )
-    assert differences_needing_restart(before, after) == (
+    assert tuple(differences_needing_restart(before, after).values()) == (
         "-provider has changed from nothing to 'file': this takes effect after a restart",
         "-listen has changed from '127.0.0.1' to '::1': this takes effect after a restart",
         "-port has changed from 1 to 2: this takes effect after a restart",
@@ -57,10 +57,10 @@ def test_secrets_and_settings_that_may_be_are_not_shown(loader: Loader) -> None:
         )
 
     told = differences_needing_restart(loader.load(load("geheim1")), loader.load(load("geheim2")))
-    assert told == (
-        "-etcd-password has changed: this takes effect after a restart",
-        "[octodns] has changed: this takes effect after a restart",
-    )
+    assert told == {
+        "-etcd-password": "-etcd-password has changed: this takes effect after a restart",
+        "[octodns]": "[octodns] has changed: this takes effect after a restart",
+    }
 
 
 def test_parts_and_sockets_are_not_live() -> None:
@@ -75,4 +75,4 @@ def test_parts_and_sockets_are_not_live() -> None:
 def test_another_file_is_no_difference_by_itself(loader: Loader, tmp_path: Path) -> None:
     (tmp_path / "other.toml").write_text("")
     other = loader.load(argv=[*MINIMAL, f"-cfg={tmp_path}/other.toml"])
-    assert differences_needing_restart(loader.load(""), other) == ()
+    assert differences_needing_restart(loader.load(""), other) == {}
