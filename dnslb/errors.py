@@ -21,6 +21,7 @@
     │   └── KubernetesNonsense  an answer that cannot be read
     └── ProviderError          theirs: the DNS provider; the message is a sentence for an operator
         ├── ProviderTemporary  try again later (``retry_after_s`` when the provider said when)
+        │   └── ServerSilent   a DNS server is unreachable or does not respond
         ├── ProviderRefusal    trying the same again cannot help until a person changes something
         ├── ProviderConflict   the zone is not as we read it: read again, then decide again
         ├── OutcomeUnknown     sent, no answer: read again before anything else
@@ -45,6 +46,11 @@ class InvalidValue(DnslbError, ValueError):
 
 class ConfigError(DnslbError):
     """Something in the configuration is wrong; the message names key, place and expectation."""
+
+    def __init__(self, message: str, *, file: object = None) -> None:
+        super().__init__(message)
+        self.file = None if file is None else str(file)
+        """The path of the file that is at fault, if that is known."""
 
 
 class PlanRefused(DnslbError):
@@ -145,6 +151,9 @@ class KubernetesNonsense(KubernetesError):
 class ProviderError(DnslbError):
     """The DNS provider could not do what was asked; never to be read as "empty"."""
 
+    silent_server = ""
+    """Host and port of the DNS server, if the cause is that it does not respond."""
+
 
 class ProviderTemporary(ProviderError):
     """Try again later; ``retry_after_s`` in seconds when the provider named a time."""
@@ -152,6 +161,14 @@ class ProviderTemporary(ProviderError):
     def __init__(self, message: str, retry_after_s: float | None = None) -> None:
         super().__init__(message)
         self.retry_after_s = retry_after_s
+
+
+class ServerSilent(ProviderTemporary):
+    """A DNS server is unreachable or does not respond."""
+
+    def __init__(self, message: str, server: str) -> None:
+        super().__init__(message)
+        self.silent_server = server
 
 
 class ProviderRefusal(ProviderError):

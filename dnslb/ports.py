@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from typing import Protocol, TypeVar
 
+from dnslb.errors import ProviderError
 from dnslb.model.availability import Timelines
 from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView
 from dnslb.model.health import Report
@@ -21,7 +22,7 @@ from dnslb.model.records import (
     Sighting,
     ZoneReading,
 )
-from dnslb.model.status import ChangeView, LogEntry, Severity, Status
+from dnslb.model.status import NO_FACTS, AlertFacts, ChangeView, LogEntry, Severity, Status
 from dnslb.model.stored_state import StateChange, StoredState
 
 T_co = TypeVar("T_co", covariant=True)
@@ -109,7 +110,13 @@ class Alerts(Protocol):
     """Alerts of parts other than the controller, by kind and subject. They stay until cleared."""
 
     def put(
-        self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str
+        self,
+        severity: Severity,
+        kind: str,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         """Raises an alert, or changes its sentence; its age stays the same."""
 
@@ -180,7 +187,7 @@ class ZoneNews(Protocol):
     def touched(self, zones: Collection[str]) -> None:
         """These zones may have changed since they were last read or written."""
 
-    def silent(self, why: str | None) -> None:
+    def silent(self, error: ProviderError | None) -> None:
         """The server has not answered for some time; None: it answers, or nobody asks it."""
 
 

@@ -14,7 +14,16 @@ from dnslb.decide.alerts.root_causes import with_causes
 from dnslb.decide.events import Event, LoopStalled, PublicationChecked, WriteEnded
 from dnslb.metrics.families import Counters
 from dnslb.model.records import Receipt
-from dnslb.model.status import OUTAGE, Attention, ChangeView, Severity, Status, urgency
+from dnslb.model.status import (
+    NO_FACTS,
+    OUTAGE,
+    AlertFacts,
+    Attention,
+    ChangeView,
+    Severity,
+    Status,
+    urgency,
+)
 from dnslb.ports import Alerts
 
 CONFIG_REFUSED = "config-refused"
@@ -36,11 +45,17 @@ class ActiveAlerts:
         self._merged: tuple[Attention, ...] = ()
 
     def put(
-        self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str
+        self,
+        severity: Severity,
+        kind: str,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         older = self._rows.get((kind, subject))
         since_wall = self._wall() if older is None else older.since_wall
-        row = Attention(severity, kind, subject, since_wall, sentence, next_step)
+        row = Attention(severity, kind, subject, since_wall, sentence, next_step, facts=facts)
         if row != older:
             self._rows = {**self._rows, (kind, subject): row}
             self._changed()
@@ -90,10 +105,16 @@ class ProviderAlerts:
         self._told: set[tuple[str, str]] = set()
 
     def put(
-        self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str
+        self,
+        severity: Severity,
+        kind: str,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         self._told.add((kind, subject))
-        self._alerts.put(severity, kind, self._named(subject), sentence, next_step)
+        self._alerts.put(severity, kind, self._named(subject), sentence, next_step, facts)
 
     def clear(self, kind: str, subject: str | None = None) -> None:
         for one in [one for one in self._told if one[0] == kind and subject in (None, one[1])]:

@@ -272,10 +272,10 @@ class RaftListener:
         try:
             own = read_own(files, host)
         except RefusedByPeers as error:
-            raise TlsError(f"{error}; {step}") from error
+            raise TlsError(f"{error}; {step}", file=error.file) from error
         why = own.names.why_not_member(self._instance_id)
         if why is not None:
-            raise TlsError(f"{files.cert}: {why}; {step}")
+            raise TlsError(f"{files.cert}: {why}; {step}", file=files.cert)
         return own
 
     async def watch(self, alerts: Alerts) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 
+from dnslb.api.legacy_text import blocked_reason
 from dnslb.decide.approvals import Question
 from dnslb.decide.plan import ZonePlan
 from dnslb.decide.zones.zone import Unanswered
@@ -54,7 +55,7 @@ def to_view(
         after=after.values if after else (),
         ttl=after.ttl if after else 0,
         ttl_before=before.ttl if before else 0,
-        reason=change.reason if why_not_now is None else f"{change.reason} ({why_not_now})",
+        reason=change.reason if why_not_now is None else blocked_reason(change.reason, why_not_now),
         cause=change.cause,
         state=state,
         created_wall=created_wall,

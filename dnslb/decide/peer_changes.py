@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from dnslb.decide import phrases
+from dnslb.api import legacy_text
 from dnslb.decide.change_history import change_id, to_view
 from dnslb.model.records import Change, RRset, RRsetKey
 from dnslb.model.status import ChangeView
@@ -47,7 +47,7 @@ def _change(key: RRsetKey, owned: Owned, old: tuple[str, ...], wall: float, why:
         key,
         RRset(key, owned.ttl, old) if old else None,
         RRset(key, owned.ttl, new) if new else None,
-        phrases.change(added, withdrawn, why),
+        legacy_text.change_reason(added, withdrawn, why),
         "health",
     )
     id_ = change_id(owned.zone, change)

@@ -14,7 +14,7 @@ from dnslb.errors import LocalError
 from dnslb.model.instant import Now
 from dnslb.model.operator_commands import Override
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import Attention, ChangeView, LoadBalancerState
+from dnslb.model.status import Attention, ChangeView, LoadBalancerState, Severity
 
 FORMAT = 1
 """Of all lines. A reader refuses a higher one."""
@@ -199,10 +199,30 @@ class Heard(Line, tag="agents"):
     agents: list[Agent]
 
 
+class AlertLine(NamedTuple):
+    """The stored fields of an `Attention`. Older releases reject an array with more elements."""
+
+    severity: Severity
+    kind: str
+    subject: str
+    since_wall: float
+    sentence: str
+    next: str
+    part_of: str | None = None
+
+    @classmethod
+    def of(cls, alert: Attention) -> AlertLine:
+        severity, kind, subject, since_wall, sentence, step, part_of, _ = alert
+        return cls(severity, kind, subject, since_wall, sentence, step, part_of)
+
+    def to_alert(self) -> Attention:
+        return Attention(*self, facts=None)
+
+
 class Listed(Line, tag="attention"):
     """What needs a person, and why no write may go out, from now on."""
 
-    rows: list[Attention]
+    rows: list[AlertLine]
     gate: str | None = None
 
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 from dnslb.decide.events import Action, Apply, Log, PublishStatus
 from dnslb.journal.line_format import (
     Agent,
+    AlertLine,
     Changed,
     EndpointLine,
     Heard,
@@ -71,7 +72,7 @@ class OutputWriter:
             yield Heard(agents)
         if status.attention is not self._attention or status.gate != self._gate:
             self._attention, self._gate = status.attention, status.gate
-            yield Listed(list(status.attention), status.gate)
+            yield Listed([AlertLine.of(row) for row in status.attention], status.gate)
 
     def _loadbalancers(self, views: Mapping[str, LoadBalancerView], wall: float) -> Iterator[Line]:
         before, self._views = self._views, views

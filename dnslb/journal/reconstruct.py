@@ -107,7 +107,7 @@ class Picture:
             case Heard(agents=agents):
                 self._agents = agents
             case Listed(rows=rows, gate=gate):
-                self._attention, self._gate = tuple(rows), gate
+                self._attention, self._gate = tuple(row.to_alert() for row in rows), gate
 
     def _add_change(self, change: ChangeView) -> None:
         self._changes.pop(change.id, None)

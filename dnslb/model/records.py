@@ -216,6 +216,8 @@ class Failure:
     retry_after_s: float | None = None
     jitter: float = 0.5
     refused_s_max: float | None = None
+    silent_server: str = ""
+    """See `ProviderError.silent_server`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,11 +40,33 @@ LoadBalancerState = Literal["healthy", "degraded", "down", "unknown"]
 ChangeState = Literal["pending", "held", "applying", "applied", "published", "failed", "superseded"]
 
 
+class AlertFacts(NamedTuple):
+    """What programs need to know about an alert beyond its kind and subject."""
+
+    held: tuple[str, ...] = ()
+    """The arguments of the ``approve`` command in the next step."""
+    name: str = ""
+    """The load balancer that the next step refers to, if the subject is something else."""
+    names: tuple[str, ...] = ()
+    """The load balancers that an outage alert mentions."""
+    server: str = ""
+    """Host and port of the DNS server that does not respond."""
+    command: str = ""
+    """The command to run on another member."""
+    provider_error: str = ""
+    """The provider's error, verbatim. It is opaque, and only links alerts with the same cause."""
+
+
+NO_FACTS = AlertFacts()
+DNS_SERVER = "the DNS server"
+"""The subject of the ``server-silent`` alert. Subjects are stored identifiers, not prose."""
+
+
 class Attention(NamedTuple):
     """Something that people should know: a sentence that they can act on, and the next step.
     ``since_wall``: since when it has been true, once the row is listed. ``part_of``: the subject of
     the row that tells people of this one, too. ``status --check`` counts critical and warning rows
-    only. The journal stores the fields in this order."""
+    only."""
 
     severity: Severity
     kind: str
@@ -53,13 +75,21 @@ class Attention(NamedTuple):
     sentence: str
     next: str
     part_of: str | None = None
+    facts: AlertFacts | None = NO_FACTS
+    """None if only the text is known: the alert comes from an older leader or from the journal."""
 
     @classmethod
     def new(
-        cls, severity: Severity, kind: str, subject: str, sentence: str, next_step: str
+        cls,
+        severity: Severity,
+        kind: str,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts = NO_FACTS,
     ) -> Attention:
         """For a list that finds out since when it has been true."""
-        return cls(severity, kind, subject, 0.0, sentence, next_step)
+        return cls(severity, kind, subject, 0.0, sentence, next_step, facts=facts)
 
 
 def worst(severities: Iterable[Severity]) -> Severity:
@@ -259,6 +289,8 @@ class ZoneView:
     unsure: frozenset[str] = frozenset()
     proxied: frozenset[str] = frozenset()
     """See `ZoneReading.proxied`."""
+    not_serving: tuple[str, ...] = ()
+    """See `Sighting.not_serving`."""
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The RRsets that failed the last readiness check."""
 

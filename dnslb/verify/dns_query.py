@@ -71,6 +71,8 @@ class Silence:
     sentence: str
     unreachable: bool = False
     rcode: str = field(default="", compare=False)
+    not_serving: bool = field(default=False, compare=False)
+    """The server responds to the query, but not with data of the zone that can be used."""
 
     def __str__(self) -> str:
         return self.sentence
@@ -112,7 +114,9 @@ def to_serial(asked: Question, response: Response) -> int | Silence:
         return silence
     found = response.find(asked.name, SOA)
     if found is None:
-        return Silence("answers without the SOA of this zone, so it does not serve it")
+        return Silence(
+            "answers without the SOA of this zone, so it does not serve it", not_serving=True
+        )
     # Five numbers stand at its end, the serial first.
     return int.from_bytes(found.rdatas[0][-20:-16], "big")
 
@@ -129,7 +133,7 @@ def _silence(response: Response) -> Silence | None:
         return None
     rcode = dns.rcode.to_text(response.rcode)
     why = "without authority, so it does not serve this zone" if has_answer else rcode
-    return Silence(f"answers {why}", rcode=rcode)
+    return Silence(f"answers {why}", rcode=rcode, not_serving=True)
 
 
 REFUSED_S = 300.0
@@ -266,7 +270,8 @@ class Exchange:
         except (NotSigned, PeerRefusal) as e:
             if server.has_key:
                 refuses = isinstance(e, PeerRefusal) and f"refuses the key ({e.code})"
-                return Silence(refuses or "answers without the signature of the key", rcode=NO_KEY)
+                why = refuses or "answers without the signature of the key"
+                return Silence(why, rcode=NO_KEY, not_serving=not refuses)
             self._keys.refused(place, key)
         else:
             self._keys.accepted(place, key)
@@ -299,7 +304,7 @@ async def _exchange(
         except (NotSigned, PeerRefusal):
             raise
         except BadMessage:
-            return Silence("answers by TCP, but not this question")
+            return Silence("answers by TCP, but not this question", not_serving=True)
         except (OSError, trio.BrokenResourceError) as e:
             why = f" ({_no_answer(e)})"
     return Silence(f"gives no answer by TCP, which one of this length needs{why}", rcode=NO_TCP)

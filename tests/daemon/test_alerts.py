@@ -8,9 +8,10 @@ from dnslb.daemon.alerts import ActiveAlerts
 from dnslb.daemon.publish.zone_worker import StatusZoneNews
 from dnslb.decide.controller import Controller
 from dnslb.decide.events import SettingsChanged, ZonesTouched
+from dnslb.errors import ServerSilent
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
-from dnslb.model.status import Attention, Status, ZoneView
+from dnslb.model.status import AlertFacts, Attention, Status, ZoneView
 from dnslb.net.watchable import Watchable
 
 
@@ -83,10 +84,11 @@ async def test_a_silent_server_is_a_row_until_it_answers() -> None:
     status = Watchable(replace(picture(), zones={zone.name: zone for zone in (fine, failing)}))
     alerts, told = ActiveAlerts(lambda: 100.0, lambda: None), list[object]()
     news = StatusZoneNews(status, lambda: True, told.append, alerts)
-    news.silent("192.0.2.53 does not answer")
+    news.silent(ServerSilent("192.0.2.53 does not answer", "192.0.2.53:53"))
     (row,) = alerts.added_to(status.value).attention
     assert (row.severity, row.kind) == ("critical", "server-silent")
     assert "192.0.2.53 does not answer" in row.sentence
+    assert row.facts == AlertFacts(server="192.0.2.53:53")
     for _ in range(2):
         news.silent(None)
         assert alerts.added_to(status.value).attention == ()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dnslb.model.status import NO_FACTS, AlertFacts
+
 
 class Board:
     """`dnslb.ports.Alerts`; severity and sentence by kind and subject."""
@@ -9,7 +11,15 @@ class Board:
     def __init__(self) -> None:
         self.rows: dict[tuple[str, str], tuple[str, str]] = {}
 
-    def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
+    def put(
+        self,
+        severity: str,
+        kind: str,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
+    ) -> None:
         self.rows[kind, subject] = severity, sentence
 
     def clear(self, kind: str, subject: str | None = None) -> None:

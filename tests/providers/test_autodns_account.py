@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from dnslb.errors import ProviderRefusal
-from dnslb.model.status import Severity
+from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 from dnslb.net.clock import FakeClock
 from dnslb.providers.autodns.account_alerts import FIRST_LOOK_S, LOOK_AGAIN_S, LOOK_EVERY_S
 from tests.doubles.autodns.server import PASSWORD
@@ -26,7 +26,13 @@ class Board:
         self.rows: dict[str, tuple[Severity, str, str]] = {}
 
     def put(
-        self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str
+        self,
+        severity: Severity,
+        kind: str,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
     ) -> None:
         assert subject == "autodns"
         self.rows[kind] = (severity, sentence, next_step)

@@ -14,6 +14,7 @@ import trio
 import trio.testing
 from hypothesis import given, strategies as st
 
+from dnslb.errors import ProviderError
 from dnslb.model.lease import Takeover
 from dnslb.model.records import RRsetKey
 from dnslb.net.clock import Backoff, Clock
@@ -53,7 +54,7 @@ class News:
     def __init__(self) -> None:
         self.told: list[str] = []
         self.rounds = 0
-        self.silence: str | None = None
+        self.silence: ProviderError | None = None
 
     def zones(self) -> list[str]:
         self.rounds += 1
@@ -62,8 +63,8 @@ class News:
     def touched(self, zones: Collection[str]) -> None:
         self.told += zones
 
-    def silent(self, why: str | None) -> None:
-        self.silence = why
+    def silent(self, error: ProviderError | None) -> None:
+        self.silence = error
 
     async def several_rounds(self) -> list[str]:
         """What was told since the last time, these rounds included."""
@@ -144,7 +145,7 @@ async def test_a_server_that_is_away_is_no_news(named: StartNamed) -> None:
         server.stop()
         assert await news.several_rounds() == []
         assert news.silence is not None
-        assert str(server.port) in news.silence
+        assert news.silence.silent_server == f"127.0.0.1:{server.port}"
         server.start()
         await change(server, lambda update: update.replace("www", 60, "A", "192.0.2.9"))
         assert ZONE in await news.several_rounds()

@@ -16,7 +16,7 @@ import pytest
 
 from dnslb.control.serializers import change_message, status_message, to_json
 from dnslb.decide.events import LoopStalled, MembersCompared, SettingsChanged, ZonesTouched
-from dnslb.journal.line_format import Changed, Listed, to_bytes
+from dnslb.journal.line_format import AlertLine, Changed, Listed, to_bytes
 from dnslb.journal.output_codec import OPEN
 from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
@@ -212,7 +212,7 @@ class Play:
         open_ = [change for change in status.changes if change.state in OPEN]
         answer = status_message(INFO, status, ALONE, self.world.now)
         rows = [*answer["attention"], *map(change_message, open_)]
-        lines = [Listed([*status.attention]), *map(Changed, open_)]
+        lines = [Listed([*map(AlertLine.of, status.attention)]), *map(Changed, open_)]
         return [text.decode() for text in (*map(to_json, rows), *map(to_bytes, lines))]
 
 

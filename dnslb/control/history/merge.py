@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.codec import from_time
+from dnslb.api.legacy_text import change_in_event
 from dnslb.model.status import LogEntry
 
 CLOCKS_APART_S_MAX = 1.0
@@ -119,13 +120,8 @@ def _without_told(events: Sequence[LogEntry]) -> Iterator[LogEntry]:
     applied: dict[tuple[str, ...], list[float]] = {}
     for entry in events:
         if entry.kind == "applied":
-            applied.setdefault(_change_in(entry), []).append(entry.at_wall)
+            applied.setdefault(change_in_event(entry.message), []).append(entry.at_wall)
     for entry in events:
-        walls = applied.get(_change_in(entry), ()) if entry.kind == "elsewhere" else ()
+        walls = applied.get(change_in_event(entry.message), ()) if entry.kind == "elsewhere" else ()
         if not any(abs(wall - entry.at_wall) < _WRITE_S_MAX for wall in walls):
             yield entry
-
-
-def _change_in(entry: LogEntry) -> tuple[str, ...]:
-    """The RRset and what was done to it, without the reason."""
-    return tuple(entry.message.split(": ")[:2])

@@ -17,6 +17,7 @@ from dnslb.model.handover import (
     ProbeRequest,
     ProbeTarget,
 )
+from dnslb.model.status import AlertFacts
 from dnslb.net.clock import mono_s
 
 TICK_S = 1.0
@@ -33,6 +34,7 @@ class Follower:
         self._asked_mono = -math.inf
         self._handovers = 0
         """The leader's count of recent hand-overs, from its last request."""
+        self._silent_servers: Mapping[str, str] = {}
         self._unreachable: dict[str, tuple[ProbeTarget, str]] = {}
         """The providers for which this member gave up the leadership, with their errors."""
         self._handed_over_mono = -math.inf
@@ -92,8 +94,17 @@ class Follower:
                     nursery.start_soon(probe_failing, provider)
         return ProbeReply({provider: successes(provider) for provider in probes})
 
-    def raise_alert(self, targets: Mapping[str, ProbeTarget], errors: Mapping[str, str]) -> None:
-        """Report that this member has handed over because of the providers in ``errors``."""
+    def raise_alert(
+        self,
+        targets: Mapping[str, ProbeTarget],
+        errors: Mapping[str, str],
+        servers: Mapping[str, str],
+    ) -> None:
+        """Report that this member has handed over because of the providers in ``errors``.
+
+        ``servers`` has the DNS server of each that did not respond, or "".
+        """
+        self._silent_servers = servers
         self._unreachable = {provider: (targets[provider], errors[provider]) for provider in errors}
         self._handed_over_mono = mono_s()
         self._update_alert()
@@ -104,6 +115,7 @@ class Follower:
             alerts.clear(PROVIDER_UNREACHABLE, instance)
             return
         why = unreachable({provider: error for provider, (_, error) in self._unreachable.items()})
+        servers = (self._silent_servers[provider] for provider in self._unreachable)
         alerts.put(
             "warning",
             PROVIDER_UNREACHABLE,
@@ -111,4 +123,5 @@ class Follower:
             f"this member has handed over the leadership because {why}",
             f"check the route, firewall and credentials on {instance}; this alert clears when a "
             "probe from there succeeds",
+            AlertFacts(server=next(filter(None, servers), "")),
         )

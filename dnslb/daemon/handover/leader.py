@@ -203,6 +203,7 @@ class Handover:
     async def _hand_over(self, member: str, targets: Mapping[str, ProbeTarget]) -> None:
         lost = self._probes.of(sorted(self._policy.lost(mono_s())))
         errors = {provider: probe.error or "no response" for provider, probe in lost.items()}
+        servers = {provider: probe.silent_server for provider, probe in lost.items()}
         instance, why = self._context.instance_id, unreachable(errors)
         self._policy.record_attempt(member, mono_s())
         try:
@@ -213,7 +214,7 @@ class Handover:
             return
         text = f"{instance} handed the leadership over to {successor} because {why}"
         self._context.note("transfer", text)
-        self.follower.raise_alert(targets, errors)
+        self.follower.raise_alert(targets, errors, servers)
 
     def _target(self, provider: str) -> ProbeTarget | None:
         """Return what to probe; None if no load balancer uses the provider. In a long outage the

@@ -46,6 +46,8 @@ class ProviderProbe:
         """When the provider last responded, be it only to say when to try again."""
         self.error: str | None = None
         """Why the last probe failed; None if the provider has responded since."""
+        self.silent_server = ""
+        """The DNS server that did not respond, if that is what ``error`` reports."""
 
     @property
     def is_running(self) -> bool:
@@ -78,7 +80,7 @@ class ProviderProbe:
 
     def record_reached(self, retry_after_s: float = 0.0) -> None:
         """Record a response of the provider, to a probe or to any other call."""
-        self.reached_mono, self.error = mono_s(), None
+        self.reached_mono, self.error, self.silent_server = mono_s(), None, ""
         self._not_before_mono = max(self._not_before_mono, self.reached_mono + retry_after_s)
 
     async def _run(self, name: str, began_mono: float) -> None:
@@ -99,7 +101,7 @@ class ProviderProbe:
             # A new leader would be throttled too, and must not be used to evade the limit.
             self.record_reached(error.retry_after_s)
             return
-        self.error = str(error)
+        self.error, self.silent_server = str(error), error.silent_server
         if isinstance(error, ProviderRefusal) and not self.publication.is_watched:
             self._not_before_mono = mono_s() + REFUSED_S
 

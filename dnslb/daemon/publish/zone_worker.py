@@ -47,7 +47,7 @@ from dnslb.model.records import (
     WriteOutcome,
     ZoneReading,
 )
-from dnslb.model.status import Status
+from dnslb.model.status import DNS_SERVER, AlertFacts, Status
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Watched
 
@@ -280,7 +280,9 @@ class WorkerContext:
         kind: FailureKind = next((k for t, k in _KINDS if isinstance(error, t)), "temporary")
         retry_after_s = error.retry_after_s if isinstance(error, ProviderTemporary) else None
         refused_s_max = self.provider.capabilities.refused_s_max
-        return Failure(kind, str(error), retry_after_s, self.jitter(), refused_s_max)
+        return Failure(
+            kind, str(error), retry_after_s, self.jitter(), refused_s_max, error.silent_server
+        )
 
 
 class ZoneWorker:
@@ -603,8 +605,8 @@ class StatusZoneNews:
             known = self._status.value.zones
             self._tell(ZonesTouched(tuple(known_as(z, self._provider, known) for z in zones)))
 
-    def silent(self, why: str | None) -> None:
-        if why is None:
+    def silent(self, error: ProviderError | None) -> None:
+        if error is None:
             # A member that reads no zone shows the same alert in the leader's words.
             if self._tells:
                 self._alerts.clear(SERVER_SILENT)
@@ -613,9 +615,10 @@ class StatusZoneNews:
             return
         self._tells = True
         where = f"at provider {self._provider}" if self._provider else "in DNS"
-        sentence = f"nothing can be changed {where} now: {why}"
+        sentence = f"nothing can be changed {where} now: {error}"
         step = "start that server, or repair the network to it; dnslb then goes on by itself"
-        self._alerts.put("critical", SERVER_SILENT, "the DNS server", sentence, step)
+        facts = AlertFacts(server=error.silent_server)
+        self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, sentence, step, facts)
 
     def _end_back_off(self) -> None:
         """What died meanwhile leaves DNS at once, and no old error stands in the status."""

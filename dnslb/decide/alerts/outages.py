@@ -14,12 +14,15 @@ from itertools import chain, count, islice
 from operator import attrgetter
 from typing import Literal, NamedTuple
 
+from dnslb.api import legacy_text
 from dnslb.decide import phrases
 from dnslb.decide.approvals import Question
 from dnslb.model.decision_settings import Settings
 from dnslb.model.status import (
     MORE,
+    NO_FACTS,
     OUTAGE,
+    AlertFacts,
     Attention,
     Death,
     LoadBalancerView,
@@ -39,11 +42,11 @@ _TOLD_MAX = 100
 """Only this many of the newest outages get an alert; older ones show as their effects."""
 _first = attrgetter("first_mono")
 
-Fate = Literal["withdrawn", "still in DNS", "not in DNS", "DNS state unknown"]
+Fate = Literal["withdrawn", "published", "absent", "unknown"]
 """What happened in DNS to a failed address.
 
-"not in DNS" means that it was not published when it failed. "DNS state unknown" means that the
-name's records have not been read.
+"absent" means that it was not published when it failed. "unknown" means that the name's records
+have not been read.
 """
 
 
@@ -165,7 +168,7 @@ class DeathBook:
             else:
                 outage, was_published = self._outage_of(name, death), death.published
             dead[death.address] = _Dead(outage, was_published, death.endpoints)
-            fate = _fate(death, was_published=was_published) if is_read else "DNS state unknown"
+            fate = _fate(death, was_published=was_published) if is_read else "unknown"
             loss = _Loss(fate, death.site, death.address, death.endpoints)
             losses.setdefault(outage, []).append(loss)
         if dead:
@@ -274,7 +277,7 @@ class DeathBook:
                 sentence = f"{what}, {len(down)} names are down: {became}; down: {which}"
         elif down:
             sentence = f"{name} is down: {what}, {became}"
-            if "still in DNS" not in outage.fates:
+            if "published" not in outage.fates:
                 shown = phrases.published(self._views[name].published)
                 sentence += f"; in DNS now: {shown}"
         else:
@@ -283,8 +286,10 @@ class DeathBook:
         if halved := [name for name in outage.names if self._views[name].families_lost]:
             (family,) = self._views[halved[0]].families_lost
             sentence += f"; no {family} address lives of {phrases.listed(halved, _NAMED_MAX)}"
-        next_step = _next(outage, waiting)
-        return Attention.new("info", OUTAGE, outage.subject, sentence, next_step)
+        mentioned = down[:_NAMED_MAX] if len(outage.names) > 1 else [name]
+        next_step, facts = _next(outage, waiting)
+        facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *halved[:_NAMED_MAX]])))
+        return Attention.new("info", OUTAGE, outage.subject, sentence, next_step, facts)
 
     def _what(self, outage: _Outage) -> str:
         """Describe which endpoints failed, e.g. ``12 of 40 endpoints failed together``."""
@@ -325,8 +330,8 @@ def _basis(view: LoadBalancerView | None) -> tuple[object, ...]:
 
 def _fate(death: Death, *, was_published: bool) -> Fate:
     if death.published:
-        return "still in DNS"
-    return "withdrawn" if was_published else "not in DNS"
+        return "published"
+    return "withdrawn" if was_published else "absent"
 
 
 def _became(outage: _Outage, waiting: _Waiting, limit: str) -> Iterator[str]:
@@ -337,9 +342,9 @@ def _became(outage: _Outage, waiting: _Waiting, limit: str) -> Iterator[str]:
     fates = {
         "withdrawn": outage.fates.get("withdrawn", 0),
         f"held{limit}": waiting.endpoints,
-        "still in DNS": outage.fates.get("still in DNS", 0) - waiting.endpoints,
-        "not in DNS": outage.fates.get("not in DNS", 0),
-        "DNS state unknown": outage.fates.get("DNS state unknown", 0),
+        "still in DNS": outage.fates.get("published", 0) - waiting.endpoints,
+        "not in DNS": outage.fates.get("absent", 0),
+        "DNS state unknown": outage.fates.get("unknown", 0),
     }
     for words, endpoints in fates.items():
         if endpoints > 0:
@@ -356,12 +361,14 @@ def _limit(waiting: _Waiting, settings: Settings) -> str:
     return f" (limit {guard.max_withdraw_total * 100:g} % {window})"
 
 
-def _next(outage: _Outage, waiting: _Waiting) -> str:
-    """Return the next step for an outage: approve its held changes, or investigate."""
+def _next(outage: _Outage, waiting: _Waiting) -> tuple[str, AlertFacts]:
+    """Return the next step for an outage (approve its held changes, or investigate) with facts."""
     if waiting.ids:
         ids, more = waiting.ids[:_APPROVED_MAX], len(waiting.ids) - _APPROVED_MAX
         it = "it" if len(ids) == 1 else "them"
-        step = f"dnslbctl approve {' '.join(ids)}, or drop to leave {it}"
-        return f"{step}; then {more} more" if more > 0 else step
+        step = legacy_text.approve_step(ids, f"or drop to leave {it}")
+        return f"{step}; then {more} more" if more > 0 else step, AlertFacts(held=tuple(ids))
     names = [*(outage.down or outage.names)]
-    return f"dnslbctl why {names[0]}" if len(names) == 1 else "dnslbctl endpoints --state down"
+    if len(names) == 1:
+        return f"dnslbctl why {names[0]}", AlertFacts(name=names[0])
+    return "dnslbctl endpoints --state down", NO_FACTS

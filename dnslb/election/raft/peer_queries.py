@@ -17,7 +17,7 @@ from msgspec import Meta
 
 from dnslb.election.raft.peers import ALERTS_MAX, Alert
 from dnslb.errors import CommandRefused
-from dnslb.model.status import Severity
+from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 from dnslb.ports import Alerts
 
 ALERTS, CONFIGURATION = "own-alerts", "own-configuration"
@@ -48,9 +48,15 @@ class OwnAlerts:
         self._rows: dict[tuple[str, str], Alert] = {}
 
     def put(
-        self, severity: Severity, kind: str, subject: str, sentence: str, next_step: str
+        self,
+        severity: Severity,
+        kind: str,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
     ) -> None:
-        self._alerts.put(severity, kind, subject, sentence, next_step)
+        self._alerts.put(severity, kind, subject, sentence, next_step, facts)
         self._rows[kind, subject] = Alert(severity, kind, subject, 0.0, sentence, next_step)
 
     def clear(self, kind: str, subject: str | None = None) -> None:

@@ -15,7 +15,14 @@ from pathlib import Path
 
 import dns.rcode
 
-from dnslb.errors import ConfigError, ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.api import legacy_text
+from dnslb.errors import (
+    ConfigError,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+    ServerSilent,
+)
 from dnslb.model.names import marker_name
 from dnslb.net.dns.wire import FUDGE_S, PeerRefusal, Signer, make_signer
 from dnslb.net.file_access import dated, read_file, to_text
@@ -301,16 +308,19 @@ def no_trust(server: Server, why: str) -> ProviderTemporary:
 
 
 def unreachable(server: Server, why: str) -> ProviderTemporary:
-    return ProviderTemporary(
-        f"The server {server} cannot be reached by TCP: {why}; look whether named runs, listens "
-        "on that address and no firewall stands between."
+    return ServerSilent(
+        f"The {legacy_text.unreachable_server(server)} by TCP: {why}; look whether named runs, "
+        "listens on that address and no firewall stands between.",
+        str(server),
     )
 
 
 def cut_off(server: Server, why: str) -> ProviderTemporary:
     """For a query without an answer; asking again is harmless."""
-    return ProviderTemporary(
-        f"The server {server} gave no answer: {why}; look into its log, and for a firewall between."
+    return ServerSilent(
+        f"The {legacy_text.unresponsive_server(server)}: {why}; look into its log, and for a "
+        "firewall between.",
+        str(server),
     )
 
 

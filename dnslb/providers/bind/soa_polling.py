@@ -222,7 +222,7 @@ class ZoneWatch:
                 failures += 1
                 pause_s = _AGAIN.delay_s(failures, 0.0)
                 if self._clock.now().mono - answered_mono >= SILENT_S:
-                    news.silent(str(error))
+                    news.silent(error)
             await trio.sleep(max(0.0, began_mono + pause_s - self._clock.now().mono))
 
     def _keep(self, zones: Collection[str]) -> None:

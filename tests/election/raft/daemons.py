@@ -24,6 +24,7 @@ from dnslb.model.health import Report
 from dnslb.model.lease import FencingToken, Lease
 from dnslb.model.loadbalancer import MonitorList
 from dnslb.model.operator_commands import Command, CommandReply
+from dnslb.model.status import NO_FACTS, AlertFacts
 from dnslb.model.stored_state import StoredState
 from dnslb.net.clock import FakeClock
 from dnslb.net.watchable import Watchable
@@ -97,7 +98,15 @@ class RaftDaemon:
     def note(self, kind: str, message: str, **fields: object) -> None:
         self.events.append((kind, message))
 
-    def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
+    def put(
+        self,
+        severity: str,
+        kind: str,
+        subject: str,
+        sentence: str,
+        next_step: str,
+        facts: AlertFacts | None = NO_FACTS,
+    ) -> None:
         self.rows[kind, subject] = sentence
         self.severities[kind, subject] = severity
         self.steps[kind, subject] = next_step

@@ -1,0 +1,153 @@
+"""The text formats that older releases parse, and parsers for the text that they produce.
+
+Releases up to 0.3.0 derive some facts from dnslb's own messages, and send or store no typed form of
+them. This is the only module that may read such text. Its strings are wire formats, which
+`tests/api/test_legacy_text.py` pins: do not reword them.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Container, Iterable, Sequence
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+# --------------------------------------------------------------------------------------- alerts
+
+JOINING = frozenset({"raft-waiting", "raft-removed", "raft-address"})
+"""Kinds of alerts whose next step ends with a command to run on another member."""
+_SILENT_SERVER = re.compile(r"server (\S+:\d+) (?:cannot be reached|gave no answer)")
+_APPROVE, _CONTROL = "dnslbctl approve ", "dnslbctl "
+
+
+def about(
+    kind: str, subject: str, sentence: str, step: str, names: Container[str]
+) -> messages.About:
+    """Derive the ``about`` field of an alert that arrived as text only.
+
+    ``step`` is the alert's next step, and ``names`` contains the names of all load balancers.
+    """
+    found: messages.About = {}
+    if held := step.partition(_APPROVE)[2].partition(",")[0].split():
+        found["held"] = held
+    # The subject may be an RRset, too.
+    if concerned := _names_in([subject.partition(" ")[0], *step.split()], names):
+        found["name"] = concerned[0]
+    if kind == "outage" and (mentioned := _names_in(sentence.split(), names)):
+        found["names"] = mentioned
+    if silent := _SILENT_SERVER.search(sentence):
+        found["server"] = silent[1]
+    if kind in JOINING and _CONTROL in step:
+        found["command"] = _CONTROL + step.rpartition(_CONTROL)[2]
+    return found
+
+
+def _names_in(words: Iterable[str], names: Container[str]) -> list[str]:
+    bare = (word.rstrip(",:;.") for word in words)
+    return [*dict.fromkeys(word for word in bare if word in names)]
+
+
+def not_serving(unasked: Iterable[str]) -> list[str]:
+    """Derive a zone's ``not_serving`` from its ``unasked``, for daemons up to 0.2.0."""
+    return [server for server in unasked if " answers " in server]
+
+
+def unreachable_server(server: object) -> str:
+    """Return the phrase by which older releases recognize a DNS server that is unreachable."""
+    return f"server {server} cannot be reached"
+
+
+def unresponsive_server(server: object) -> str:
+    """Return the phrase by which older releases recognize a DNS server that does not respond."""
+    return f"server {server} gave no answer"
+
+
+def approve_step(ids: Iterable[str], alternative: str = "") -> str:
+    """Return the next step that approves held changes; older releases read ids up to the comma."""
+    command = _APPROVE + " ".join(ids)
+    return f"{command}, {alternative}" if alternative else command
+
+
+# ---------------------------------------------------------------------------------- DNS changes
+
+DRY_RUN = "dry run: nothing is written"
+"""Why a change is not sent in a dry run. ``dnslb plan`` removes it from a daemon's reasons."""
+_ADDRESSES_MAX = 6
+
+
+def change_reason(added: Sequence[str], withdrawn: Sequence[str], why: str) -> str:
+    """Return the reason of a change: ``adds 192.0.2.1, withdraws 192.0.2.2: WHY``."""
+    parts = [
+        f"{verb} {_address_list(addresses)}"
+        for verb, addresses in (("adds", added), ("withdraws", withdrawn))
+        if addresses
+    ]
+    return f"{', '.join(parts) or 'sets the TTL'}: {why}"
+
+
+def _address_list(addresses: Sequence[str]) -> str:
+    shown, more = ", ".join(addresses[:_ADDRESSES_MAX]), len(addresses) - _ADDRESSES_MAX
+    return f"{shown} and {more} more" if more > 0 else shown
+
+
+def blocked_reason(reason: str, blocker: str) -> str:
+    """Append to the reason of a change why it is not sent now."""
+    return f"{reason} ({blocker})"
+
+
+def without_dry_run(reason: str) -> str:
+    """Undo `blocked_reason` if the blocker is `DRY_RUN`."""
+    return reason.removesuffix(blocked_reason("", DRY_RUN))
+
+
+def change_event(rrset: object, reason: str) -> str:
+    """Return the message of an ``applied`` or ``elsewhere`` event."""
+    return f"{rrset}: {reason}"
+
+
+def change_in_event(message: str) -> tuple[str, ...]:
+    """Return the RRset and the change in a `change_event`, which are equal on all members."""
+    return tuple(message.split(": ")[:2])
+
+
+# -------------------------------------------------------------------------------- Raft refusals
+
+ADDRESS_PLACEHOLDER = "HOST:PORT"
+"""Stands in a next step for an address that only the receiver of the refusal knows."""
+OTHER_CLUSTER_STEP = (
+    "stop the one that is in the wrong cluster, move its directory away, and start it without "
+    "-raft-bootstrap; dnslbctl status then shows how to add it to the other one"
+)
+"""The next step that identifies the refusal of a member of another cluster."""
+_REPLACE = "dnslbctl raft remove_server"
+
+RefusalKind = Literal["other-cluster", "replaced", "other"]
+"""``replaced``: another directory or member has taken the place of the expected member."""
+
+
+class ParsedRefusal(NamedTuple):
+    """The parts of the text with which a member refuses a connection."""
+
+    kind: RefusalKind
+    why: str
+    step: str
+
+
+def refusal(why: str, step: str) -> str:
+    """Return the text that refuses a connection. Receivers split it at its last ``": "``.
+
+    The kind is implied by ``step``: `OTHER_CLUSTER_STEP`, or a ``remove_server`` command.
+    """
+    return f"{why}: {step.replace(': ', ' ')}."
+
+
+def parse_refusal(text: str) -> ParsedRefusal:
+    """Parse a `refusal` of any release."""
+    why, _, step = text.removesuffix(".").rpartition(": ")
+    if not why:
+        return ParsedRefusal("other", text, "")
+    if step == OTHER_CLUSTER_STEP:
+        return ParsedRefusal("other-cluster", why, step)
+    return ParsedRefusal("replaced" if _REPLACE in step else "other", why, step)

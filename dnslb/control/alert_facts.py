@@ -1,0 +1,30 @@
+"""Builds the ``about`` field of an alert in the control API."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+from dnslb.api import legacy_text, messages
+from dnslb.model.status import Attention
+
+
+def about_message(alert: Attention, names: Container[str]) -> messages.About:
+    """Return the facts that apply. ``names`` contains the names of all load balancers."""
+    facts = alert.facts
+    if facts is None:
+        return legacy_text.about(alert.kind, alert.subject, alert.sentence, alert.next, names)
+    about: messages.About = {}
+    if facts.held:
+        about["held"] = list(facts.held)
+    # A subject can be an RRset: a name, a space and a type.
+    candidates = (alert.subject.partition(" ")[0], facts.name)
+    if name := next((one for one in candidates if one in names), None):
+        about["name"] = name
+    # The leader's configuration can have names that ours lacks.
+    if known := [one for one in facts.names if one in names]:
+        about["names"] = known
+    if facts.server:
+        about["server"] = facts.server
+    if facts.command:
+        about["command"] = facts.command
+    return about

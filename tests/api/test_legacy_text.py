@@ -1,0 +1,129 @@
+"""Pins the text formats that older releases parse. These expectations must never change."""
+
+from __future__ import annotations
+
+import pytest
+
+from dnslb.api import legacy_text
+from dnslb.api.about import about
+from dnslb.providers.bind.server import Server, cut_off, unreachable
+
+NAMES = {"www.example.org", "api.example.org"}
+
+
+@pytest.mark.parametrize(
+    ("kind", "subject", "sentence", "step", "found"),
+    [
+        ("all-down", "www.example.org", "", "", {"name": "www.example.org"}),
+        ("drift", "api.example.org A", "", "", {"name": "api.example.org"}),
+        ("paused", "everything", "", "dnslbctl resume", {}),
+        (
+            *("held-withdrawal", "5f1c9a02", "www.example.org A would lose 2 of 3"),
+            "dnslbctl approve 5f1c9a02, or dnslbctl drop 5f1c9a02 to leave it",
+            {"held": ["5f1c9a02"]},
+        ),
+        (
+            *("outage", "192.0.2.1", "2 of 4 died, 2 names are down: 1 held; down: "),
+            "dnslbctl approve 5f1c9a02 0b77d1e4, or drop to leave them; then 3 more",
+            {"held": ["5f1c9a02", "0b77d1e4"]},
+        ),
+        (
+            *("outage", "192.0.2.1", "2 died, www.example.org is down; down: api.example.org"),
+            "dnslbctl why www.example.org",
+            {"name": "www.example.org", "names": ["www.example.org", "api.example.org"]},
+        ),
+        (
+            *("raft-removed", "fra-2", ""),
+            "at fra-1: dnslbctl raft remove_server fra-2; then dnslbctl raft add_voter fra-2 a:1",
+            {"command": "dnslbctl raft add_voter fra-2 a:1"},
+        ),
+    ],
+)
+def test_facts_are_derived_from_the_text_of_an_older_daemon(
+    kind: str, subject: str, sentence: str, step: str, found: object
+) -> None:
+    assert about(kind, subject, sentence, step, NAMES) == found
+
+
+@pytest.mark.parametrize("host", ["192.0.2.53", "2001:db8::53"])
+def test_older_releases_recognize_a_silent_server_in_the_error(host: str) -> None:
+    server = Server(host, 5353, None)
+    for error in (unreachable(server, "refused"), cut_off(server, "2 s")):
+        found = about("server-silent", "the DNS server", f"nothing changes: {error}", "", ())
+        assert found == {"server": error.silent_server} == {"server": str(server)}
+
+
+def test_phrases_for_a_silent_server_are_frozen() -> None:
+    assert legacy_text.unreachable_server("a:53") == "server a:53 cannot be reached"
+    assert legacy_text.unresponsive_server("a:53") == "server a:53 gave no answer"
+
+
+def test_approve_step_separates_its_ids_from_the_alternative() -> None:
+    assert legacy_text.approve_step(["a", "b"]) == "dnslbctl approve a b"
+    assert legacy_text.approve_step(["a"], "or drop it") == "dnslbctl approve a, or drop it"
+
+
+def test_servers_that_do_not_serve_the_zone_are_found_in_old_text() -> None:
+    unasked = ["ns1 answers REFUSED", "ns2 cannot be reached from here: no route to host"]
+    assert legacy_text.not_serving(unasked) == unasked[:1]
+
+
+@pytest.mark.parametrize(
+    ("added", "withdrawn", "change"),
+    [
+        ("a", "", "adds a"),
+        ("", "ab", "withdraws a, b"),
+        ("abcdefgh", "i", "adds a, b, c, d, e, f and 2 more, withdraws i"),
+        ("", "", "sets the TTL"),
+    ],
+)
+def test_change_is_identified_regardless_of_its_explanation(
+    added: str, withdrawn: str, change: str
+) -> None:
+    reason = legacy_text.change_reason(list(added), list(withdrawn), "any: text")
+    event = legacy_text.change_event("www.example.org A", reason)
+    assert event == f"www.example.org A: {change}: any: text"
+    assert legacy_text.change_in_event(event) == ("www.example.org A", change)
+
+
+def test_only_the_dry_run_suffix_is_removed_from_a_reason() -> None:
+    assert legacy_text.without_dry_run("adds a (dry run: nothing is written)") == "adds a"
+    assert legacy_text.without_dry_run("adds a (paused)") == "adds a (paused)"
+
+
+@pytest.mark.parametrize(
+    ("why", "step", "kind"),
+    [
+        ("This is d, not c", "check the address of c", "other"),
+        ("c is no member any more (by x: at 05:13:21Z)", "stop it", "other"),
+        (
+            "b lost its directory",
+            "dnslbctl raft remove_server b; then dnslbctl raft add_voter b HOST:PORT",
+            "replaced",
+        ),
+        (
+            "b belongs to cluster c2, a to c1",
+            (
+                "stop the one that is in the wrong cluster, move its directory away, and start it "
+                "without -raft-bootstrap; dnslbctl status then shows how to add it to the other one"
+            ),
+            "other-cluster",
+        ),
+    ],
+)
+def test_refusal_has_the_format_of_all_releases(why: str, step: str, kind: str) -> None:
+    assert legacy_text.refusal(why, step) == f"{why}: {step}."
+    assert legacy_text.parse_refusal(f"{why}: {step}.") == (kind, why, step)
+
+
+def test_colon_in_a_step_does_not_move_the_split_of_a_refusal() -> None:
+    text = legacy_text.refusal("why", "run: dnslbctl raft remove_server b")
+    assert legacy_text.parse_refusal(text)[:2] == ("replaced", "why")
+
+
+def test_refusal_without_a_step_is_kept_whole() -> None:
+    assert legacy_text.parse_refusal("it is for 'c'") == ("other", "it is for 'c'", "")
+
+
+def test_address_placeholder_is_frozen() -> None:
+    assert legacy_text.ADDRESS_PLACEHOLDER == "HOST:PORT"

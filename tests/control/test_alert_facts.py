@@ -1,0 +1,31 @@
+"""The ``about`` field of an alert comes from its facts, and from its text only as a fallback."""
+
+from __future__ import annotations
+
+from dnslb.control.alert_facts import about_message
+from dnslb.model.status import AlertFacts, Attention
+
+NAMES = {"www.example.org", "api.example.org"}
+OUTAGE = Attention.new(
+    "critical", "outage", "192.0.2.1", "www.example.org is down", "dnslbctl approve 5f1c9a02"
+)
+
+
+def test_text_is_ignored_if_the_facts_are_known() -> None:
+    assert about_message(OUTAGE, NAMES) == {}
+
+
+def test_text_is_parsed_if_the_facts_are_unknown() -> None:
+    about = about_message(OUTAGE._replace(facts=None), NAMES)
+    assert about == {"held": ["5f1c9a02"], "names": ["www.example.org"]}
+
+
+def test_names_that_are_not_configured_here_are_left_out() -> None:
+    facts = AlertFacts(("h",), "new.example.org", ("new.example.org", "api.example.org"), "s", "c")
+    about = about_message(OUTAGE._replace(facts=facts), NAMES)
+    assert about == {"held": ["h"], "names": ["api.example.org"], "server": "s", "command": "c"}
+
+
+def test_name_in_the_subject_takes_precedence() -> None:
+    alert = OUTAGE._replace(subject="www.example.org A", facts=AlertFacts(name="api.example.org"))
+    assert about_message(alert, NAMES) == {"name": "www.example.org"}
