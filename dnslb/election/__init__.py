@@ -1,1 +1,1 @@
-"""Who may write, and where decisions outlive a process."""
+"""Leader election (which instance may write DNS) and durable storage of the leader's state."""

@@ -1,12 +1,14 @@
-"""Decides when a leader that cannot reach a DNS provider hands over, and to whom. No I/O.
+"""Decides when a leader that cannot reach a DNS provider hands over, and to which member. No I/O.
 
-The leader probes in rounds. A provider is *lost* once it has failed in every round of an outage
-that is long enough. A member qualifies if it reaches a lost provider repeatedly during that outage,
-and also reaches every provider that is not lost. Three rules keep the leadership from bouncing:
+The leader probes the providers in rounds. A provider counts as *lost* once it has failed in enough
+consecutive rounds. A member qualifies as successor if it reaches a lost provider repeatedly during
+that outage, and also reaches every provider that is not lost. Three rules keep the leadership from
+flapping:
 
-- The successor reaches strictly more than the leader, so a lasting fault allows no way back.
-- The more often a provider has recovered lately, the longer an outage must last.
-- Each hand-over doubles the wait before the next one, and the successor inherits that wait.
+- The successor reaches strictly more providers than the leader, so a lasting fault never causes a
+  handover back.
+- The more often a provider has recovered recently, the longer an outage must last.
+- Each handover doubles the wait before the next one, and the successor inherits that wait.
 """
 
 from __future__ import annotations
@@ -20,25 +22,28 @@ from dnslb.model.handover import ProbeReply
 from dnslb.net.clock import Backoff
 
 SUCCESSES_MIN, SUCCESSES_MAX = 2, 10
-"""Consecutive successful probes that a successor needs. The leader needs one failure more. A
-provider with a rate limit needs one success less, because its probes are many seconds apart."""
+"""The range of consecutive successful probes that a successor needs.
+
+The leader must have failed once more than that. A rate-limited provider needs one success fewer,
+because its probes are many seconds apart.
+"""
 RECOVERIES_KEPT_S = 600.0
 BACKOFF_S_MAX = 600.0
 _BACKOFF = Backoff(first_s=30.0, max_s=BACKOFF_S_MAX, jitter=0.0)
 _CALM_S = 3 * BACKOFF_S_MAX
-"""After so long without a hand-over, the back-off starts again from its first step."""
+"""After this many seconds without a handover, the backoff resets to its first step."""
 
 
 @dataclass(slots=True)
 class Outage:
-    """An unbroken series of rounds in which the leader did not reach one provider."""
+    """A series of consecutive probe rounds in which the leader could not reach one provider."""
 
     since_mono: float
     rounds: int = 0
 
 
 class HandoverPolicy:
-    """The evidence that one member has gathered as the leader, and its back-off."""
+    """The leader's record of provider outages, and its backoff between handovers."""
 
     def __init__(self) -> None:
         self.outages: dict[str, Outage] = {}
@@ -46,7 +51,7 @@ class HandoverPolicy:
         self._handovers = 0
         self._last_handover_mono = -math.inf
         self._tried_mono: dict[str, float] = {}
-        """When this member last tried to hand over to each other one."""
+        """The time of the last handover attempt to each other member."""
 
     def record_failure(self, provider: str, round_began_mono: float) -> None:
         """Record a round in which no call to the provider succeeded."""
@@ -58,20 +63,22 @@ class HandoverPolicy:
             self._recoveries.append(mono)
 
     def record_handover(self, earlier: int, mono: float) -> None:
-        """Start the back-off after a hand-over from or to this member that followed ``earlier``
-        recent ones."""
+        """Start the backoff after a handover from or to this member.
+
+        ``earlier`` is the number of recent handovers that preceded this one.
+        """
         self._handovers = max(earlier, self.handovers(mono)) + 1
         self._last_handover_mono = mono
 
     def record_attempt(self, member: str, mono: float) -> None:
-        """Record that a hand-over to ``member`` begins. The back-off applies even if it fails."""
+        """Record the start of a handover to ``member``. The backoff applies even if it fails."""
         self.record_handover(0, mono)
-        # Older entries go, since a replica has a new identity after each restart.
+        # Drop old entries, because a Kubernetes replica has a new identity after each restart.
         recent = {one: at for one, at in self._tried_mono.items() if mono - at < _CALM_S}
         self._tried_mono = recent | {member: mono}
 
     def handovers(self, mono: float) -> int:
-        """Return the number of hand-overs since the last long calm."""
+        """Return the number of handovers since the backoff was last reset."""
         return self._handovers if mono - self._last_handover_mono < _CALM_S else 0
 
     def is_backing_off(self, mono: float) -> bool:
@@ -79,23 +86,25 @@ class HandoverPolicy:
         return count > 0 and mono < self._last_handover_mono + _BACKOFF.delay_s(count, 0.0)
 
     def successes_needed(self, mono: float) -> int:
-        """Return how often in a row a successor must reach a provider that the leader has lost."""
+        """Return how many consecutive probes of a lost provider a successor must pass."""
         recoveries = sum(mono - at < RECOVERIES_KEPT_S for at in self._recoveries)
         return SUCCESSES_MIN + recoveries // 2
 
     def lost(self, mono: float) -> set[str]:
-        """Return the providers whose outage is long enough for a hand-over."""
+        """Return the providers whose outage has lasted long enough to justify a handover."""
         needed = self.successes_needed(mono)
         return {provider for provider, outage in self.outages.items() if outage.rounds > needed}
 
     def successor(
         self, is_limited: Mapping[str, bool], replies: Mapping[str, ProbeReply], mono: float
     ) -> str | None:
-        """Return the member to hand over to, or None.
+        """Return the member to hand over to, or None if no member qualifies.
 
-        Of several that qualify, the one that reaches the most providers wins. Equals take turns, so
-        that one which cannot take over does not block the others. ``is_limited``: whether each
-        provider has a rate limit; one that is missing was removed during the round."""
+        If several qualify, the one that reaches the most providers wins. Tied members take turns,
+        so that one that cannot take over does not block the others. ``is_limited`` maps each
+        provider to whether it has a rate limit; a provider missing from it was removed during the
+        round.
+        """
         if self.is_backing_off(mono):
             return None
         lost, needed = self.lost(mono) & is_limited.keys(), self.successes_needed(mono)

@@ -1,6 +1,6 @@
-"""What an elector asks of the daemon around it, whatever it elects by. Pure.
+"""The callbacks and protocols through which every kind of elector uses the daemon. No I/O.
 
-Not a port: nobody else implements or needs these.
+They are not in `dnslb.ports`, because only the electors need them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Probe = Callable[[ProbeRequest], Awaitable[ProbeReply]]
 
 
 async def _no_marker() -> int:
-    """Where no zone is published."""
+    """Return epoch 0, the default when there is no zone to read an ownership marker from."""
     return 0
 
 
@@ -34,47 +34,52 @@ class Successors(Protocol):
 
     @property
     def others(self) -> int:
-        """How many other members could lead, reachable or not."""
+        """The number of other members that could become leader, reachable or not."""
 
     async def ask(self, request: ProbeRequest) -> Mapping[str, ProbeReply]:
-        """Ask them to probe the providers. Return the replies of one round, by member."""
+        """Ask the other members to probe the providers; return this round's replies by member."""
 
     async def hand_over(self, member: str) -> str:
         """Stop writing, pass the lease to ``member``, and return the successor's instance id.
-        Raises `CommandRefused`."""
+
+        Raises `CommandRefused` if the handover fails.
+        """
 
 
 class Workers(Protocol):
-    """Those who write under the lease."""
+    """The tasks that write to DNS providers under the lease."""
 
     async def rest(self, token: FencingToken) -> None:
-        """Lets no write begin under ``token`` any more; returns when none is under way."""
+        """Block new writes under ``token``, and return once no write is in flight."""
 
     def resume(self, token: FencingToken) -> None:
-        """Takes that back: the token is still in force."""
+        """Allow writes under ``token`` again after `rest`, because the token is still valid."""
 
 
 class Note(Protocol):
-    """An entry of the event log."""
+    """A callback that adds an entry to the event log."""
 
     def __call__(self, kind: str, message: str, **fields: object) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """What the daemon does. ``perform``: an operator's command, as the leader; ``read``: what it
-    answers to a question, likewise. ``stop``: asks the daemon to end. ``voters``: who votes,
-    whenever that changes; ``agreed``: the digest of the configuration that all of them have, ""
-    where that is not so. ``newest_epoch``: of the markers of ours that can be read, 0 for none."""
+    """The services that the daemon provides to an elector."""
 
     workers: Workers
     perform: Perform
+    """Executes an operator command as the leader."""
     read: Read
+    """Answers a control API query as the leader."""
     stop: Callable[[], None]
+    """Asks the daemon to shut down."""
     note: Note
     alerts: Alerts
     voters: Callable[[tuple[str, ...]], None]
+    """Called with the ids of the voters whenever they change."""
     agreed: Callable[[str], None]
+    """Called with the configuration digest that all voters share, or "" if they differ."""
     newest_epoch: NewestEpoch = _no_marker
+    """Returns the highest epoch among our readable ownership markers, or 0 if there is none."""
     probe: Probe = _no_provider
-    """Probes the DNS providers for the leader."""
+    """Probes the DNS providers on behalf of the leader."""

@@ -1,7 +1,7 @@
-"""Reads, writes and watches the objects of one namespace.
+"""An async Kubernetes client that reads, writes and watches objects in one namespace.
 
-The calls block, so they run in threads, a bounded number of them. A thread that nobody waits for
-any more sends nothing, and its answer is dropped.
+The underlying calls block, so they run in a bounded number of threads. Once its caller has been
+cancelled, a thread sends no further request, and its response is discarded.
 """
 
 from __future__ import annotations
@@ -45,15 +45,19 @@ if TYPE_CHECKING:
     from dnslb.election.kubernetes.connection import Connection, WatchLines
 
 CALLS_MAX = 8
-"""Threads in calls, those included that nobody waits for."""
+"""The limit on threads making API calls, including those whose caller was cancelled."""
 WATCHES_MAX = 4
 _AGAIN = Backoff(first_s=0.25, max_s=30.0)
 _LASTING_S = 5.0
-"""A watch that ended sooner than that was not ended for its age."""
+"""A watch that ends within this many seconds counts as failed, not as timed out normally."""
 
 
 class KubernetesClient:
-    """``connect``: blocking; loads the configuration, raises `ConfigError`."""
+    """Implements `KubernetesObjects` by running a blocking `Connection` in worker threads.
+
+    ``connect`` is a blocking function that loads the client configuration and may raise
+    `ConfigError`.
+    """
 
     def __init__(self, namespace: str, connect: Callable[[], Connection]) -> None:
         self.namespace = namespace
@@ -64,8 +68,10 @@ class KubernetesClient:
         self._watches = trio.CapacityLimiter(WATCHES_MAX)
 
     async def load(self) -> str:
-        """Loads the configuration, asks nothing yet; returns the URL of the API server. Raises
-        `ConfigError`."""
+        """Load the client configuration and return the API server's URL, without sending a request.
+
+        Raises `ConfigError` if the configuration is unusable.
+        """
         return (await self._connected()).server
 
     async def read(self, kind: Kind, name: str) -> KubernetesObject | None:
@@ -84,11 +90,12 @@ class KubernetesClient:
         return ObjectWatch(self, kind, name)
 
     async def list_one(self, kind: Kind, name: str) -> tuple[KubernetesObject | None, str]:
-        """The object, or None, and the version from which to follow it."""
+        """Return the named object (None if absent) and the resource version to watch from."""
         call = self._call("list", kind, name)
         return from_listing(call, await self._ask(call))
 
     async def follow(self, kind: Kind, name: str, since: str) -> WatchStream:
+        """Open a watch stream on the named object, starting at resource version ``since``."""
         call = self._call("watch", kind, name)
         connection = await self._connected_for(call)
         cancellable = cancellable_call()
@@ -98,7 +105,7 @@ class KubernetesClient:
 
     @property
     def threads_busy(self) -> int:
-        """In calls and watches, those included that nobody waits for."""
+        """The number of threads in calls and watches, including those of cancelled callers."""
         return int(self._calls.borrowed_tokens + self._watches.borrowed_tokens)
 
     def _call(self, verb: Verb, kind: Kind, name: str) -> Call:
@@ -110,8 +117,9 @@ class KubernetesClient:
         ask = partial(connection.ask, call, body, cancellable)
         answer = await run_in_thread(ask, self._calls, cancellable)
         if answer.status == 401:
-            # Refused before anything was done. Tokens and certificates are replaced beneath us,
-            # and not every kind of them is looked at again by the package.
+            # A 401 means the request had no effect, so retry with freshly loaded credentials.
+            # Tokens and certificates get rotated, and the kubernetes package does not reload every
+            # kind.
             self._forget(connection)
             connection = await self._connected_for(call)
             ask = partial(connection.ask, call, body, cancellable)
@@ -138,14 +146,18 @@ class KubernetesClient:
         connection.close()
 
     async def aclose(self) -> None:
-        """When nobody asks anything any more."""
+        """Close the connection. Call this only after the last request has finished."""
         await trio.lowlevel.checkpoint()
         if self._connection is not None:
             self._forget(self._connection)
 
 
 class ObjectWatch:
-    """One watch: lists, then follows; where that breaks, lists again, later each time."""
+    """An async iterator over the versions of one object, using list-then-watch.
+
+    If the watch breaks or its resource version expires, the object is listed again, with
+    exponential backoff.
+    """
 
     def __init__(self, client: KubernetesClient, kind: Kind, name: str) -> None:
         self._client = client
@@ -179,7 +191,7 @@ class ObjectWatch:
             try:
                 event = await self._next()
             except (KubernetesTemporary, KubernetesNonsense) as error:
-                # What is wrong with the server, if anything, the list that follows will tell.
+                # Fall back to a list request, which raises if the API server has a real problem.
                 event = WatchEvent(False, None, "")
                 if isinstance(error, KubernetesThrottled):
                     self._retry_after_s = error.retry_after_s or 0.0
@@ -193,7 +205,7 @@ class ObjectWatch:
                 return event.present
 
     async def _next(self) -> WatchEvent | None:
-        """None at the end of a stream: another goes on from where it was."""
+        """Return the next watch event, or None if the stream ended and must be reopened."""
         if self._stream is None:
             self._stream = await self._client.follow(self._kind, self._name, self._version)
         event = await self._stream.next()
@@ -209,7 +221,7 @@ class ObjectWatch:
 
 
 class WatchStream:
-    """What one open stream says."""
+    """One open watch request, read as a sequence of events."""
 
     def __init__(
         self,
@@ -227,10 +239,11 @@ class WatchStream:
 
     @property
     def lasted(self) -> bool:
+        """Whether the stream has been open long enough for its end to count as a normal timeout."""
         return mono_s() - self._since >= _LASTING_S
 
     async def next(self) -> WatchEvent | None:
-        """None at its end."""
+        """Return the next event, or None at the end of the stream."""
         while not self._lines:
             lines = await run_in_thread(self._stream.next_lines, self._limiter, self._errand)
             if lines is None:
@@ -250,13 +263,16 @@ def _written(call: Call, answer: Answer) -> KubernetesObject:
 
 
 def is_installed() -> bool:
-    """Whether the `kubernetes` package is there. Debian's package of dnslb does not have it."""
+    """Return whether the `kubernetes` package is installed; dnslb's Debian package omits it."""
     return find_spec("kubernetes") is not None
 
 
 def connector(kubeconfig: Path | None) -> Callable[[], Connection]:
-    """For `KubernetesClient`; the package is imported in the thread that connects. Raises
-    `ConfigError` if it is not installed."""
+    """Return the blocking ``connect`` function for `KubernetesClient`.
+
+    The slow import of the `kubernetes` package happens in the thread that connects. Raises
+    `ConfigError` if the package is not installed.
+    """
     if not is_installed():
         raise ConfigError(
             "k8s needs the Python package kubernetes. If dnslb is a Debian package, install the "

@@ -1,7 +1,7 @@
-"""Shows who holds the Lease; there are no members to administer.
+"""Cluster status under Kubernetes election: shows the Lease holder and rejects Raft commands.
 
-Instances know of each other only by what the Lease says, so one that competes for it does not show
-before it has won.
+Instances learn of each other only through the Lease, so a candidate is invisible to the others
+until it has acquired it.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ _MOVING = ("leadership_transfer", "leadership_transfer_to_server", "shutdown")
 
 
 class KubernetesCluster:
-    """``lease``: the one in force, asked at each view. ``takes_part``: False in a dry run."""
+    """This instance's view of the cluster, derived from the Lease.
+
+    ``lease`` returns this instance's current lease, if any. ``takes_part`` is False in a dry run.
+    """
 
     def __init__(
         self,
@@ -42,6 +45,7 @@ class KubernetesCluster:
         self._takes_part = takes_part
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
+        """Reject every Raft command, explaining that it needs Raft election."""
         await trio.lowlevel.checkpoint()
         identity = self._identity
         sentence = (
@@ -57,7 +61,7 @@ class KubernetesCluster:
         raise CommandRefused(sentence)
 
     def leader_name(self) -> str:
-        """The instance id of the holder of the Lease; "" if none is known."""
+        """Return the instance id of the Lease holder, or "" if no holder is known."""
         if self._lease() is not None:
             return self._identity.instance_id
         leader = self._contest.leader(self._clock.now().boot)
@@ -71,7 +75,7 @@ class KubernetesCluster:
         if leader and role != "leader":
             heard_s = self._clock.now().boot - contest.changed_at
             holder = MemberView(leader, "", "voter", "leader", False, "", last_contact_s=heard_s)
-            # One whose Lease has run out is no holder any more.
+            # Show the holder as reachable: once its Lease expires, it is no longer listed at all.
             members.append(replace(holder, reached=True))
         term = None if contest.record is None else contest.record.transitions
         return ClusterView(role, term, (leader, "") if leader else None, tuple(members))
@@ -85,6 +89,6 @@ class KubernetesCluster:
 
 
 def name_of(identity: str) -> str:
-    """The instance, or the host of a Go program, in a holderIdentity."""
+    """Return the instance id in a holderIdentity, or the host name if the Go dnslb wrote it."""
     name, _, nonce = identity.rpartition("_")
     return name or nonce

@@ -1,8 +1,8 @@
-"""The two kinds of object that dnslb keeps in Kubernetes, and the messages of the API server. Pure.
+"""Encodes requests to the API server and decodes its responses, for Leases and ConfigMaps. No I/O.
 
-Each write names the object that it replaces, by uid and resource version. An object counts as
-missing only when a Status of reason NotFound names it. A write whose answer leaves any doubt is
-`KubernetesUnknown`. What a server says is shown bounded, on one line.
+Each update names the object that it replaces by uid and resource version. An object counts as
+missing only if a Status with reason NotFound names it. A write with an ambiguous outcome raises
+`KubernetesUnknown`. Text from the server is truncated to one line before it is shown.
 """
 
 from __future__ import annotations
@@ -31,88 +31,99 @@ from dnslb.errors import (
 JsonValue = str | int | float | bool | None | list["JsonValue"] | dict[str, "JsonValue"]
 
 Payload = Mapping[str, JsonValue]
-"""What an object says: the ``spec`` of a Lease, the ``data`` of a ConfigMap (text to text)."""
+"""The content of an object: the ``spec`` of a Lease, or the ``data`` of a ConfigMap."""
 
 
 class Kind(Enum):
+    """The kinds of Kubernetes object that dnslb uses."""
+
     LEASE = "Lease"
     CONFIG_MAP = "ConfigMap"
 
 
 @dataclass(frozen=True, slots=True)
 class KubernetesObject:
-    """One object as the server has it.
-
-    ``resource_version`` is opaque: equal or not, never ordered. ``uid`` differs when an object of
-    the same name was made anew. ``payload`` is JSON as the server wrote it: a MicroTime stays the
-    text that it is (`2026-11-25T19:00:00.000000Z`), and keys that dnslb does not know stay there.
-    ``document``: the whole object as the server gave it, which a replacement keeps.
-    """
+    """A Lease or ConfigMap as the API server returned it."""
 
     kind: Kind
     name: str
     uid: str
+    """Changes when an object is deleted and recreated under the same name."""
     resource_version: str
+    """An opaque version: compare it for equality only, never for order."""
     payload: Payload
+    """The JSON content as received. A MicroTime stays a string, and unknown keys are preserved."""
     document: Payload = field(default_factory=dict, compare=False, repr=False)
+    """The whole object as received, so that an update can preserve its other fields."""
 
 
 def version_of(found: KubernetesObject | None) -> tuple[str, str] | None:
-    """Tells two versions apart, also of objects that were made anew. None: there is no object."""
+    """Return the object's (uid, resource version), which is unique even across recreation.
+
+    Returns None if there is no object.
+    """
     return None if found is None else (found.uid, found.resource_version)
 
 
 Changes = AsyncIterator[KubernetesObject | None]
-"""The present state first (None: there is no such object), then each newer one; some may be
-left out, since only the newest counts, and the same may come twice."""
+"""The versions of a watched object: the current one first, then newer ones.
+
+None means that the object does not exist. Intermediate versions may be skipped, and a version may
+repeat.
+"""
 
 
 class KubernetesObjects(Protocol):
-    """Objects of one namespace.
+    """Access to the Leases and ConfigMaps of one namespace.
 
-    The deadline is the caller's cancel scope; behind it each call has a bound of its own. A call
-    that was cancelled may still be carried out by the server, and its answer is never used.
+    The caller's cancel scope sets the deadline, and each call also has its own time limit. The
+    server may still execute a cancelled call; its response is discarded.
 
-    Raises, of `dnslb.errors`: `KubernetesConflict`, `KubernetesRefusal`, `KubernetesTemporary`
-    (its `KubernetesThrottled` says when to come back) and `KubernetesNonsense`; and for `create`
-    and `replace` `KubernetesUnknown`, after which a look tells what is in force.
+    All methods may raise `KubernetesConflict`, `KubernetesRefusal`, `KubernetesTemporary` (whose
+    subclass `KubernetesThrottled` carries a retry delay) and `KubernetesNonsense`. `create` and
+    `replace` may also raise `KubernetesUnknown`; read the object to learn whether the write was
+    applied.
     """
 
     async def read(self, kind: Kind, name: str) -> KubernetesObject | None: ...
 
     async def create(self, kind: Kind, name: str, payload: Payload) -> KubernetesObject:
-        """`KubernetesConflict` when there is one of that name."""
+        """Create an object. Raises `KubernetesConflict` if the name already exists."""
 
     async def replace(self, existing: KubernetesObject, payload: Payload) -> KubernetesObject:
-        """Only over exactly ``existing``: `KubernetesConflict` when it has changed, is gone, or
-        was made anew. What else the object holds (labels, annotations, owners) stays."""
+        """Replace the payload of ``existing`` by compare-and-swap, preserving its metadata.
+
+        Raises `KubernetesConflict` if the object has since been changed, deleted or recreated.
+        """
 
     def watch(self, kind: Kind, name: str) -> AbstractAsyncContextManager[Changes]:
-        """Follows an object: ``async with objects.watch(...) as changes: async for ... in
-        changes``. Lost connections and expired versions are mended inside by reading again, with
-        a growing wait; what a read raises ends the iteration, and a new watch may be begun."""
+        """Watch an object, as a context manager that yields an async iterator of its versions.
+
+        After a lost connection or an expired resource version, the object is read again with
+        backoff. An error from that read ends the iteration; the caller may start a new watch.
+        """
 
 
 BYTES_MAX = 4 * 1024 * 1024
-"""Of an answer: a ConfigMap holds 1 MiB at most, which escapes can double."""
+"""The response size limit. A ConfigMap holds at most 1 MiB, which JSON escapes can double."""
 _SAID_MAX = 400
 _RETRY_AFTER_S_MAX = 3600.0
 _TEMPORARY = frozenset({408, 410, 500, 502, 503, 504})
-"""410: of a version from which a watch cannot go on any more."""
+"""HTTP statuses worth retrying. 410 means that a watch's resource version has expired."""
 
 Verb = Literal["get", "list", "watch", "create", "update"]
-"""As RBAC calls them."""
+"""The API verbs that dnslb uses, by their RBAC names."""
 
 
 class _Resource(NamedTuple):
-    """Where a kind stands in the API, and in which of its keys the payload."""
+    """The API path and names of one kind of object, and the key that holds its payload."""
 
     api_version: str
     path: str
     plural: str
     payload_key: str
     component: str
-    """Its ``app.kubernetes.io/component`` label."""
+    """The value of the object's ``app.kubernetes.io/component`` label."""
 
 
 _RESOURCES: Mapping[Kind, _Resource] = {
@@ -125,7 +136,7 @@ _RESOURCES: Mapping[Kind, _Resource] = {
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """One request as everybody may see it; ``name``: of the object that it is about."""
+    """A description of one API request, safe to log: the verb and the object that it targets."""
 
     verb: Verb
     kind: Kind
@@ -138,7 +149,7 @@ class Call:
 
     @property
     def target(self) -> str:
-        """Path and query, but for those of a `watch`, which say from where."""
+        """The URL path and query of the request. A watch appends its own parameters."""
         resource = _RESOURCES[self.kind]
         collection = (
             f"{resource.path}/namespaces/{quote(self.namespace, safe='')}/{resource.plural}"
@@ -146,7 +157,8 @@ class Call:
         if self.verb == "create":
             return collection
         if self.verb in ("list", "watch"):
-            # RBAC can hold these to one name only where the request does, in just this form.
+            # An RBAC rule with resourceNames allows list and watch only with exactly this field
+            # selector.
             return f"{collection}?{urlencode({'fieldSelector': f'metadata.name={self.name}'})}"
         return f"{collection}/{quote(self.name, safe='')}"
 
@@ -155,11 +167,12 @@ class Call:
 
 
 class Answer(NamedTuple):
-    """``retry_after``: the header of that name, or ""."""
+    """An HTTP response from the API server."""
 
     status: int
     body: bytes
     retry_after: str = ""
+    """The Retry-After header, or "" if absent."""
 
 
 _decoder = msgspec.json.Decoder(dict[str, Any])
@@ -167,7 +180,7 @@ _encoder = msgspec.json.Encoder()
 
 
 def _labels(kind: Kind) -> dict[str, JsonValue]:
-    """Return the recommended labels for an object of ours.
+    """Return the recommended Kubernetes labels for an object that dnslb manages.
 
     ``app.kubernetes.io/instance`` is left out on purpose: Argo CD can track an application's
     resources by that label, and would prune these objects because they are not in Git.
@@ -180,7 +193,7 @@ def _labels(kind: Kind) -> dict[str, JsonValue]:
 
 
 def to_new(call: Call, payload: Payload) -> bytes:
-    """The body of a `create`."""
+    """Return the request body that creates an object with ``payload``."""
     resource = _RESOURCES[call.kind]
     return _encoder.encode(
         {
@@ -197,17 +210,20 @@ def to_new(call: Call, payload: Payload) -> bytes:
 
 
 def to_replacement(call: Call, existing: KubernetesObject, payload: Payload) -> bytes:
-    """The body of an `update`: what the object was, with another payload. Its uid makes the
-    server refuse to write an object that was made anew, or to make one that is gone."""
+    """Return the request body that updates ``existing`` with a new payload.
+
+    The body includes the uid, so the server refuses to overwrite a recreated object or to recreate
+    a deleted one.
+    """
     resource = _RESOURCES[call.kind]
     document = dict(existing.document)
     held = document.get("metadata")
     metadata = dict(held) if isinstance(held, dict) else {}
-    # Left out, the server keeps what it has: they are its own notes on who set which field.
+    # The server maintains managedFields itself, and keeps them if the request omits them.
     metadata.pop("managedFields", None)
     labels = metadata.get("labels")
     metadata |= {
-        # Labels that others have set win, so that no deployment tool sees drift.
+        # Existing label values take precedence, so that deployment tools see no drift.
         "labels": _labels(call.kind) | (labels if isinstance(labels, dict) else {}),
         "name": call.name,
         "namespace": call.namespace,
@@ -224,8 +240,10 @@ def to_replacement(call: Call, existing: KubernetesObject, payload: Payload) -> 
 
 
 def from_answer(call: Call, answer: Answer) -> KubernetesObject | None:
-    """The object that a `get`, `create` or `update` answered with; None only of a `get`. Raises
-    what `KubernetesObjects` promises."""
+    """Decode the response to a get, create or update. Return None if a get found no object.
+
+    Raises the errors that `KubernetesObjects` documents.
+    """
     if answer.status in (200, 201):
         try:
             return from_document(call, _document(answer.body))
@@ -239,17 +257,17 @@ def from_answer(call: Call, answer: Answer) -> KubernetesObject | None:
 
 
 def from_listing(call: Call, answer: Answer) -> tuple[KubernetesObject | None, str]:
-    """The one object of a `list`, or None, and the version from which to watch on."""
+    """Decode a list response into its single object (or None) and the version to watch from."""
     if answer.status != 200:
         raise_failure(call, answer)
     document = _document(answer.body)
     items, version = document.get("items"), _text(document.get("metadata"), "resourceVersion")
     if document.get("kind") != f"{call.kind.value}List" or version is None:
         raise _nonsense(call, "it is no list")
-    # The server writes null where Go has no slice; it is not what a missing key would be.
+    # Go encodes an empty (nil) slice as null, so null is valid but a missing key is not.
     if "items" not in document or not isinstance(items, list | None):
         raise _nonsense(call, "it lists nothing that can be read")
-    # The items of a list carry neither kind nor version: the list says them once for all.
+    # List items carry neither kind nor apiVersion, so add them before decoding.
     resource = _RESOURCES[call.kind]
     heading = {"apiVersion": resource.api_version, "kind": call.kind.value}
     found = [
@@ -262,16 +280,21 @@ def from_listing(call: Call, answer: Answer) -> tuple[KubernetesObject | None, s
 
 
 class WatchEvent(NamedTuple):
-    """One line of a watch. ``shown``: whether ``present`` says something new; ``version``: from
-    which to watch on; "" means that it is too old, so that only a `list` tells."""
+    """One decoded event of a watch stream."""
 
     shown: bool
+    """Whether the event reports the object's state; False for bookmarks and expired versions."""
     present: KubernetesObject | None
+    """The object after the event, or None if it was deleted or the event carries no state."""
     version: str
+    """The resource version to resume from, or "" if it has expired and a new list is needed."""
 
 
 def from_watch_line(call: Call, line: bytes) -> WatchEvent:
-    """Raises as for any answer what an ERROR says, but for an expired version."""
+    """Decode one line of a watch stream.
+
+    An ERROR event raises like a failed response, unless it only reports an expired version.
+    """
     event = _document(line)
     what, document = event.get("type"), event.get("object")
     if not isinstance(document, dict):
@@ -296,7 +319,7 @@ def from_watch_line(call: Call, line: bytes) -> WatchEvent:
 
 
 def from_document(call: Call, document: Mapping[str, Any]) -> KubernetesObject:
-    """Raises `KubernetesNonsense`."""
+    """Validate and convert a JSON object. Raises `KubernetesNonsense` if it is not as requested."""
     resource = _RESOURCES[call.kind]
     if (document.get("kind"), document.get("apiVersion")) != (
         call.kind.value,
@@ -320,7 +343,7 @@ def from_document(call: Call, document: Mapping[str, Any]) -> KubernetesObject:
 
 
 def raise_failure(call: Call, answer: Answer) -> NoReturn:
-    """Any answer that is not what was asked for, as an error with a sentence."""
+    """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
     status, said = answer.status, _said(answer.body)
     what = f"The API server answered {status} to the {call}: {said}"
     if status == 409 or (status == 404 and call.verb == "update"):
@@ -328,7 +351,7 @@ def raise_failure(call: Call, answer: Answer) -> NoReturn:
     if status == 429:
         raise KubernetesThrottled(what, _seconds(answer.retry_after))
     if status in _TEMPORARY or status >= 500:
-        # An etcd behind the server that is late to answer has mostly done what it was told.
+        # A write that timed out in the API server's etcd has usually been applied anyway.
         raise (KubernetesUnknown if call.writes else KubernetesTemporary)(what)
     if status == 403 and call.writes and not _is_denied_by_rbac(call, answer.body):
         raise KubernetesAdmissionRefusal(what, status)
@@ -340,7 +363,7 @@ def raise_failure(call: Call, answer: Answer) -> NoReturn:
 
 
 def _is_denied_by_rbac(call: Call, body: bytes) -> bool:
-    """Tell a 403 of the authorizer from one of admission control, by the details of its Status.
+    """Return whether a 403 came from RBAC rather than admission control, judging by its Status.
 
     The authorizer names the resource and gives no causes. For a `create` it names no object, since
     it runs before the body is read. A quota names the object, a policy or a terminating namespace
@@ -366,7 +389,7 @@ def _advice(call: Call, status: int) -> str:
         group = resource.api_version.rpartition("/")[0]
         what = f"{resource.plural}.{group}" if group else resource.plural
         if call.verb != "create":
-            # The Role allows this for one name, so without it the answer would be "no".
+            # The Role grants this verb for one name only, so `can-i` must include the name.
             what += f"/{call.name}"
         return (
             f"The Role of dnslb in namespace {call.namespace} has to allow {call.verb} of "
@@ -381,7 +404,7 @@ def _advice(call: Call, status: int) -> str:
 
 
 def _is_not_found(call: Call, body: bytes) -> bool:
-    """Of this object, positively: a 404 also comes from proxies, and for paths that are none."""
+    """Return whether a 404 body names this object; proxies and unknown paths also return 404."""
     try:
         document = _document(body)
     except KubernetesNonsense:
@@ -410,7 +433,7 @@ def _text(mapping: object, key: str) -> str | None:
 
 
 def _said(body: bytes) -> str:
-    """The message of a Status; of anything else its beginning."""
+    """Return the message of a Status response, or the start of any other response body."""
     text: str | None = None
     try:
         text = _text(_document(body), "message")
@@ -420,7 +443,7 @@ def _said(body: bytes) -> str:
 
 
 def one_line(text: str) -> str:
-    """Printable, bounded, with a full stop."""
+    """Return ``text`` as one printable line of bounded length that ends with a period."""
     line = " ".join("".join(c if c.isprintable() else " " for c in text[: _SAID_MAX * 2]).split())
     if len(line) > _SAID_MAX:
         line = line[: _SAID_MAX - 1] + "…"
@@ -428,7 +451,10 @@ def one_line(text: str) -> str:
 
 
 def _seconds(text: str) -> float | None:
-    """API servers give seconds; a date is not read, since only their clock could judge it."""
+    """Parse a Retry-After value in seconds.
+
+    Dates are ignored: they depend on the server's clock.
+    """
     try:
         seconds = float(text)
     except ValueError:

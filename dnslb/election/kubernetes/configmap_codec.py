@@ -1,11 +1,11 @@
-"""Encodes the state as the data of a ConfigMap, and decodes it. Pure.
+"""Encodes the stored state as the data of a ConfigMap, and decodes it. No I/O.
 
-    state.json      the state, as a state file holds it: with format and digest
-    additions.json  what newer releases added to it; may be missing
-    state.json.xz   instead of both, where they are too large: all of it by xz and base64
+    state.json      the state, in the format of a state file (with format version and digest)
+    additions.json  fields that newer releases added; optional
+    state.json.xz   replaces both if they are too large: the whole state, xz and base64 encoded
     claim           "<uid of the Lease> <term> <nonce>"
 
-Data that cannot be trusted is refused with recovery commands. It is never read as an empty state.
+Corrupt data raises an error that names recovery commands. It is never read as an empty state.
 """
 
 from __future__ import annotations
@@ -25,23 +25,24 @@ from dnslb.model.stored_state import Flaps
 STATE, ADDITIONS, CLAIM = "state.json", "additions.json", "claim"
 PACKED = "state.json.xz"
 STATE_BYTES_MAX = 1024 * 1024
-"""Of all values of a ConfigMap, which the API server holds to."""
+"""The API server's limit on the total size of a ConfigMap's values."""
 UNPACKED_BYTES_MAX = 64 * 1024 * 1024
 _XZ = [{"id": lzma.FILTER_LZMA2, "preset": 1, "dict_size": 16 * 1024 * 1024}]
-"""Names come again megabytes later, which gzip does not notice."""
+"""A large dictionary, because names recur megabytes apart, far beyond gzip's window."""
 
 
 class Claim(NamedTuple):
-    """Who may change the state: one holding of one Lease by one process."""
+    """Identifies who may change the state: one process, during one term of one Lease."""
 
     lease_uid: str
     term: int
     nonce: str
 
     def continues(self, before: Claim | None) -> bool:
-        """Return whether this claim can keep the epoch of the claim ``before``.
+        """Return whether this claim can keep the epoch of the previous claim, ``before``.
 
-        It cannot if the Lease is new or its term was set back: fencing tokens must only grow.
+        It cannot if the Lease was recreated or its term went backwards: fencing tokens must only
+        increase.
         """
         if before is None or before.lease_uid != self.lease_uid:
             return False
@@ -49,16 +50,17 @@ class Claim(NamedTuple):
 
 
 class ClaimedState(NamedTuple):
-    """The content of the ConfigMap. ``claim``: None before the first."""
+    """The content of the ConfigMap: the stored state and the claim under which it was written."""
 
     saved: Saved
     claim: Claim | None
+    """None until a leader has claimed the state for the first time."""
 
     def predates(self, known: ClaimedState) -> bool:
         """Return whether this is an earlier copy of ``known``, such as a restored backup.
 
-        The term and the time must agree, since either one alone can be set back. Copies made under
-        another Lease cannot be ordered.
+        Both the term and the save time must indicate that, since either one alone can go backwards.
+        Copies made under different Leases cannot be ordered.
         """
         if self.claim is None or known.claim is None:
             return False
@@ -80,19 +82,24 @@ def is_immutable(found: KubernetesObject) -> bool:
 
 
 def to_data(kept: ClaimedState, where: str) -> Payload:
-    """Raises `StoreError` where it would be too large, or could not be read back. Takes a
-    second or two for 20,000 names."""
+    """Encode the state and its claim as ConfigMap data, compressed if necessary.
+
+    Raises `StoreError` if the result is too large or could not be decoded again. Takes a second or
+    two for 20,000 names.
+    """
     claim = kept.claim
     plain, additions = split(kept.saved)
     data = {STATE: to_bytes(plain).decode()}
     if additions != Saved():
         data[ADDITIONS] = to_bytes(additions).decode()
     if _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # Releases that do not know this key refuse the ConfigMap, since it has no `STATE`.
+        # Older releases reject a ConfigMap without the `STATE` key, so they cannot misread this
+        # one.
         data = {PACKED: _packed(_in_whole_seconds(kept.saved))}
     has_flaps = bool(kept.saved.state.checkpoint.guard.flaps)
     if has_flaps and _size(data) > STATE_BYTES_MAX - _CLAIM_BYTES_MAX:
-        # Without them, what comes and goes returns sooner after a change of the holder.
+        # Drop the flap history. The only cost: flapping endpoints are republished sooner after a
+        # leader change.
         data = {PACKED: _packed(_in_whole_seconds(kept.saved, with_flaps=False))}
     if claim is not None:
         data[CLAIM] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
@@ -113,7 +120,7 @@ def _size(data: Mapping[str, str]) -> int:
 
 
 def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedState:
-    """Decode the ConfigMap. Raises `StoreError` if it is damaged or of a newer format."""
+    """Decode the ConfigMap. Raises `StoreError` if it is corrupt or has a newer format."""
     target = f"-n {namespace} configmap {found.name}"
     way_out = (
         f"`kubectl get {target} -o yaml` shows it; restore it from a backup, or stop "
@@ -134,7 +141,10 @@ def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedS
 
 
 def _in_whole_seconds(saved: Saved, *, with_flaps: bool = True) -> Saved:
-    """Fractions take more room than all else, and the guard's ages are of minutes."""
+    """Return ``saved`` with the withdrawal guard's ages rounded to whole seconds.
+
+    The fractions take more space than everything else, and the guard works in minutes.
+    """
     checkpoint = saved.state.checkpoint
     guard = checkpoint.guard
     flaps = {

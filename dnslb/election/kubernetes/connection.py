@@ -1,11 +1,11 @@
-"""Connects to the API server with the `kubernetes` package. Blocking, for worker threads.
+"""A blocking connection to the API server, built on the `kubernetes` package, for worker threads.
 
-To load the package takes a fifth of a second, so only this module does, and it is imported in a
-thread. It uses the package's configuration (in-cluster, kubeconfig, plug-ins), credentials and
-connection pool. It does not use the generated models: they turn a MicroTime into a `datetime`,
-which writes back another text than client-go does, and they drop unknown keys.
+Importing that package takes 0.2 s, so only this module imports it, and this module is imported in a
+thread. It uses the package's configuration loading (in-cluster, kubeconfig, credential plugins) and
+connection pool. It does not use the generated models: they drop unknown keys, and turn a MicroTime
+into a `datetime`, which they serialize differently than client-go does.
 
-The rights (RBAC) that dnslb needs in the namespace of -k8s-lock-namespace. NAME is
+dnslb needs these RBAC permissions in the namespace given by -k8s-lock-namespace. NAME is
 -k8s-lock-name for both kinds:
 
     apiGroups                resources   resourceNames  verbs
@@ -14,12 +14,12 @@ The rights (RBAC) that dnslb needs in the namespace of -k8s-lock-namespace. NAME
     (core, "")               configmaps  NAME           get, list, watch, update
     (core, "")               configmaps                 create
 
-`create` cannot be limited to a name, because the server decides before it has read one. It is not
-needed if both objects exist already. `list` and `watch` name the object in a field selector, which
-a rule with resourceNames requires. Nothing is deleted or patched, and no other object is read.
+`create` cannot be limited to a name, because the server authorizes it before reading the body. It
+is not needed if both objects already exist. `list` and `watch` name the object in a field selector,
+as a rule with resourceNames requires. Nothing is deleted or patched, and no other object is read.
 
-Each request is sent once, and no redirect is followed. No error contains a credential. Each answer
-is bounded in size and time.
+Each request is sent once, and redirects are not followed. No error contains a credential. Every
+response is limited in size and time.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ from dnslb.net.http.proxy import proxy_for
 from dnslb.net.tls import trust_as_curl_does
 
 log = logging.getLogger("dnslb.election.kubernetes.api_server")  # JSON logs show this name
-# The package is typed in part only.
+# The kubernetes package is only partly typed.
 _load_in_cluster: Callable[..., Any] = InClusterConfigLoader
 _load_kubeconfig: Callable[..., None] = load_kube_config
 
@@ -79,12 +79,12 @@ SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _POD = "The service account of this pod"
 CONNECT_S_MAX = 5.0
 WATCH_S = 60
-"""For so long the server keeps a watch; it ends it itself, and a new one goes on from there."""
+"""The server-side timeout of a watch. The next watch resumes where this one ended."""
 _SILENCE_S_MAX = WATCH_S + 15.0
 _CHUNK_BYTES = 64 * 1024
 _METHODS = {"create": "POST", "update": "PUT", "get": "GET", "list": "GET", "watch": "GET"}
 _HEADERS = {"Accept": "application/json", "User-Agent": f"dnslb/{__version__}"}
-# A watch is silent for long. The kernel finds out within half a minute that nobody is there.
+# A watch can be idle for a long time. TCP keepalive detects a vanished server within 30 s.
 _SOCKET_OPTIONS = [
     (socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
@@ -95,16 +95,17 @@ _SOCKET_OPTIONS = [
 
 
 class Connection:
-    """To one API server, with what the configuration said when it was loaded.
+    """A connection pool for one API server, using the configuration loaded at construction.
 
-    ``kubeconfig``: None in a pod, where the environment says where the server is, and
-    ``service_account`` holds token and CA. Raises `ConfigError` where that cannot be used.
+    ``kubeconfig`` is None inside a pod, where the environment gives the server's address and the
+    ``service_account`` directory holds the token and CA certificate. Raises `ConfigError` if the
+    configuration is unusable.
     """
 
     def __init__(self, kubeconfig: Path | None, service_account: Path = SERVICE_ACCOUNT) -> None:
         self._configuration = configuration = Configuration()
         configuration.socket_options = _SOCKET_OPTIONS
-        # What the environment says of proxies is read below, as everywhere in dnslb.
+        # Ignore the package's proxy detection; dnslb's own `proxy_for` is applied below.
         configuration.proxy, configuration.no_proxy = None, ""
         self._kubeconfig = kubeconfig
         self._where = f"The kubeconfig {kubeconfig}" if kubeconfig else _POD
@@ -123,19 +124,19 @@ class Connection:
                         client_configuration=configuration,
                         persist_config=False,
                     )
-            # Without a protocol it is http, as for urllib3.
+            # A URL without a scheme means http, as in urllib3.
             url = self.server if "://" in self.server else f"http://{self.server}"
             configuration.proxy = configuration.proxy or proxy_for(url)
             self._pool = _keeping_sockets(RESTClientObject(configuration).pool_manager)
             headers = self._headers()
         except Exception as e:
-            # The package lets through what YAML, base64, TLS and its own lookups raise.
+            # The package passes on any exception from YAML, base64, TLS or its own lookups.
             raise ConfigError(self._unusable(e)) from e
         is_plain = self.server.startswith("http://")
         gave_some = "authorization" in headers or configuration.cert_file
         if kubeconfig and not gave_some and not is_plain:
-            # The server would take us for anybody, and its refusal would point to a Role. By
-            # plain http nobody but a proxy that has credentials of its own is spoken to.
+            # The server would treat us as anonymous, and its 403 would misleadingly blame the Role.
+            # Plain http is exempt: it is only used with a proxy that adds its own credentials.
             raise ConfigError(
                 f"{self._where} gave no credentials. {credentials_advice(kubeconfig, words)}"
             )
@@ -143,20 +144,23 @@ class Connection:
 
     @property
     def server(self) -> str:
-        """Its URL."""
+        """The URL of the API server."""
         return str(self._configuration.host)
 
     def close(self) -> None:
         self._pool.clear()
 
     def ask(self, call: Call, body: bytes | None, cancellable: CancellableCall) -> Answer:
-        """One request and its whole answer. Raises `KubernetesTemporary` where it was not sent
-        or only asked for something, `KubernetesUnknown` for a write without an answer."""
+        """Send one request and return the complete response.
+
+        Raises `KubernetesUnknown` if a write was sent but got no response, and
+        `KubernetesTemporary` if a read failed or the request was never sent.
+        """
         with _translated(call), self._send(call, call.target, body, cancellable) as response:
             return _whole(call, response, cancellable)
 
     def follow(self, call: Call, since: str, cancellable: CancellableCall) -> WatchLines:
-        """Raises as for any request that only asks."""
+        """Open a watch from resource version ``since``. Raises the same errors as any read."""
         query = urlencode(
             {
                 "watch": "1",
@@ -170,7 +174,8 @@ class Connection:
             if response.status != 200:
                 with response:
                     raise_failure(call, _whole(call, response, cancellable))
-            # The head came in the caller's time; from now on silence is what is expected.
+            # The headers arrived within the caller's deadline; from here on, long idle periods are
+            # normal.
             if isinstance(connection := response.connection, _SocketKeeper):
                 connection.allow_silence(_SILENCE_S_MAX)
             stream = WatchLines(call, response)
@@ -183,7 +188,7 @@ class Connection:
         try:
             headers = self._headers()
         except Exception as e:
-            # To renew a credential runs the same code as to load it, and raises the same.
+            # Refreshing a credential runs the same code as loading it, so it can raise anything.
             raise KubernetesRefusal(f"Nothing was sent for the {call}: {self._unusable(e)}") from e
         if body is not None:
             headers["Content-Type"] = "application/json"
@@ -196,28 +201,35 @@ class Connection:
             body=body,
             headers=headers,
             timeout=urllib3.Timeout(connect=min(CONNECT_S_MAX, remaining), read=remaining),
-            # The caller repeats them: it knows which repetitions are harmless.
+            # The caller does the retrying, because only it knows which retries are safe.
             retries=False,
             redirect=False,
             preload_content=False,
         )
 
     def _headers(self) -> dict[str, str]:
-        """With the credentials of now: the package reads a token again when it is a minute old,
-        or asks its plug-in when it has expired."""
+        """Return the request headers with current credentials.
+
+        The package rereads a token that is a minute old, and reruns a credential plugin when its
+        token has expired.
+        """
         headers = dict(_HEADERS)
         with self._lock, captured_root_log() as words:
             settings: dict[str, Any] = dict(self._configuration.auth_settings())
             for setting in settings.values():
-                # A plug-in that gave an empty token leaves the bare scheme.
+                # If a plugin returned an empty token, the value is just the scheme ("Bearer"); skip
+                # it.
                 if setting["in"] == "header" and len(str(setting["value"] or "").split()) > 1:
                     headers[setting["key"]] = str(setting["value"]).strip()
         self._warn(words)
         return headers
 
     def _warn(self, words: list[str]) -> None:
-        """Of a plug-in that failed where there are older or other credentials; once for each way
-        in which it fails, as it is asked for each request."""
+        """Log a warning if the credential plugin failed while other credentials are still
+        available.
+
+        Each distinct failure is logged once, because the plugin is run for every request.
+        """
         if self._kubeconfig and words and (why := plugin_failure(words)) != self._trouble:
             self._trouble = why
             log.warning(
@@ -236,27 +248,34 @@ class Connection:
 
 
 class _SocketKeeper(HTTPConnection):
-    """`http.client` forgets the socket as soon as a head says that the connection ends with the
-    answer (`Connection: close`, HTTP/1.0, no length), though the answer is still read from it."""
+    """An HTTP connection that keeps a reference to its socket while a response is being read.
+
+    `http.client` drops that reference as soon as the headers indicate that the connection ends with
+    the response (`Connection: close`, HTTP/1.0, no length), although it still reads the body from
+    it.
+    """
 
     _answering: socket.socket | None = None
 
-    # The type is that of urllib3's own override.
+    # The return type matches urllib3's own override of this method.
     def getresponse(self) -> urllib3.HTTPResponse:  # type: ignore[override]
         self._answering = self.sock
         return super().getresponse()
 
     def allow_silence(self, seconds: float) -> None:
-        """From now on, in the answer that is being read."""
-        # An answer without a body is over with its head, and the socket may be closed.
+        """Set the read timeout for the rest of the current response."""
+        # A response without a body ends with its headers, so the socket may already be closed.
         if self._answering is not None and self._answering.fileno() >= 0:
             self._answering.settimeout(seconds)
 
 
 class _TrustingAsCurl(HTTPSConnection):
+    """An HTTPS connection that verifies certificates by the same rules as curl."""
+
     def connect(self) -> None:
         if self.ssl_context is None:
-            # urllib3 would make the same one, and loads the files of the configuration into it.
+            # Build the context that urllib3 would build; it later loads the configured files into
+            # it.
             context = create_urllib3_context(cert_reqs=resolve_cert_reqs(self.cert_reqs))
             trust_as_curl_does(context)
             if not (self.ca_certs or self.ca_cert_data):
@@ -266,7 +285,7 @@ class _TrustingAsCurl(HTTPSConnection):
 
 
 def _keeping_sockets(manager: urllib3.PoolManager) -> urllib3.PoolManager:
-    """With connections of our kinds, whatever else they are (plain, TLS, SOCKS)."""
+    """Add `_SocketKeeper` and `_TrustingAsCurl` to the connection classes of ``manager``'s pools."""
     pools = {}
     known: dict[str, type[urllib3.HTTPConnectionPool]] = manager.pool_classes_by_scheme
     for scheme, pool in known.items():
@@ -278,7 +297,7 @@ def _keeping_sockets(manager: urllib3.PoolManager) -> urllib3.PoolManager:
 
 
 class WatchLines:
-    """The lines of one watch; one thread at a time reads them."""
+    """The raw lines of one watch response. Only one thread at a time may read them."""
 
     def __init__(self, call: Call, response: urllib3.BaseHTTPResponse) -> None:
         self._call = call
@@ -289,8 +308,12 @@ class WatchLines:
         self._is_closed = False
 
     def next_lines(self) -> list[bytes] | None:
-        """Blocks until there are some; None at the end. Raises `KubernetesTemporary` when the
-        connection breaks, `KubernetesNonsense` for a line without end."""
+        """Block until complete lines arrive and return them, or return None at the end of the
+        stream.
+
+        Raises `KubernetesTemporary` if the connection breaks, and `KubernetesNonsense` if a line
+        exceeds the size limit.
+        """
         with self._lock:
             if self._is_closed:
                 return None
@@ -317,7 +340,7 @@ class WatchLines:
                 self._response.close()
 
     def close(self) -> None:
-        """From any thread; lets a blocked `next_lines` return soon."""
+        """Close the stream from any thread, unblocking a pending `next_lines`."""
         with self._lock:
             if self._is_closed:
                 return
@@ -325,13 +348,16 @@ class WatchLines:
             if not self._is_read:
                 self._response.close()
                 return
-        # What the connection is in the middle of decides how it takes this.
+        # The exception that shutdown raises depends on what the reading thread is doing.
         with suppress(OSError, ValueError, RuntimeError, HTTPError, AttributeError):
             self._response.shutdown()
 
 
 def _why(error: Exception) -> str:
-    """Never what stands in the file, which may be a secret: YAML's own words quote it."""
+    """Describe a configuration error without quoting the file, which may contain secrets.
+
+    YAML error messages quote their input, so only their position is used.
+    """
     mark = getattr(error, "problem_mark", None)
     if mark is not None:
         return f"it is no YAML, at line {mark.line + 1}, column {mark.column + 1}."
@@ -343,7 +369,7 @@ def _why(error: Exception) -> str:
 def _whole(call: Call, response: urllib3.BaseHTTPResponse, cancellable: CancellableCall) -> Answer:
     parts: list[bytes] = []
     size = 0
-    # `stream` would wait until a chunk is full, however slowly its bytes come.
+    # Use `read1`: `stream` would wait for a full chunk, however slowly its bytes arrive.
     while part := response.read1(_CHUNK_BYTES, decode_content=False):
         parts.append(part)
         size += len(part)
@@ -357,6 +383,7 @@ def _whole(call: Call, response: urllib3.BaseHTTPResponse, cancellable: Cancella
 
 @contextmanager
 def _translated(call: Call) -> Iterator[None]:
+    """Convert network and HTTP exceptions into the matching `KubernetesError`."""
     try:
         yield
     except DnslbError:
@@ -364,14 +391,14 @@ def _translated(call: Call) -> Iterator[None]:
     except (HTTPError, OSError, ValueError) as e:
         _raise_unreachable(call, e)
     except Exception as e:
-        # `http.client` raises what it does not document (AttributeError, TypeError) for some odd
-        # answers, and where a connection is closed under it. No answer may end the daemon.
+        # `http.client` raises undocumented errors (AttributeError, TypeError) for some malformed
+        # responses, and if another thread closes the connection. No response may crash the daemon.
         log.warning("the answer to the %s could not be read", call, exc_info=e)
         _raise_unreachable(call, e)
 
 
 def _raise_unreachable(call: Call, error: Exception) -> NoReturn:
-    # Where nothing listens, or a name is not known, urllib3 calls it a time-out, too.
+    # urllib3 also classifies a refused connection or a failed DNS lookup as a timeout.
     was_sent = not isinstance(error, NewConnectionError | ConnectTimeoutError)
     is_late = isinstance(error, LateError) and not isinstance(error, NewConnectionError)
     what = f"No answer to the {call} in time" if is_late else f"No answer to the {call}"

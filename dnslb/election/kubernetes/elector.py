@@ -1,8 +1,8 @@
-"""Competes for a Lease in Kubernetes, and publishes the lease of this instance.
+"""Runs leader election on a Kubernetes Lease, and publishes this instance's lease to the daemon.
 
-`LeaseContest` decides what to ask the API server; this module asks it. When the right to write is
-lost, it is withdrawn in the same turn of the event loop. A Lease is released only when no write is
-under way; if that is not known, it expires (`safety.md` 1.7, 5.7).
+`LeaseContest` decides which request to send to the API server; this module sends it. A lost right
+to write is revoked in the same turn of the event loop. The Lease is released only when no DNS write
+is in flight; if that is uncertain, it is left to expire (`safety.md` 1.7, 5.7).
 """
 
 from __future__ import annotations
@@ -46,42 +46,48 @@ from dnslb.ports import Alerts, PublishLease
 
 
 class TermStore(Protocol):
-    """The state store beside the Lease. No lease of a term is published before the state of all
-    earlier terms is loaded, and can no longer be changed by their holders."""
+    """The state store that a new Lease holder must claim before it may write.
+
+    A term's lease is published only after the state of all earlier terms has been loaded and their
+    holders can no longer change it.
+    """
 
     async def begin_term(self, lease_uid: str, term: int, nonce: str) -> int:
-        """Claims the state for this holding of the Lease, publishes what it says, and returns the
-        epoch: the recorded one, or a greater one if the Lease is new or its term was set back.
+        """Claim the stored state for this term, publish it, and return the epoch.
 
-        To be called after each acquiring, before the lease is published, within the time that
-        the Lease is ours; not again for a renewal. Where it fails, nothing may be published, and
-        another try is safe. Raises `StoreError`: the state cannot be read, trusted or written."""
+        The epoch is the stored one, or a higher one if the Lease was recreated or its term went
+        backwards. Call this after each acquisition (not after renewals), while the Lease is held
+        and before the lease is published. Raises `StoreError` if the state cannot be read, trusted
+        or written; the lease must then not be published, and retrying is safe.
+        """
 
     def end_term(self) -> None:
-        """No change is proposed any more until the next `begin_term`."""
+        """Stop accepting state changes until the next `begin_term`."""
 
 
 LOOK_AROUND_S = 1.0
-"""How often the clocks are compared when nothing else happens."""
+"""The longest sleep, so that clock jumps are detected even when nothing else happens."""
 STEP_S = 0.001
-"""Two clocks never agree to the last digit: waits are not shorter, so that none is for nothing."""
+"""The shortest sleep. Clocks differ slightly, so a shorter one could wake too early and spin."""
 CLAIM_S_MIN = 5.0
-"""The Lease is renewed meanwhile."""
+"""The minimum timeout for claiming the state. The Lease keeps being renewed meanwhile."""
 REST_S_MAX = 2.5
 RELEASE_S_MAX = 1.2
 CALLS, WATCH, STATE, STUCK = "kubernetes", "kubernetes-watch", "lease-state", "lease-stuck"
 FAILURES_TOLD = 2
+"""The number of consecutive failed API calls that raises an alert."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseIdentity:
-    """Which Lease, and as whom. ``nonce``: of this process."""
+    """The name of the Lease, and the identity under which this process competes for it."""
 
     namespace: str
     name: str
     instance_id: str
     owner_id: str
     nonce: str
+    """A random value that distinguishes this process from others with the same instance id."""
 
     @property
     def identity(self) -> str:
@@ -94,7 +100,7 @@ class LeaseIdentity:
 
 @dataclass(frozen=True, slots=True)
 class ElectorContext:
-    """``on_error``: counts a call that came to nothing."""
+    """The collaborators of a `KubernetesElector`."""
 
     objects: KubernetesObjects
     term_store: TermStore
@@ -102,10 +108,16 @@ class ElectorContext:
     note: Note
     alerts: Alerts
     on_error: Callable[[], None]
+    """Called for each failed API call, to count it."""
 
 
 class KubernetesElector:
-    """Implements `dnslb.ports.Elector`."""
+    """Implements `dnslb.ports.Elector` with a Kubernetes Lease.
+
+    Three tasks run: the main loop sends the requests that `LeaseContest` asks for, one watches the
+    Lease, and one claims the stored state after each acquisition. The daemon gets a lease only
+    while the Lease is held and the state is claimed for that term.
+    """
 
     def __init__(
         self, identity: LeaseIdentity, contest: LeaseContest, context: ElectorContext, clock: Clock
@@ -126,11 +138,11 @@ class KubernetesElector:
         self._last: Now | None = None
         self._resignations = Resignations()
         self.seen: Watchable[KubernetesObject | None] = Watchable(None)
-        """The Lease as the watch last showed it."""
+        """The Lease as last reported by the watch."""
 
     @property
     def lease(self) -> Lease | None:
-        """The newest that was published."""
+        """The lease most recently published to the daemon, or None."""
         return self._published
 
     # ------------------------------------------------------------------------------ its life
@@ -165,7 +177,7 @@ class KubernetesElector:
         self._context.alerts.put("critical", STUCK, where, sentence, step)
 
     async def _wait(self, until_boot: float) -> None:
-        """Until then, or something is heard, or the right ends."""
+        """Sleep until ``until_boot``, a watch event or the expiry of our lease, whichever is first."""
         now = self._clock.now()
         holding = self._contest.holding(now.boot)
         ends_at = math.inf if holding is None else holding.good_until
@@ -175,7 +187,7 @@ class KubernetesElector:
         self._woken = trio.Event()
 
     def _now(self) -> Now:
-        """This instant; a wall clock that was set in between drops the lease (`safety.md` 1.1)."""
+        """Return the current time, and drop the lease if the wall clock jumped (`safety.md` 1.1)."""
         now = self._clock.now()
         if self._last is not None and was_clock_set(self._last, now):
             self._contest.drop(now)
@@ -188,7 +200,7 @@ class KubernetesElector:
     # ------------------------------------------------------------------------ what is public
 
     def _publish_lease(self) -> None:
-        """Publishes what became of the right to write."""
+        """Publish the current lease, or None, to the daemon if it has changed."""
         holding = self._contest.holding(self._now().boot)
         claimed = holding is not None and self._claimed == (holding.uid, holding.term)
         if not claimed and self._claimed is not None:
@@ -207,7 +219,7 @@ class KubernetesElector:
         return Lease(identity.instance_id, token, holding.good_until)
 
     async def _claim(self) -> None:
-        """Makes the state that of this term, before anybody writes under it."""
+        """Claim the stored state after each acquisition, before any write happens in that term."""
         while True:
             await self._to_claim.wait()
             self._to_claim = trio.Event()
@@ -223,7 +235,7 @@ class KubernetesElector:
             self._publish_lease()
 
     async def _claim_once(self, holding: Holding) -> bool:
-        """False: another try may help."""
+        """Try once to claim the stored state. Return False if the attempt should be retried."""
         within_s = max(self._contest.timing.deadline_s, CLAIM_S_MIN)
         try:
             with trio.move_on_after(within_s) as scope:
@@ -240,12 +252,12 @@ class KubernetesElector:
             self._context.alerts.put("critical", STATE, self._identity.subject, sentence, step)
             return False
         self._context.alerts.clear(STATE)
-        # The next look finds out whether it still holds the Lease.
+        # `_publish_lease` checks next whether this term is still held.
         self._epoch, self._claimed = epoch, (holding.uid, holding.term)
         return True
 
     def _still(self, holding: Holding) -> bool:
-        """Whether that holding goes on."""
+        """Return whether this instance still holds the Lease in the same term as ``holding``."""
         now = self._contest.holding(self._clock.now().boot)
         return now is not None and (now.uid, now.term) == (holding.uid, holding.term)
 
@@ -290,7 +302,10 @@ class KubernetesElector:
         self._context.alerts.clear(CALLS)
 
     def _failed(self, error: KubernetesError) -> None:
-        """One failure is nothing to tell of: there is time for others before the Lease ends."""
+        """Handle a failed API call, and raise an alert if it was rejected or keeps failing.
+
+        One transient failure raises no alert: there is time to retry before the Lease expires.
+        """
         self._context.on_error()
         self._failures += 1
         retry_after_s = error.retry_after_s if isinstance(error, KubernetesThrottled) else None
@@ -306,7 +321,7 @@ class KubernetesElector:
     # ------------------------------------------------------------------------------ watching
 
     async def _follow(self) -> None:
-        """Hears of changes; where nobody can be heard, the calls of the contest are enough."""
+        """Watch the Lease for changes. Election still works without the watch, only more slowly."""
         while True:
             pause_s = self._contest.timing.retry_s
             try:
@@ -331,7 +346,7 @@ class KubernetesElector:
         try:
             self._contest.see(found, self._now())
         except InvalidValue:
-            # The next look says so.
+            # Ignore a malformed Lease here; the next direct read reports it.
             return
         self.seen.set(found)
         if self._contest.holder != before:
@@ -350,14 +365,13 @@ class KubernetesElector:
     # ---------------------------------------------------------------------------- giving it up
 
     async def resign(self, reason: str) -> None:
-        """Gives the lease up, and with it the Lease, so that another instance may try; this one
-        stands again a while later."""
+        """Release the Lease so that another instance can lead, and compete again after a backoff."""
         await self._give_up(reason, backs_off=True)
 
     async def step_aside(self, reason: str) -> None:
         """Release the Lease because the state cannot be stored, and compete again shortly.
 
-        The pause does not grow: a retry sends nothing to a provider, and failover must resume soon
+        There is no backoff: a retry sends nothing to a provider, and failover must resume soon
         after the cause is fixed.
         """
         await self._give_up(reason, backs_off=False)
@@ -382,8 +396,10 @@ class KubernetesElector:
         self._wake()
 
     async def hand_over(self, successor: str) -> None:
-        """Release the Lease to the replica with this ``holderIdentity``, once no write is under
-        way. Raises `CommandRefused`."""
+        """Wait for in-flight writes, then release the Lease to the replica ``successor``.
+
+        ``successor`` is a ``holderIdentity``. Raises `CommandRefused` if the handover fails.
+        """
         lease, contest = self._published, self._contest
         if lease is not None:
             await self._context.workers.rest(lease.token)
@@ -404,8 +420,10 @@ class KubernetesElector:
         raise CommandRefused("the API server did not confirm the release of the Lease")
 
     async def leave(self) -> None:
-        """Before a stop: releases the Lease, so that another instance need not wait for its end;
-        where a write may still be under way it is left to run out."""
+        """Release the Lease at shutdown, so that another instance need not wait for it to expire.
+
+        If a DNS write may still be in flight, the Lease is left to expire instead.
+        """
         at_rest = self._published is None
         if self._published is not None:
             with trio.move_on_after(REST_S_MAX):

@@ -1,7 +1,7 @@
-"""What a person should do when the API server cannot be used.
+"""Advice for the operator when the API server or the kubeconfig cannot be used.
 
-Of a kubeconfig only the command of its plug-in is shown, without arguments; of a plug-in only how
-it ended. Its arguments, environment and output may hold a secret.
+For a credential plugin, only the command name and the way it failed are shown. Its arguments,
+environment and output may contain secrets.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _OTHERWISE_REFUSED = "check the namespace {namespace}, and what the API server s
 
 
 def next_step(error: DnslbError, namespace: str) -> str:
-    """Without a full stop, as it stands in a row."""
+    """Return the next step for an alert about ``error``, without a final period."""
     match error:
         case KubernetesAdmissionRefusal():
             return (
@@ -72,9 +72,10 @@ _BY_HAND = "Run it by hand, as the user and with the arguments and environment o
 
 
 class _RootLogCapture(threading.local):
-    """What a thread hears said to the root logger; None while it does not listen."""
+    """A per-thread logging filter that captures the root logger's messages instead of logging them."""
 
     words: list[str] | None = None
+    """The captured messages, or None while this thread is not capturing."""
 
     def filter(self, record: logging.LogRecord) -> bool:
         if self.words is None:
@@ -84,13 +85,13 @@ class _RootLogCapture(threading.local):
 
 
 _capture = _RootLogCapture()
-# Of the logger, not of its handlers: it sees what is said to the root itself, not to dnslb's own.
+# A filter on the logger, unlike one on its handlers, does not see records from dnslb's loggers.
 logging.getLogger().addFilter(_capture.filter)
 
 
 @contextmanager
 def captured_root_log() -> Iterator[list[str]]:
-    """What this thread says to the root logger meanwhile; none of it reaches the log."""
+    """Capture and suppress the messages that this thread sends to the root logger."""
     words: list[str] = []
     before, _capture.words = _capture.words, words
     try:
@@ -100,7 +101,7 @@ def captured_root_log() -> Iterator[list[str]]:
 
 
 def plugin_failure(words: list[str]) -> str:
-    """What a plug-in ran into, without what it wrote; "" where it said nothing."""
+    """Describe how a credential plugin failed, without its output; "" if nothing was logged."""
     if not words:
         return ""
     text = words[-1]
@@ -112,12 +113,12 @@ def plugin_failure(words: list[str]) -> str:
 
 
 def is_about_plugin(text: str) -> bool:
-    """Whether an error of the package quotes a plug-in."""
+    """Return whether an error from the `kubernetes` package may quote a credential plugin's output."""
     return text.startswith(("exec:", "cmd-path:"))
 
 
 def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
-    """Who should have given the credentials, what became of it, and what to do; a sentence."""
+    """Return a sentence that explains why the kubeconfig gave no credentials, and what to do."""
     user = _user(kubeconfig)
     why = plugin_failure(words)
     if command := _command(user):
@@ -138,7 +139,7 @@ def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
 
 
 def _command(user: Mapping[str, object]) -> str:
-    """Of its exec or auth-provider, or "". Arguments may follow it in the same text."""
+    """Return the user's exec or auth-provider command without its arguments, or "" if none."""
     provider = _mapping(user.get("auth-provider"))
     for text in (
         _mapping(user.get("exec")).get("command"),
@@ -150,13 +151,13 @@ def _command(user: Mapping[str, object]) -> str:
 
 
 def _user(kubeconfig: Path) -> Mapping[str, object]:
-    """Of its current context; empty where it cannot be found."""
+    """Return the user entry of the kubeconfig's current context, or {} if it cannot be found."""
     import yaml  # noqa: PLC0415 - lazy: seldom needed
 
     try:
         whole = _mapping(yaml.safe_load(kubeconfig.read_text(encoding="utf-8")))
     except (OSError, ValueError, RecursionError, yaml.YAMLError):
-        # The client that loads it reports the mistake; here it just has no user.
+        # Loading the client configuration reports this error, so it can be ignored here.
         return {}
     context = _named(whole.get("contexts"), whole.get("current-context"), "context")
     return _named(whole.get("users"), context.get("user"), "user")

@@ -1,17 +1,19 @@
-"""Decides who may write, by a Lease in Kubernetes. Pure: instants are arguments.
+"""The leader election logic for a Kubernetes Lease. No I/O: the caller passes in the time.
 
-    absent ──create, held by nobody──► unheld ──wait──► acquire ──► ours ──renew──► ours
-    foreign ──changed: wait its whole duration again──► acquire      └─give up─► release
+    no Lease --create without holder--> unheld --wait--> acquire --> ours --renew--> ours
+    held by another --no change for a whole lease duration--> acquire    ours --give up--> release
 
-The right to write lasts until the *sending* of the last renewal that was answered, plus the renew
-deadline (`safety.md` 1.7). An instance takes the Lease only by replacing exactly the version that
-it has known for as long as the holder could rely on it: the recorded duration, and at least our
-own, which is longer than the deadline even for a clock that runs a tenth slower. So nobody writes
-sooner when a person deletes, empties or shortens the Lease. Only a release by its holder ends it
-at once. A release can name a successor: that instance may take the Lease at once, and to all others
-it looks like a Lease that the successor holds.
+The right to write lasts for the renew deadline, counted from when the last confirmed renewal was
+*sent* (`safety.md` 1.7). A candidate acquires the Lease only by compare-and-swap on a version that
+it has observed for longer than the holder could rely on it. It waits for the recorded lease
+duration or its own, whichever is longer; that exceeds the renew deadline even if a clock runs 10%
+slow. So deleting the Lease, clearing its holder or shortening its duration never lets anyone write
+sooner.
 
-Instants are of this instance's boot clock, and are not compared with another machine's.
+Only a release by the holder ends the wait at once. A release can name a successor, which may
+acquire the Lease immediately; to all other instances it looks as if the successor already holds it.
+
+All times are on this instance's boot clock, and are never compared with another machine's.
 """
 
 from __future__ import annotations
@@ -27,38 +29,45 @@ from dnslb.errors import InvalidValue
 from dnslb.model.instant import Now
 
 RELEASED_S = 1
-"""What a release writes for a duration; a Lease of 0 s is none that a server takes."""
+"""The lease duration that a release writes, because the API server rejects 0."""
 TRANSITIONS_MAX = 2**31 - 1
-"""An int32 for the server."""
+"""The largest leaseTransitions value: the API server stores it as an int32."""
 
 
 @dataclass(frozen=True, slots=True)
 class LeaseRecord:
-    """The ``spec`` of a Lease, which Go instances of dnslb write, too (client-go,
-    tools/leaderelection). What is missing there is empty or 0.
+    """The ``spec`` of a Lease, compatible with client-go's leader election in the Go dnslb.
 
-    ``holder``: "" when it was released. ``duration_s``: whole seconds for which others wait after
-    they saw a change; 1 when it was released. ``acquired``, ``renewed``: by the holder's wall
-    clock, for people, and to tell two writes apart. ``transitions``: how often it has changed
-    hands, which is the term of its holder."""
+    Missing fields are read as "" or 0.
+    """
 
     holder: str = ""
+    """The holderIdentity; "" after a release."""
     duration_s: int = 0
+    """How long other instances must wait after they observe a change; 1 after a release."""
     acquired: str = ""
+    """The acquireTime by the holder's wall clock. Never used to compute expiry."""
     renewed: str = ""
+    """The renewTime by the holder's wall clock. Used only to distinguish two writes."""
     transitions: int = 0
+    """The leaseTransitions counter, which serves as the holder's term."""
 
     @property
     def is_released(self) -> bool:
-        """Its last holder gave it up, in the words of client-go: both times are that of the
-        release. An empty holder alone is none: a person emptied it, or it was made by somebody
-        who does not hold it yet."""
+        """Whether the last holder released the Lease, in the way that client-go does.
+
+        A release sets both times to the same value. An empty holder alone is not a release: an
+        operator may have cleared it, or the Lease may just have been created.
+        """
         times_agree = self.acquired != "" and self.acquired == self.renewed
         return not self.holder and self.duration_s == RELEASED_S and times_agree
 
 
 def from_spec(spec: Payload) -> LeaseRecord:
-    """Raises `InvalidValue` for what no server would keep."""
+    """Parse the ``spec`` of a Lease.
+
+    Raises `InvalidValue` for values that no API server would store.
+    """
     record = LeaseRecord(
         holder=_spec_text(spec, "holderIdentity"),
         duration_s=_number(spec, "leaseDurationSeconds"),
@@ -72,7 +81,7 @@ def from_spec(spec: Payload) -> LeaseRecord:
 
 
 def to_spec(record: LeaseRecord, over: Payload) -> dict[str, JsonValue]:
-    """``over``: the spec that it replaces, whose other keys (strategy, preferredHolder) stay."""
+    """Return ``record`` as a Lease ``spec``, keeping other keys (such as strategy) from ``over``."""
     return {
         **over,
         "holderIdentity": record.holder,
@@ -84,7 +93,7 @@ def to_spec(record: LeaseRecord, over: Payload) -> dict[str, JsonValue]:
 
 
 def micro_time(wall: float) -> str:
-    """Seconds since 1970 as a MicroTime: RFC 3339 in UTC with six digits, as Go writes it."""
+    """Format a Unix time as a MicroTime: RFC 3339 in UTC with six decimals, as Go writes it."""
     return datetime.fromtimestamp(wall, UTC).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
 
 
@@ -107,22 +116,26 @@ def _number(spec: Payload, key: str) -> int:
 
 
 Jitter = Callable[[], float]
-"""Uniform within 0 and 1."""
+"""A function that returns a uniform random number between 0 and 1."""
 Step = Literal["create", "acquire", "renew", "release"]
 
 SPREAD_S = 0.1
-"""Within which those who wait for the same instant spread."""
+"""The maximum random delay that spreads out candidates waiting for the same expiry."""
 ACQUIRE_JITTER = 1.2
-"""client-go's JitterFactor for attempts of those who do not hold it."""
+"""client-go's JitterFactor for the retries of candidates."""
 PAUSE_S_MIN = 0.1
 PAUSE_S_MAX = 30.0
 CALL_S_MIN = 1.0
 MARKS_MAX = 8
+"""The maximum number of unconfirmed Lease updates that are remembered."""
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """``deadline_s`` and a tenth of it are less than ``duration_s`` (the configuration's check)."""
+    """The lease duration, renew deadline and retry period, as in client-go.
+
+    The configuration check ensures that ``deadline_s`` plus 10% is less than ``duration_s``.
+    """
 
     duration_s: int
     deadline_s: float
@@ -131,23 +144,24 @@ class Timing:
 
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """To write, until an instant of the boot clock, as the ``term``th holder of this Lease."""
+    """This instance's right to write, as holder of the Lease ``uid`` in ``term``."""
 
     uid: str
     term: int
     good_until: float
+    """When the right expires, on the boot clock."""
 
 
 @dataclass(frozen=True, slots=True)
 class ReadLease:
-    """Read the Lease; without an answer within so many seconds it counts as failed."""
+    """An instruction to read the Lease, with a timeout of ``within_s`` seconds."""
 
     within_s: float
 
 
 @dataclass(frozen=True, slots=True)
 class WriteLease:
-    """Create the Lease (``existing`` None) or replace exactly that version of it."""
+    """An instruction to create the Lease (if ``existing`` is None) or replace exactly that version."""
 
     step: Step
     existing: KubernetesObject | None
@@ -161,7 +175,7 @@ class WriteLease:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Nothing to ask before this instant of the boot clock, unless something is heard."""
+    """An instruction to send nothing before ``until`` (boot clock), unless a watch event arrives."""
 
     until: float
 
@@ -171,14 +185,14 @@ NextCall = ReadLease | WriteLease | Wait
 
 @dataclass(frozen=True, slots=True)
 class _OwnWrite:
-    """What we wrote, or may have written, over which version."""
+    """A Lease update that we sent, perhaps unconfirmed, and the version that it replaces."""
 
     uid: str
     basis: str
     record: LeaseRecord
 
     def is_in(self, uid: str, record: LeaseRecord) -> bool:
-        """A person may change the duration; what tells two writes apart is the rest."""
+        """Return whether the observed Lease is this write, ignoring an edited lease duration."""
         return self.uid == uid and replace(self.record, duration_s=record.duration_s) == record
 
 
@@ -189,31 +203,47 @@ class _SentWrite:
 
 
 class LeaseContest:
-    """One instance's part. ``identity``: `<instance-id>_<nonce>`, of this process alone.
-    ``record``: what the Lease says, as last heard; ``changed_at``: since when, on the boot clock.
-    ``trouble``: why it cannot be taken at all.
+    """One instance's state machine for acquiring, renewing and releasing the Lease.
 
-    Follow `next_call`, one call at a time: `begin` a write right before it is sent, then say what
-    came of it. `see` may be called at any time.
+    The instance is in one of three states:
+
+    - Candidate: it waits until the observed Lease has expired, then tries to acquire it.
+    - Holder: it renews every retry period. `holding` returns None once the renew deadline has
+      passed, but a late renewal continues the same term if nobody else has acquired the Lease.
+    - Leaving (after `give_up`): it has no right to write, releases the Lease once `allow_release`
+      is called, and becomes a candidate again at the given time.
+
+    The caller executes `next_call`, one request at a time. It calls `begin` just before it sends a
+    write, and reports the outcome with `found`, `written`, `conflict` or `failed`. After a conflict
+    or failure, the Lease is always read before the next write. Watch events go to `see`, at any
+    time.
     """
 
     def __init__(self, identity: str, timing: Timing, jitter: Jitter) -> None:
+        # The holderIdentity of this process: `<instance-id>_<nonce>`.
         self.identity = identity
         self.timing = timing
+        # The Lease as last observed.
         self.record: LeaseRecord | None = None
+        # Why no instance can acquire the Lease, if that is the case.
         self.trouble: str | None = None
         self._jitter = jitter
         self._object: KubernetesObject | None = None
         self._must_look = True
+        # When the current version was first observed, on the boot clock.
         self.changed_at = -math.inf
+        # When the observed Lease expires, so that we may acquire it.
         self._free_at = -math.inf
+        # No request is sent before this time (backoff).
         self._again_at = -math.inf
         self._renew_at = -math.inf
         self._conflicts = 0
         self._own_writes: tuple[_OwnWrite, ...] = ()
         self._sent: _SentWrite | None = None
         self._holding: Holding | None = None
+        # Renewals sent before this time grant no right to write; see `drop`.
         self._counts_from = -math.inf
+        # While leaving: when to compete again. None otherwise.
         self._candidate_from: float | None = None
         self._may_release = False
         self._successor = ""
@@ -221,29 +251,29 @@ class LeaseContest:
     # ------------------------------------------------------------------------ what it comes to
 
     def holding(self, at: float) -> Holding | None:
-        """What this instance may rely on at that instant."""
+        """Return this instance's right to write at boot time ``at``, or None if it has none."""
         holding = self._holding
         return holding if holding is not None and at < holding.good_until else None
 
     @property
     def holder(self) -> str:
-        """As last heard; "" where nobody holds it, or nothing was heard yet."""
+        """The holderIdentity as last observed; "" if the Lease is unheld or not yet read."""
         return "" if self.record is None else self.record.holder
 
     def leader(self, at: float) -> str:
-        """Who holds the Lease at that instant, as far as is known; "" where nobody may."""
+        """Return the identity of the holder at boot time ``at``, or "" if the Lease has expired."""
         if self.is_ours:
             return self.holder if self.holding(at) is not None else ""
         return self.holder if at < self._free_at else ""
 
     @property
     def is_candidate(self) -> bool:
-        """It wants the Lease; False while it gives up or has given up what it had."""
+        """Whether this instance holds or competes for the Lease; False while it is leaving."""
         return self._candidate_from is None
 
     @property
     def is_ours(self) -> bool:
-        """What is known to stand there was written by this process."""
+        """Whether this process wrote the last observed version of the Lease."""
         return self._is_ours(self._object, self.record)
 
     def _is_ours(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
@@ -254,8 +284,11 @@ class LeaseContest:
     # --------------------------------------------------------------------------- what is heard
 
     def see(self, found: KubernetesObject | None, now: Now) -> None:
-        """What a watch says, which may be late: who holds the Lease looks for itself. Raises
-        `InvalidValue` for a Lease that cannot be read."""
+        """Process a watch event. Raises `InvalidValue` if the Lease is malformed.
+
+        Watch events can be stale, so the holder does not act on a surprising one but reads the
+        Lease itself.
+        """
         record = None if found is None else from_spec(found.payload)
         if self._holding is None:
             self._take(found, record, now.boot)
@@ -263,7 +296,7 @@ class LeaseContest:
             self._must_look = True
 
     def _continues(self, found: KubernetesObject | None, record: LeaseRecord | None) -> bool:
-        """Whether this is a version of our own holding, the newest or an earlier one."""
+        """Return whether this is a version, current or older, of the Lease in our own term."""
         ours = self.record
         if found is None or record is None or ours is None or self._holding is None:
             return False
@@ -272,19 +305,23 @@ class LeaseContest:
         )
 
     def found(self, found: KubernetesObject | None, now: Now) -> None:
-        """The answer to a `Look`. Raises `InvalidValue` for a Lease that cannot be read."""
+        """Process the response to a `ReadLease`.
+
+        Raises `InvalidValue` if the Lease is malformed.
+        """
         record = None if found is None else from_spec(found.payload)
         self._must_look = False
         if not self._is_ours(found, record):
             self._holding = None
-            # What we wrote over another version can never be carried out any more.
+            # Forget unconfirmed writes based on any other version: they can no longer succeed.
             self._own_writes = tuple(
                 m for m in self._own_writes if (m.uid, m.basis) == version_of(found)
             )
         self._take(found, record, now.boot)
 
     def _take(self, found: KubernetesObject | None, record: LeaseRecord | None, at: float) -> None:
-        # By version, not by what it says: a holder whose wall clock stands still renews, too.
+        # Compare versions, not content: a holder with a frozen wall clock renews with identical
+        # content.
         if version_of(found) != version_of(self._object):
             self.changed_at, self._free_at = at, self._wait_until(found, record, at)
         self._object, self.record = found, record
@@ -292,7 +329,7 @@ class LeaseContest:
     def _wait_until(
         self, found: KubernetesObject | None, record: LeaseRecord | None, at: float
     ) -> float:
-        """Until when a holder may rely on what was first seen at that instant."""
+        """Return when a Lease version that was first observed at ``at`` may be taken over."""
         spread_s = self._jitter() * SPREAD_S
         own_s = self.timing.duration_s
         if found is None or record is None:
@@ -304,8 +341,11 @@ class LeaseContest:
         return max(self._free_at, at + max(record.duration_s, own_s) + spread_s)
 
     def _is_handed_to_us(self, found: KubernetesObject, record: LeaseRecord) -> bool:
-        """Return whether the holder that we last saw has released the Lease to this process. An
-        edited ``holderIdentity`` keeps the old times, and a restored copy has an older term."""
+        """Return whether the last observed holder has released the Lease to this process.
+
+        This rejects a hand-edited ``holderIdentity``, which keeps the old times, and a restored
+        copy, which has an older term.
+        """
         before = self.record
         return (
             before is not None
@@ -319,7 +359,7 @@ class LeaseContest:
     # ---------------------------------------------------------------------------- what is asked
 
     def next_call(self, now: Now) -> NextCall:
-        """What to do now; ask again after whatever happens, and at the end of a `Wait`."""
+        """Return the next request to send, or a `Wait`. Call again after every event or timeout."""
         at, self.trouble = now.boot, None
         if at < self._again_at:
             return Wait(self._again_at)
@@ -367,13 +407,13 @@ class LeaseContest:
                 duration_s = self.timing.duration_s
                 record = LeaseRecord(self.identity, duration_s, time, time, record.transitions)
             case "create":
-                # client-go before 0.17 ends with a panic on a missing time. With two equal ones and
-                # a duration of 1 s the Lease would pass for released.
+                # client-go before 0.17 panics on a missing time, so set both. They must differ, or
+                # a Lease with a duration of 1 s would look released.
                 record = replace(record, acquired=micro_time(0), renewed=time)
         return WriteLease(step, self._object, record, self._within_s(now.boot))
 
     def _within_s(self, at: float) -> float:
-        """A call that hangs must leave time for another one."""
+        """Return the timeout for a request, short enough to leave time for a retry if it hangs."""
         holding = self.holding(at)
         if holding is None:
             return max(self.timing.deadline_s / 2, CALL_S_MIN)
@@ -383,16 +423,17 @@ class LeaseContest:
     # -------------------------------------------------------------------------- what came of it
 
     def begin(self, write: WriteLease, now: Now) -> None:
-        """To be called right before it is sent: its time counts from here."""
+        """Record that ``write`` is about to be sent. The renew deadline counts from this moment."""
         self._sent = _SentWrite(write, now.boot)
 
     def written(self, answer: KubernetesObject, now: Now) -> None:
-        """It was carried out. Raises `InvalidValue` for an answer that cannot be read."""
+        """Process a successful write. Raises `InvalidValue` if the returned Lease is malformed."""
         sent, record = self._sent, from_spec(answer.payload)
         assert sent is not None
         self._sent, self._conflicts, existing = None, 0, sent.write.existing
         if existing is not None and (answer.uid != existing.uid or record != sent.write.record):
-            # Another object, or another word than ours: no renewal.
+            # The server returned a different object or content than we sent, so this is not a
+            # renewal.
             self._must_look = True
             return
         self._take(answer, record, now.boot)
@@ -412,16 +453,19 @@ class LeaseContest:
         return sent_at + self.timing.deadline_s if sent_at >= self._counts_from else -math.inf
 
     def conflict(self, now: Now) -> None:
-        """It was not carried out: another version stands there, or none."""
+        """Process a write that was rejected because the Lease had changed or was deleted."""
         self._sent, self._must_look = None, True
-        # The first one is looked at at once; who insists is given way.
+        # Reread at once after the first conflict, and back off if conflicts repeat.
         pause_s = PAUSE_S_MIN * self._conflicts
         self._conflicts += 1
         self._again_at = now.boot + min(pause_s, self.timing.retry_s)
 
     def failed(self, now: Now, *, unknown: bool = False, retry_after_s: float = 0.0) -> None:
-        """A look or a write came to nothing. ``unknown``: nobody knows whether it was carried
-        out, so it is looked at. ``retry_after_s``: when the server wants to be asked again."""
+        """Process a failed read or write, and schedule a new read of the Lease.
+
+        ``unknown`` means that the write may have been applied anyway. ``retry_after_s`` is the
+        delay that the server asked for.
+        """
         sent, self._sent = self._sent, None
         self._must_look = True
         if sent is not None and unknown and sent.write.step in ("acquire", "renew"):
@@ -442,26 +486,28 @@ class LeaseContest:
     # ------------------------------------------------------------------------------ giving it up
 
     def drop(self, now: Now) -> None:
-        """Nothing that was sent before counts any more, e.g. since a clock jumped; a renewal
-        sent from now on does."""
+        """Revoke the right to write, for example after a clock jump, until a new renewal succeeds."""
         self._counts_from = now.boot
         if self._holding is not None:
             self._holding = replace(self._holding, good_until=-math.inf)
         self._renew_at = self._again_at = -math.inf
 
     def give_up(self, candidate_from: float, successor: str = "") -> None:
-        """The right is gone at once, and no Lease is taken before that instant of the boot clock
-        (infinite: for good). The Lease itself stays as it is until `allow_release`.
-        ``successor``: the identity to release it to; empty for whoever comes first."""
+        """Give up the right to write at once, and do not compete before ``candidate_from``.
+
+        ``candidate_from`` is on the boot clock; infinity means never. The Lease object stays
+        unchanged until `allow_release`. ``successor`` is the identity to release it to, or "" for
+        any candidate.
+        """
         self._holding, self._successor = None, successor
         self._candidate_from = max(candidate_from, self._candidate_from or -math.inf)
 
     def allow_release(self) -> None:
-        """Nothing that was begun under the right that was given up is under way any more."""
+        """Allow the Lease to be released, now that no DNS write is in flight any more."""
         self._may_release = self._candidate_from is not None
         self._again_at = -math.inf
 
     @property
     def has_left(self) -> bool:
-        """Nothing is left to be given back."""
+        """Whether this instance has no Lease left to release and no Lease update in flight."""
         return self._holding is None and not self._own_writes and self._sent is None

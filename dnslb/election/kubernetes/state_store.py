@@ -1,17 +1,17 @@
-"""Stores the state in a ConfigMap beside the Lease, by compare-and-set.
+"""Stores the state in a ConfigMap next to the Lease, using compare-and-swap.
 
-Only the holder of the Lease changes it, under the claim that it made when it took the Lease. What a
-former holder sends late meets another version, and is refused. A change is in force when the server
-confirms it, or when reading shows it. A watch only says that there is something to read: of two
-ways to hear of an object the older news could come last.
+Only the Lease holder changes the ConfigMap, under the claim that it wrote when it acquired the
+Lease. A late write from a former holder fails with a version conflict. A change takes effect when
+the server confirms it, or when a read shows it. Watch events only trigger a read, because their
+data could be older than what a direct request has already returned.
 
 While an instance has the claim, its memory is authoritative. If the ConfigMap is deleted, emptied,
-damaged or replaced, the holder rewrites it in three steps: read it, confirm the Lease, write over
-the version that was read. A successor takes the Lease before it claims the state, so either the
-confirmation fails, or the write conflicts, or the successor reads what was written.
+damaged or replaced, the holder rewrites it in three steps: read it, confirm the Lease, and write
+over the version that was read. A successor acquires the Lease before it claims the state, so either
+the confirmation fails, or the write conflicts, or the successor reads what was written.
 
-The other instances keep the newest state that they have seen if the ConfigMap is deleted, emptied
-or replaced by an earlier copy, and write it back when they take over.
+If the ConfigMap is deleted, emptied or replaced by an earlier copy, the other instances keep the
+newest state that they have seen, and write it back when they take over.
 """
 
 from __future__ import annotations
@@ -63,31 +63,31 @@ from dnslb.ports import Alerts, PublishState
 
 CONFLICTS_MAX = 5
 ENCODED_HERE_MAX = 500
-"""RRsets; a larger state is encoded in a thread, so that it does not hold up the event loop."""
+"""A state with more RRsets than this is encoded in a thread, so as not to block the event loop."""
 LOOK_S_MAX = 5.0
-"""For the look after a write without an answer."""
+"""The timeout of the read that checks whether an unconfirmed write was applied."""
 CHECK_S_MAX = 10.0
 PROBE_EVERY_S = 30.0
 """How often the holder tests that it can still update the ConfigMap."""
 RETRY_S = 2.0
-"""Between checks after a failure, and while the watch is down."""
+"""The polling interval after a failure, and while the watch is down."""
 CHECKS_APART_S = 0.5
-"""Between two rewrites, in case another controller keeps reverting the ConfigMap."""
+"""The minimum interval between rewrites, in case another controller keeps reverting them."""
 HAND_OVER_AFTER_S = 10.0
-"""How long the holder retries an intact ConfigMap before it lets another instance try."""
+"""How long the holder retries failing updates of an intact ConfigMap before it steps down."""
 LOST_ALERT_S = 3600.0
-"""How long the alert about a takeover without state stays; nothing shows when it is dealt with."""
+"""How long the lost-state alert stays active; dnslb cannot detect when it has been handled."""
 NOTICE, LOST = "kubernetes-state", "kubernetes-state-lost"
 _STAYS = "DNS stays as it is"
 _AGAIN = Backoff(first_s=0.5, max_s=30.0)
 
 _Loss = Literal["deleted", "emptied", "damaged", "replaced"]
 _Alert = tuple[Severity, str, str]
-"""Severity, sentence and next step."""
+"""The severity, message and next step of an alert."""
 
 
 class _Superseded(StoreError):
-    """The Lease no longer names the claim under which a write was to be made."""
+    """A write was abandoned because this instance no longer holds the Lease in the claimed term."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ class _LastSeen:
 
     kept: ClaimedState
     found: KubernetesObject | None
-    """None if there is no ConfigMap."""
+    """The ConfigMap object, or None if it does not exist."""
     loss: _Loss | None = None
     """Why ``found`` does not contain ``kept``; None if it does, or if nothing was ever stored."""
 
@@ -112,11 +112,12 @@ def _no_note(kind: str, message: str, **fields: object) -> None:
 
 
 class KubernetesStateStore:
-    """Implements `dnslb.ports.StateStore` and the elector's `TermStore`.
+    """Implements `dnslb.ports.StateStore` and the elector's `TermStore` with a ConfigMap.
 
-    ``name``: of the ConfigMap and the Lease, in ``namespace``. ``lease``: the one in force.
-    ``newest_epoch``: of our markers, called when an epoch is minted. ``hand_over``: gives up the
-    Lease, with a reason; None if there is no elector.
+    ``name`` names both the ConfigMap and the Lease in ``namespace``. ``lease`` returns this
+    instance's current lease. ``newest_epoch`` returns the highest epoch in our ownership markers,
+    and is called when a new epoch is chosen. ``hand_over`` releases the Lease with a reason; it is
+    None if there is no elector.
     """
 
     def __init__(
@@ -171,8 +172,10 @@ class KubernetesStateStore:
             await self._keep_checking()
 
     async def _load(self) -> None:
-        """Until it is known what there is: an API server that does not answer has not said that
-        there is nothing."""
+        """Retry until the ConfigMap has been read.
+
+        An unreachable API server is not an empty state.
+        """
         failures = 0
         while True:
             try:
@@ -189,7 +192,7 @@ class KubernetesStateStore:
             await trio.sleep(_AGAIN.delay_s(failures, random.random()))
 
     async def _watch(self) -> None:
-        """Request a check whenever the ConfigMap has a version that is not known here."""
+        """Watch the ConfigMap, and request a check whenever an unknown version appears."""
         failures = 0
         while True:
             try:
@@ -197,7 +200,8 @@ class KubernetesStateStore:
                     async for found in changes:
                         failures, self._watch_alert = 0, None
                         self._set_alert(self._alert)
-                        # After a write in progress, so that its own event is recognized.
+                        # Wait for any write in progress, so that the event for that write is
+                        # recognized as ours.
                         async with self._turn:
                             known = (version_of(self._seen.found), *self._own_versions)
                             if version_of(found) not in known:
@@ -245,7 +249,7 @@ class KubernetesStateStore:
                 async with self._turn:
                     was_rewritten = await self._check()
             except _Superseded:
-                # The elector reads the same Lease, and ends the term.
+                # The elector will see the same change of the Lease, and end the term.
                 self._probe_at = self._clock.now().mono + RETRY_S
             except (StoreError, KubernetesError) as error:
                 await self._check_failed(error)
@@ -256,9 +260,9 @@ class KubernetesStateStore:
                     await trio.sleep(CHECKS_APART_S)
 
     async def _check(self) -> bool:
-        """Read the ConfigMap; as the holder, also rewrite or probe it. Return whether it was lost.
+        """Read the ConfigMap; as the holder, also restore it or test that it is writable.
 
-        Raises `StoreError` and `KubernetesError`.
+        Returns whether it had to be restored. Raises `StoreError` or `KubernetesError` on failure.
         """
         with trio.move_on_after(CHECK_S_MAX):
             for _ in range(CONFLICTS_MAX):
@@ -278,9 +282,9 @@ class KubernetesStateStore:
         raise KubernetesTemporary(f"No answer from the API server within {CHECK_S_MAX:g} s.")
 
     async def _probe(self, seen: _LastSeen) -> None:
-        """Send an update that changes nothing, so that a refusal shows before a failover needs it.
+        """Send a no-op update, to detect a missing permission before a failover depends on it.
 
-        The API server authorizes and admits such an update, but does not store it.
+        The API server runs authorization and admission for such an update, but does not store it.
         """
         assert seen.found is not None
         self._refuse_immutable(seen.found)
@@ -342,12 +346,15 @@ class KubernetesStateStore:
         return seen
 
     def _compared(self, found: KubernetesObject, before: _LastSeen | None) -> _LastSeen:
-        """Decide whether changed data or the known state counts. Raises `StoreError`."""
+        """Choose between the changed ConfigMap and the state in memory.
+
+        Raises `StoreError` if the ConfigMap is unreadable and this instance must not overwrite it.
+        """
         try:
             stored = from_object(found, self._where, self._namespace)
         except StoreError:
-            # Without the claim, the unreadable data may be newer than ours. Without any of our
-            # keys, the ConfigMap belongs to somebody else.
+            # If we do not have the claim, the unreadable data may be newer than ours. If the
+            # ConfigMap has none of our keys, it belongs to another application.
             if before is None or self._claim is None or not own_data(found):
                 raise
             return _LastSeen(before.kept, found, "damaged")
@@ -357,13 +364,13 @@ class KubernetesStateStore:
         if self._claim is None:
             is_current = not stored.predates(known)
         else:
-            # One of our own writes that arrived although its response did not.
+            # A newer state under our own claim is a write of ours whose response was lost.
             is_late = stored.saved.saved_wall > known.saved.saved_wall
             is_current = stored == known or (stored.claim == self._claim and is_late)
         return _LastSeen(stored, found) if is_current else _LastSeen(known, found, "replaced")
 
     async def _confirm(self, claim: Claim) -> None:
-        """Read the Lease, and raise `_Superseded` unless it is still that of ``claim``."""
+        """Read the Lease, and raise `_Superseded` unless it still matches ``claim``."""
         lease = await self._objects.read(Kind.LEASE, self._name)
         if (
             lease is None
@@ -388,8 +395,8 @@ class KubernetesStateStore:
                     saved, before = seen.kept
                     if not claim.continues(before):
                         if before is not None:
-                            # That claim is either a successor's, or of a Lease that was recreated
-                            # or restored.
+                            # The stored claim is either a successor's, or predates a recreated or
+                            # restored Lease. Check which.
                             await self._confirm(claim)
                         newest = await self._newest_epoch() if newest is None else newest
                         epoch = next_epoch(self._clock.now().wall, saved.epoch, newest)
@@ -444,7 +451,9 @@ class KubernetesStateStore:
             )
 
     def _held(self) -> tuple[Claim, float]:
-        """Our claim, and for how long it holds."""
+        """Return our claim and the seconds left on the lease, or raise `StoreError` if not the
+        holder.
+        """
         claim, lease, now = self._claim, self._lease(), self._clock.now()
         is_held = lease is not None and claim is not None and lease.term == claim.term
         if claim is None or lease is None or not is_held or not lease.holds(now.boot):
@@ -457,14 +466,15 @@ class KubernetesStateStore:
     # ----------------------------------------------------------------------------------- writing
 
     async def _write(self, seen: _LastSeen, kept: ClaimedState) -> None:
-        """Write over exactly the version in ``seen``.
+        """Write ``kept`` to the ConfigMap by compare-and-swap on the version in ``seen``.
 
-        If no response comes, a read decides. The write may still arrive later, but conflicts as
-        soon as anything else has been written.
+        If there is no response, a read determines the outcome. The write may still arrive later,
+        but will conflict once anything else has been written.
         """
         claim = kept.claim
         assert claim is not None
-        # Strictly increasing even if the clock is set back, so that copies can be ordered.
+        # Keep the save time strictly increasing even if the clock goes back, so that copies can be
+        # ordered.
         wall = max(self._clock.now().wall, seen.kept.saved.saved_wall + 0.001)
         kept = ClaimedState(replace(kept.saved, saved_wall=wall), claim)
         data = await self._encoded(kept)
@@ -495,6 +505,7 @@ class KubernetesStateStore:
         return await trio.to_thread.run_sync(to_data, kept, self._where, abandon_on_cancel=True)
 
     async def _seen_after(self, data: object, error: KubernetesUnknown) -> KubernetesObject:
+        """Return the ConfigMap if an unconfirmed write was applied, or else raise `StoreUncertain`."""
         sentence = f"{self._where} may be changed or not: {error}"
         with trio.move_on_after(LOOK_S_MAX):
             try:
@@ -515,7 +526,9 @@ class KubernetesStateStore:
     # ------------------------------------------------------------------------------------ alerts
 
     async def _report_lost_state(self) -> None:
-        """Warn if this instance took over without state, although a marker shows earlier writes."""
+        """Alert if this instance took over with no state, although a marker shows earlier DNS
+        writes.
+        """
         await self._began_without_state.wait()
         sentence = (
             f"{self._where} was missing or empty at takeover, but this owner id has written DNS "
@@ -533,7 +546,7 @@ class KubernetesStateStore:
         return f"{next_step(error, self._namespace)}; {meanwhile}"
 
     def _set_alert(self, alert: _Alert | None) -> None:
-        """Show ``alert``, or else the failure of the watch, if any."""
+        """Raise ``alert``. If it is None, raise the alert about a failed watch, or else clear both."""
         self._alert = alert
         if (shown := alert or self._watch_alert) is None:
             self._alerts.clear(NOTICE)

@@ -1,11 +1,11 @@
-"""Asks the other replicas which DNS providers they reach, and hands the Lease to one.
+"""Asks the other replicas which DNS providers they can reach, and hands the Lease over to one.
 
-Replicas cannot connect to each other, and their Role covers one Lease and one ConfigMap. So the
-holder puts its request into an annotation of the Lease, and each replica that reaches something
-adds an annotation with its reply. The holder removes them all when it has read the replies.
+Replicas cannot connect to each other, and their Role covers only one Lease and one ConfigMap. So
+the holder puts its request in an annotation on the Lease, and each replica that reaches a provider
+adds an annotation with its reply. The holder removes all of them after reading the replies.
 
-Every write restarts the time that replicas wait for an abandoned Lease. A replica therefore replies
-to each request once, and only to a request of the current holder.
+Every write to the Lease restarts the time that replicas wait for it to expire. A replica therefore
+replies to each request only once, and only if it came from the current holder.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from dnslb.model.handover import REPLY_S_MAX, ROUND_S, ProbeReply, ProbeRequest
 log = logging.getLogger(__name__)
 
 REQUEST = "dnslb-probe"
-"""The annotation with the request. That of a reply has a dash and the replica's nonce appended."""
+"""The key of the request annotation. A reply's key adds a dash and the replica's nonce."""
 _WAIT_S = (REPLY_S_MAX + ROUND_S) / 2
 _EDIT_S_MAX = 2.0
 _OTHERS_ASSUMED = 2
@@ -55,7 +55,8 @@ class LeaseSuccessors:
     """Implements `dnslb.election.interfaces.Successors`. Run `serve` on every replica."""
 
     others = _OTHERS_ASSUMED
-    """Replicas are unknown until they reply, so the probe budget assumes three in all."""
+    """Replicas are unknown until they reply, so the probe budget assumes three replicas in total.
+    """
 
     def __init__(
         self,
@@ -95,7 +96,7 @@ class LeaseSuccessors:
         return name_of(member)
 
     async def serve(self) -> None:
-        """Reply to the requests of other holders until cancelled."""
+        """Reply to probe requests from the Lease holder, until cancelled."""
         seen, answered = self._elector.seen, None
         while True:
             revision = seen.revision
@@ -119,8 +120,11 @@ class LeaseSuccessors:
             await self._edit(add)
 
     async def _edit(self, edit: Callable[[KubernetesObject], Annotations | None]) -> None:
-        """Replace the annotations with what ``edit`` returns, unless that is None. A failure only
-        costs this round its replies; the elector alerts if the API server keeps failing."""
+        """Replace the Lease's annotations with the result of ``edit``, unless that is None.
+
+        A failure only loses this round's replies; the elector alerts if the API server keeps
+        failing.
+        """
         with trio.move_on_after(_EDIT_S_MAX):
             while True:
                 try:
@@ -161,7 +165,7 @@ def _annotated(lease: KubernetesObject, annotations: Annotations) -> KubernetesO
 
 
 def _request_in(lease: KubernetesObject) -> _Request | None:
-    """Return the current holder's request, if there is one."""
+    """Return the current holder's probe request, if the Lease has one."""
     asked = _decode(lease, REQUEST, _Request)
     return asked if asked is not None and asked.holder == _holder(lease) else None
 
@@ -171,7 +175,7 @@ def _encode(message: _Request | _Reply) -> str:
 
 
 def _decode(lease: KubernetesObject, key: str, kind: type[T]) -> T | None:
-    """Return None for an annotation that is missing or malformed."""
+    """Decode a JSON annotation of the Lease; return None if it is missing or malformed."""
     text = _annotations(lease).get(key)
     if not isinstance(text, str):
         return None

@@ -1,4 +1,4 @@
-"""Blocking calls in threads, which end with the scope of their caller."""
+"""Runs blocking calls in threads, and abandons them when the calling task is cancelled."""
 
 from __future__ import annotations
 
@@ -15,10 +15,11 @@ _T = TypeVar("_T")
 
 
 class CancellableCall:
-    """One blocking call, as its thread and the task that waits for it see it.
+    """The cancellation state of one blocking call, shared by its thread and the waiting task.
 
-    When nobody waits any more it is not begun, and what it holds is released, whichever of the two
-    comes first. ``ends_at``: on the boot clock."""
+    Once the call is abandoned, it does not start, and any resource that it holds is released.
+    ``ends_at`` is its deadline on the boot clock.
+    """
 
     def __init__(self, ends_at: float) -> None:
         self.ends_at = ends_at
@@ -28,12 +29,12 @@ class CancellableCall:
 
     @property
     def remaining_s(self) -> float:
-        """0 when nobody waits any more."""
+        """The seconds until the deadline, or 0 if the call has been abandoned."""
         with self._lock:
             return 0.0 if self._is_abandoned else max(0.0, self.ends_at - boot_s())
 
     def abandon(self) -> None:
-        """Nobody waits for it any more."""
+        """Mark the call as abandoned, and release the resource that it holds."""
         with self._lock:
             self._is_abandoned = True
             release, self._release = self._release, None
@@ -41,7 +42,7 @@ class CancellableCall:
             release()
 
     def hold(self, release: Callable[[], None]) -> None:
-        """``release`` is called once, from either thread, when nobody waits any more."""
+        """Register ``release`` to be called once, from either thread, when the call is abandoned."""
         with self._lock:
             if not self._is_abandoned:
                 self._release = release
@@ -50,7 +51,7 @@ class CancellableCall:
 
 
 def cancellable_call() -> CancellableCall:
-    """One that ends with the deadline of the current scope, or after `CALL_S_MAX`."""
+    """Return a `CancellableCall` with the current scope's deadline, at most `CALL_S_MAX` away."""
     remaining_s = trio.current_effective_deadline() - mono_s()
     return CancellableCall(boot_s() + min(CALL_S_MAX, remaining_s))
 
