@@ -1,4 +1,7 @@
-"""When an instance gives up the right to write before it ends, by whatever it is elected. Pure."""
+"""Rules that all electors share for giving up the lease: clock jumps and resignation backoff.
+
+No I/O.
+"""
 
 from __future__ import annotations
 
@@ -8,27 +11,30 @@ from dnslb.model.instant import Now
 from dnslb.net.clock import Backoff, wall_jump_s
 
 WALL_JUMP_S = 1.0
-"""A larger step of the wall clock drops the lease; slewing stays far below."""
+"""A wall clock jump larger than this invalidates the lease. NTP slewing stays far below it."""
 
 PAUSE_S_MIN, PAUSE_S_MAX = 10.0, 300.0
 _PAUSES = Backoff(first_s=PAUSE_S_MIN, max_s=PAUSE_S_MAX, jitter=0.0)
 
 
 def was_clock_set(before: Now, now: Now) -> bool:
-    """Whether a lease from ``before`` is to be dropped (`safety.md` 1.1)."""
+    """Return whether the wall clock jumped enough to invalidate a lease (`safety.md` 1.1)."""
     return abs(wall_jump_s(before, now)) > WALL_JUMP_S
 
 
 class Resignations:
-    """How long an instance that resigned does not write, so that the cluster does not try a zone
-    again and again that nobody here may write. Doubled each time, and reset after a long calm."""
+    """The exponential backoff for how long an instance stays without a lease after it resigns.
+
+    It keeps the cluster from constantly retrying a zone that no member may write. The delay doubles
+    with each resignation, and resets after a long period without one.
+    """
 
     def __init__(self) -> None:
         self._count = 0
         self._last_at = -math.inf
 
     def add(self, reason: str, mono: float) -> tuple[float, str]:
-        """The length of the pause that begins now, and a sentence for the event log."""
+        """Record a resignation; return the backoff in seconds and a message for the event log."""
         is_calm = mono - self._last_at > 2 * PAUSE_S_MAX
         self._count, self._last_at = 1 if is_calm else self._count + 1, mono
         pause_s = _PAUSES.delay_s(self._count, 0.0)

@@ -1,16 +1,17 @@
-"""The lease and the state of an instance that runs alone. It holds the lease from the start.
+r"""The elector and state store for a single instance, which holds the lease from startup.
 
-The lock of the state directory keeps a second daemon from using the same state. Only the marker,
-where the provider can have one, keeps another installation out of the zones. Each run leaves its
-nonce in the directory, so that the marker tells an earlier run from a copy of the directory
-(`safety.md` 2.2).
+The lock on the state directory keeps a second daemon from using the same state. Only the ownership
+marker, at providers that support one, keeps another installation out of the zones. Each run records
+its nonce in the directory, so that a marker from an earlier run can be distinguished from one
+written by a copy of the directory (`safety.md` 2.2).
 
-The state is one value in one file: two slots, overwritten in turn.
+The state is one value in one file, with two slots that are overwritten alternately:
 
-    dnslb-slot 1 <capacity> <sequence> <length> <digest>\\n <value> ...   | the same again
+    dnslb-slot 1 <capacity> <sequence> <length> <digest>\n <value> ...   | the same again
 
-Overwriting changes no name, no size and no block of the file, so one small sync makes it durable;
-a file beside it and a rename need three (`docs/internals/decisions.md`).
+Overwriting a slot changes neither the file's name, size nor block allocation, so one small sync
+makes it durable. Writing a temporary file and renaming it would take three
+(`docs/internals/decisions.md`).
 """
 
 from __future__ import annotations
@@ -49,22 +50,24 @@ _HEADER_BYTES = 88
 
 
 class Slot(NamedTuple):
-    """A valid one. ``place``: 0 or 1; the greater ``sequence`` is the newer value."""
+    """One valid slot of the state file."""
 
     sequence: int
+    """The slot with the higher sequence number holds the newer value."""
     place: int
+    """The slot's position in the file: 0 or 1."""
     value: bytes
 
 
 def slot_bytes(capacity: int, sequence: int, value: bytes) -> bytes:
-    """A slot, without what was in it before and is not overwritten."""
+    """Encode a slot as its header and value, without padding to ``capacity``."""
     numbers = b"%010d %019d %010d" % (capacity, sequence, len(value))
     digest = hashlib.blake2b(numbers + value, digest_size=16).hexdigest()
     return b"dnslb-slot 1 %b %b\n%b" % (numbers, digest.encode(), value)
 
 
 def newest_slot(data: bytes) -> Slot | None:
-    """Of a whole file; None when neither slot is as it was written."""
+    """Return the newest valid slot in the file content ``data``, or None if neither is valid."""
     capacity, odd = divmod(len(data), 2)
     slots = [_read_slot(data, capacity, place) for place in (0, 1)] if not odd else []
     return max(filter(None, slots), default=None)
@@ -82,12 +85,16 @@ def _read_slot(data: bytes, capacity: int, place: int) -> Slot | None:
 
 
 class SlotFile:
-    """``path``: in a directory that this process alone uses. Every call blocks; one at a time.
+    """A file that holds one value and survives crashes by alternating between two slots.
 
-    After `write` returned, the new value is durable. If it raises, or the machine stops during it,
-    the file holds the value before or the new one. A slot is overwritten only while the other one
-    holds the value that counts. A file that was replaced, or has a hard link or another size, is
-    never overwritten, but replaced as a whole."""
+    ``path`` must be in a directory that only this process uses. All calls block, and must not
+    overlap.
+
+    When `write` returns, the new value is durable. If it raises or the machine crashes, the file
+    holds either the old or the new value: a slot is overwritten only while the other one holds the
+    current value. A file that was replaced, hard-linked or resized by others is never overwritten
+    in place, but replaced as a whole.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -98,8 +105,10 @@ class SlotFile:
         self._ours: FileStamp | None = None
 
     def read(self) -> bytes | None:
-        """The value, or the whole file if it has no valid slot (it may be of an older release), or
-        None without a file. Raises OSError."""
+        """Return the stored value, or None if the file does not exist. Raises OSError.
+
+        A file without a valid slot is returned whole, since it may come from an older release.
+        """
         try:
             with open(self._path, "rb") as file:
                 data = file.read(4 * VALUE_BYTES_MAX)
@@ -116,7 +125,7 @@ class SlotFile:
         return slot.value
 
     def write(self, value: bytes) -> None:
-        """Raises OSError; then the value before is in force, and the next call starts afresh."""
+        """Store a new value durably. After an OSError, the previous value remains current."""
         if len(value) > VALUE_BYTES_MAX:
             raise OSError(f"more than {VALUE_BYTES_MAX} bytes are never read back")
         slot = Slot(self._now.sequence + 1, 1 - self._now.place, value)
@@ -128,7 +137,7 @@ class SlotFile:
         try:
             self._overwrite(descriptor, slot)
         except OSError:
-            # It may or may not outlive a power cut: so that the value before counts, it goes.
+            # The failed write might still reach the disk, so overwrite it with the previous value.
             with contextlib.suppress(OSError):
                 self._overwrite(descriptor, self._now._replace(place=slot.place))
             self._ours = None
@@ -138,8 +147,10 @@ class SlotFile:
         self._now, self._mirrored = slot, False
 
     def mirror(self) -> None:
-        """Puts the value into the other slot, too, so that neither's decay is a loss. Raises
-        OSError, which harms no value."""
+        """Copy the value into the other slot, so that corruption of one slot loses nothing.
+
+        May raise OSError, which leaves the value intact.
+        """
         if self._mirrored or (descriptor := self._open_ours()) is None:
             return
         try:
@@ -161,9 +172,10 @@ class SlotFile:
             return False
 
     def rewrite(self) -> Path | None:
-        """Write the value again, as a new file. Raises OSError.
+        """Write the current value to a new file at the path. Raises OSError on failure.
 
-        Returns where the file that was at the path is kept, if there was one."""
+        Returns the path at which the previous file was saved, if there was one.
+        """
         kept: Path | None = self._path.with_name(self._path.name + REPLACED_SUFFIX)
         try:
             with open(self._path, "rb") as file:
@@ -178,7 +190,7 @@ class SlotFile:
     # -------------------------------------------------------------------------------- in place
 
     def _open_ours(self) -> int | None:
-        """The file, if it is still the one that was read or made here."""
+        """Open the file for writing, or return None if it is not the one that we last used."""
         if self._ours is None:
             return None
         try:
@@ -221,7 +233,7 @@ class SlotFile:
         try:
             sync_directory(self._path.parent)
         except OSError:
-            # As above: what may or may not outlive a power cut goes.
+            # The rename might still reach the disk, so restore the previous value.
             with contextlib.suppress(OSError):
                 self._put_back(beside)
             raise
@@ -254,30 +266,36 @@ def _write_synced(path: Path, data: bytes) -> os.stat_result:
 
 STATE_NAME = "state.json"
 RUNS_MAX = 64
-"""Remembered; a copy of the directory that is used for longer than that many runs passes for an
-earlier run."""
+"""The number of run nonces remembered.
+
+A copy of the directory that is used for more runs than this is mistaken for an earlier run.
+"""
 MIRROR_AFTER_S = 0.1
-"""After a change, when the next one would not wait for it: the second copy in the file."""
+"""The delay before a change is mirrored to the second slot, so that the next change need not wait
+for it.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class RunStart:
-    """The epoch of the state directory, whether the last run stopped cleanly, and the nonces of
-    the newest runs, the newest last."""
+    """The information that a new run gets from the state file."""
 
     epoch: int
+    """The epoch of the state directory, for fencing tokens."""
     clean_start: bool
+    """Whether the previous run shut down cleanly."""
     runs: tuple[str, ...] = ()
+    """The nonces of the most recent runs, oldest first."""
 
 
 class StateFileStore:
-    """Stores the state in one file.
+    """The state store of a single instance, which keeps the state in one file.
 
-    A proposal is in force when it is durable. A file that cannot be trusted stops the start; a
-    missing one is a first start. The mark of a clean stop is removed before anything is written.
-
-    ``directory``: that of ``path``; nothing is written once this process has lost its lock. Also
-    implements `dnslb.election.store_watch.StateFiles`."""
+    A change takes effect once it is durable. A corrupt file prevents startup; a missing file means
+    a first start. The clean shutdown flag is cleared before anything else is written. ``directory``
+    is the locked parent of ``path``; nothing is written once its lock is lost. Also implements
+    `dnslb.election.store_watch.StateFiles`.
+    """
 
     def __init__(self, path: Path, clock: Clock, directory: StateDirectory | None = None) -> None:
         self._path = path
@@ -305,9 +323,11 @@ class StateFileStore:
             return saved.state
 
     async def begin_run(self, random_text: str = "") -> RunStart:
-        """Takes the mark of a clean stop away, durably, and mints an epoch where there is none.
-        ``random_text``: for the nonce of this run, which is remembered. To be called once, before
-        anything is written anywhere."""
+        """Start a run: durably clear the clean shutdown flag, and choose an epoch if there is none.
+
+        ``random_text`` seeds this run's nonce, which is stored. Call this once, before any other
+        write.
+        """
         async with self._turn:
             saved = await self._load()
             epoch = saved.epoch or next_epoch(self._clock.now().wall, NOBODYS_EPOCH)
@@ -318,14 +338,14 @@ class StateFileStore:
             return RunStart(epoch, saved.clean_stop, runs)
 
     async def record_clean_stop(self) -> None:
-        """Sets the mark. No write may be under way, or begin later."""
+        """Set the clean shutdown flag. No write may be in flight or start afterwards."""
         async with self._turn:
             await self._store(replace(await self._load(), clean_stop=True))
         await self._mirror()
 
     async def is_in_place(self) -> bool:
         async with self._turn:
-            # A mount that hangs must not keep the process from stopping.
+            # A hung mount must not keep the process from shutting down.
             return await trio.to_thread.run_sync(
                 lambda: self._is_locked() and self._file.is_in_place(), abandon_on_cancel=True
             )
@@ -350,7 +370,8 @@ class StateFileStore:
 
     async def _mirror(self) -> None:
         async with self._turn:
-            # The state is durable without; the next change meets the same disk, and says so.
+            # The state is already durable without the mirror. A disk error will surface at the next
+            # change.
             with contextlib.suppress(OSError):
                 await trio.to_thread.run_sync(self._file.mirror)
 
@@ -391,7 +412,10 @@ class StateFileStore:
 
 
 class SingletonElector:
-    """``owner_id``: as configured; without one the instance id stands for it."""
+    """Implements `dnslb.ports.Elector` for a single instance, which always holds the lease.
+
+    ``owner_id`` defaults to the instance id.
+    """
 
     def __init__(self, store: StateFileStore, *, instance_id: str, owner_id: str = "") -> None:
         self._store = store
@@ -402,7 +426,7 @@ class SingletonElector:
         self.lease: Lease | None = None
 
     async def run(self, publish_lease: PublishLease) -> None:
-        """Raises `StoreError` when the state cannot be trusted or written."""
+        """Publish the lease. Raises `StoreError` if the state is corrupt or cannot be written."""
         start = await self._store.begin_run(secrets.token_hex(6))
         if self._resigned:
             publish_lease(None)
@@ -416,7 +440,7 @@ class SingletonElector:
         await trio.sleep_forever()
 
     async def resign(self, reason: str) -> None:
-        """For good: nobody else could take over, so only a new start ends it."""
+        """Give up the lease until the next restart; there is no other instance to take over."""
         await trio.lowlevel.checkpoint()
         self._resigned, self.lease = True, None
         publish, self._publish = self._publish, None

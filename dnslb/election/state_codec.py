@@ -1,7 +1,7 @@
-"""The state file as bytes and back: JSON with a format number and a digest. Pure.
+"""Encodes and decodes the state file: JSON with a format version and a digest. No I/O.
 
-What cannot be trusted is refused with a sentence, never read as an empty state; and what
-`to_bytes` gave, `from_bytes` reads back equal.
+Corrupt data raises an error with recovery steps; it is never read as an empty state. `from_bytes`
+always returns a value equal to the one given to `to_bytes`.
 """
 
 from __future__ import annotations
@@ -35,30 +35,35 @@ from dnslb.model.stored_state import (
 )
 
 FORMAT = 2
-"""The newest. What needs none of `_Additions` is written in format 1, which older releases read."""
+"""The newest format version.
+
+A state without `_Additions` is written in format 1, which older releases can read.
+"""
 FILE_WAY_OUT = "put a copy from before in its place, or move the file away to begin anew"
 
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """What one state file says. ``epoch`` 0: none minted yet. ``clean_stop``: the last run ended
-    with nothing under way. ``guard_wall``: when the guard's memory was composed; ``saved_wall``:
-    when the file was written; both in seconds of the wall clock. ``runs``: the nonces of the
-    runs of a singleton that rested on this state, the newest last."""
+    """The content of a state file: the stored state and its metadata."""
 
     state: StoredState = field(default_factory=StoredState)
     epoch: int = 0
+    """The epoch for fencing tokens, or 0 if none has been chosen yet."""
     clean_stop: bool = False
+    """Whether the last run shut down with no write in flight."""
     saved_wall: float = 0.0
+    """When the file was written, as a Unix time."""
     guard_wall: float = 0.0
+    """When the withdrawal guard's state was recorded, as a Unix time."""
     runs: tuple[str, ...] = ()
+    """The nonces of a single instance's recent runs on this state, oldest first."""
 
     def guard_age_s(self, wall: float) -> float:
-        """A wall clock that was set back makes nothing older than it is."""
+        """Return the age of the guard's state; never negative, even if the clock was set back."""
         return max(0.0, wall - self.guard_wall) if self.guard_wall else 0.0
 
     def changed(self, changes: Iterable[StateChange], wall: float) -> Saved:
-        """With these changes, which were composed just now."""
+        """Return a copy with ``changes`` applied at Unix time ``wall``."""
         state, guard_wall = self.state, self.guard_wall
         for change in changes:
             state = state.apply(change)
@@ -84,7 +89,7 @@ class _Window(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class _Additions(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
-    """What format 2 added."""
+    """The fields that format 2 added."""
 
     lost: list[tuple[str, str, float]] = []
     places: dict[str, str] = {}
@@ -95,8 +100,10 @@ class _Additions(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True)
 
 
 class _Content(msgspec.Struct, forbid_unknown_fields=True):
-    """Keys that are pairs stand as the first two members of a row. ``owned``: an array of
-    `_OwnedRow`, by far the longest part, of which a change of state changes little."""
+    """The JSON layout of the state.
+
+    A mapping keyed by pairs is stored as [key1, key2, value] rows.
+    """
 
     epoch: int
     clean_stop: bool
@@ -108,6 +115,7 @@ class _Content(msgspec.Struct, forbid_unknown_fields=True):
     dropped: dict[str, Approval]
     deletions: dict[str, Approval]
     owned: msgspec.Raw
+    """A pre-encoded array of `_OwnedRow`: by far the largest part, and one that rarely changes."""
     window: _Window | None
     held: list[tuple[str, str, Held]]
     flaps: list[tuple[str, str, Flaps]]
@@ -128,12 +136,14 @@ _formats = msgspec.json.Decoder(_Format)
 
 
 def to_bytes(saved: Saved, *, was_stored: bool = False) -> bytes:
-    """Raises `StoreError` for a value that could not be read back. ``was_stored``: so that has been
-    tried, which is half of the work."""
+    """Encode a state file. Raises `StoreError` if it would not decode to the same value.
+
+    ``was_stored`` skips that check, which is half the work, for a state that has already passed it.
+    """
     try:
         stored = _to_content(saved)
         content = _encoder.encode(stored)
-        # Each row of what is ours was read back when it was first written.
+        # Skip the owned records: `_to_row` verified each one when it was first encoded.
         owned = saved.state.checkpoint.owned
         if not was_stored and _from_content(_contents.decode(content), owned) != saved:
             raise StoreError("The state cannot be written: it would not be read back the same.")
@@ -145,7 +155,11 @@ def to_bytes(saved: Saved, *, was_stored: bool = False) -> bytes:
 
 
 def from_bytes(data: bytes, place: str, way_out: str = FILE_WAY_OUT) -> Saved:
-    """Raises `StoreError`, naming ``place`` and what a person can do."""
+    """Decode a state file.
+
+    Raises `StoreError` if it is corrupt or too new. The message names the source, ``place``, and
+    gives the recovery step ``way_out``.
+    """
     advice = (
         "dnslb does not start over by itself, since it would forget overrides, pauses and held "
         f"changes; {way_out}"
@@ -170,8 +184,10 @@ def from_bytes(data: bytes, place: str, way_out: str = FILE_WAY_OUT) -> Saved:
 
 
 def split(saved: Saved) -> tuple[Saved, Saved]:
-    """What format 1 can say, and the rest; `join` undoes it. For a state that instances of older
-    releases read while they are upgraded one by one."""
+    """Split a state into the part that fits format 1 and the rest; `join` reverses this.
+
+    Older releases can then read the first part during a rolling upgrade.
+    """
     checkpoint = saved.state.checkpoint
     guard = checkpoint.guard
     more = GuardMemory(lost=guard.lost, kept_out=guard.kept_out)
@@ -233,12 +249,18 @@ def _to_content(saved: Saved) -> _Content:
 
 
 _VISIT = "visit://"
-"""Begins the place under which a way stands among the endpoints that were found. Releases that know
-no plain addresses read that, and forget places that they do not have."""
+"""The key prefix under which auto-detected checks are stored among the discovered endpoints.
+
+Older releases read these entries as unknown discovery sources, and discard them.
+"""
 
 
 def to_found(ways: Mapping[str, Known | None]) -> dict[str, tuple[Target, ...] | None]:
-    """First the way, with the status code as its priority, then the addresses that lived."""
+    """Encode auto-detected checks as discovered endpoints, which older releases can read.
+
+    The first row holds the check, with its HTTP status in ``priority``. The other rows are the
+    addresses that have passed it.
+    """
     return {
         _VISIT + name: None
         if known is None
@@ -257,7 +279,7 @@ def to_found(ways: Mapping[str, Known | None]) -> dict[str, tuple[Target, ...] |
 
 
 def to_ways(found: Mapping[str, tuple[Target, ...] | None]) -> dict[str, Known | None]:
-    """What `to_found` put there."""
+    """Decode the auto-detected checks that `to_found` encoded, ignoring all other entries."""
     ways: dict[str, Known | None] = {}
     for place, rows in found.items():
         if not place.startswith(_VISIT):

@@ -1,4 +1,4 @@
-"""The state directory of one instance, which only one daemon can use."""
+"""Creates and locks an instance's state directory, so that only one daemon can use it."""
 
 from __future__ import annotations
 
@@ -15,28 +15,33 @@ from dnslb.net.file_access import check_makeable, in_time, sync_directory
 
 LOCK_NAME = "lock"
 REPLACED_SUFFIX = ".replaced"
-"""Of a state file that somebody put in the place of ours while dnslb was running."""
+"""The suffix under which dnslb keeps a state file that replaced its own while it was running."""
 LOCK_TRIES = 5
 LOCK_AGAIN_S = 0.02
 
 
 def _give_to_owner(descriptor: int, directory: Path) -> None:
-    """Gives what root has just made in ``directory`` to the owner of that: a start as root, by
-    mistake or for ``dnslb raft recover``, must not lock the service's own user out."""
+    """When running as root, chown a newly created file to the owner of ``directory``.
+
+    Otherwise running dnslb as root, by accident or for ``dnslb raft recover``, would lock the
+    service user out.
+    """
     if os.geteuid() != 0:
         return
     owner, made = directory.stat(), os.fstat(descriptor)
-    # A second name may be that of a file elsewhere, put here for root to give away.
+    # Skip hard links: an attacker could link a file from elsewhere to have root chown it.
     is_ours = made.st_uid == 0 and (stat.S_ISDIR(made.st_mode) or made.st_nlink == 1)
     if is_ours and owner.st_uid != 0:
-        # In a user namespace that user may not exist, and then no service runs as it.
+        # In a user namespace, that user may not exist; then no service runs as that user either.
         with contextlib.suppress(OSError):
             os.fchown(descriptor, owner.st_uid, owner.st_gid)
 
 
 def open_for_owner(path: Path, flags: int) -> int:
-    """Opens what this process has just made, or makes it (mode 0600), and gives it to the owner of
-    its directory. Follows no link. Raises OSError."""
+    """Open a new file or directory, and give it to the owner of its parent directory.
+
+    Files are created with mode 0600. Symbolic links are not followed. Raises OSError on failure.
+    """
     descriptor = os.open(path, flags | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
     try:
         _give_to_owner(descriptor, path.parent)
@@ -47,7 +52,7 @@ def open_for_owner(path: Path, flags: int) -> int:
 
 
 class FileStamp(NamedTuple):
-    """Identifies a file and its content: another one, or a write by anybody, changes it."""
+    """File metadata that changes whenever the file is replaced or written to."""
 
     device: int
     inode: int
@@ -60,7 +65,7 @@ class FileStamp(NamedTuple):
 
 
 def stamp_at(path: Path) -> FileStamp | None:
-    """Return the stamp of the file at ``path``, or None if none can be reached there."""
+    """Return the stamp of the file at ``path``, or None if it is missing or inaccessible."""
     try:
         return FileStamp.of(os.stat(path))
     except OSError:
@@ -78,7 +83,7 @@ def _make(directory: Path, mode: int) -> None:
     _make(directory.parent, 0o777)
     directory.mkdir(mode, exist_ok=True)
     os.close(open_for_owner(directory, os.O_RDONLY | os.O_DIRECTORY))
-    # A parent that cannot be read cannot be synced either, which is no reason to refuse it.
+    # An unreadable parent directory cannot be synced, but it is still usable.
     with contextlib.suppress(PermissionError):
         sync_directory(directory.parent)
 
@@ -91,8 +96,10 @@ def _unusable(path: Path, error: OSError) -> LocalError:
 
 
 def check_usable(path: Path) -> None:
-    """Raises `LocalError` where `StateDirectory` could not make or open it. Makes nothing, and
-    takes no lock, which a running daemon has."""
+    """Raise `LocalError` if `StateDirectory` could not create or open ``path``.
+
+    Creates nothing and takes no lock, so it also works while the daemon is running.
+    """
     try:
         in_time(lambda: check_makeable(path))
     except OSError as e:
@@ -100,7 +107,7 @@ def check_usable(path: Path) -> None:
 
 
 def is_in_use(path: Path) -> bool:
-    """Whether a process has the directory's lock."""
+    """Return whether any process holds the directory's lock."""
     try:
         descriptor = os.open(path / LOCK_NAME, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW)
     except OSError:
@@ -117,10 +124,11 @@ def is_in_use(path: Path) -> bool:
 
 
 class StateDirectory:
-    """Makes the directory (mode 0700) when it is missing and locks it, or raises `LocalError`.
+    """An exclusively locked state directory, created with mode 0700 if it is missing.
 
-    The lock is the kernel's (flock(2)). It ends with the process, so a stale one never has to be
-    removed by hand."""
+    Raises `LocalError` if it cannot be created or locked. The lock is an flock(2), which the kernel
+    releases when the process exits, so there is never a stale lock to remove.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path
@@ -138,10 +146,11 @@ class StateDirectory:
             return False
 
     def lock_again(self) -> None:
-        """Create and lock the directory again if it has lost our lock. Raises `LocalError`.
+        """Recreate and relock the directory if our lock file is gone. Raises `LocalError`.
 
-        Nothing is created in the place of an unmounted file system: the next mount would hide it,
-        and bring back an outdated state."""
+        Nothing is created in place of an unmounted file system: the next mount would hide it, and
+        bring back an outdated state.
+        """
         if self.is_locked():
             return
         before = self._mount_point
@@ -188,7 +197,7 @@ class StateDirectory:
             ) from e
 
     def _take_lock(self, descriptor: int) -> None:
-        """Tries for a moment, since `is_in_use` holds the lock for an instant."""
+        """Take the lock, retrying briefly because `is_in_use` may hold it for an instant."""
         for _ in range(LOCK_TRIES - 1):
             with contextlib.suppress(BlockingIOError):
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -197,7 +206,7 @@ class StateDirectory:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
     def close(self) -> None:
-        """Gives the lock back; doing it twice is harmless."""
+        """Release the lock. Safe to call more than once."""
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1

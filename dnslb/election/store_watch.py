@@ -1,15 +1,15 @@
-"""Notices that the state directory has lost its content, and writes the state again.
+"""Detects that the state directory has lost its content, and rewrites the state from memory.
 
-A running instance has the whole state in memory, so it would otherwise work on with files that no
-restart will find (`safety.md` 3.12). Once a second the lock and the state files are compared with
-what this process left:
+A running instance has its whole state in memory, so it would otherwise keep working with files that
+a restart would not find (`safety.md` 3.12). Once a second, the lock and state files are compared
+with what this process last wrote:
 
-- Removed, moved or replaced: lock the directory again and rewrite the state. A file that was put
-  there is kept beside it.
-- Not writable, or its file system is unmounted: raise a critical alert, refuse operators' commands,
-  and try again.
-- Locked by another process: likewise, and stop writing to DNS. If that process stores a state of
-  its own, this one stays out until it is restarted.
+- Removed, moved or replaced: lock the directory again and rewrite the state. A file that someone
+  else put there is kept under another name.
+- Not writable, or the file system is unmounted: raise a critical alert, reject operator commands,
+  and keep retrying.
+- Locked by another process: do the same, and also stop writing to DNS. If that process stores its
+  own state, this one does not resume until it is restarted.
 """
 
 from __future__ import annotations
@@ -29,28 +29,30 @@ from dnslb.ports import Alerts, Elector, PublishLease
 
 CHECK_EVERY_S = 1.0
 STATE_DIRECTORY = "state-directory"
-"""The kind of the alert."""
+"""The alert kind for a lost state directory."""
 
 
 class StateFiles(Protocol):
-    """The files of a state store."""
+    """The operations that `StoreWatch` needs on the files of a state store."""
 
     async def is_in_place(self) -> bool:
         """Return whether a restart would find the lock and the state as this process left them."""
 
     async def is_replaced(self) -> bool:
-        """Return whether the path has a file with other content than this process stored."""
+        """Return whether the state file exists, but differs from what this process stored."""
 
     async def rewrite(self) -> Path | None:
-        """Store the whole state again if the files lack it. Raises `LocalError`.
+        """Rewrite the whole state if the files no longer contain it. Raises `LocalError`.
 
-        Returns where the file that was found at the path is kept, if there was one."""
+        Returns the path at which the previous file was saved, if there was one.
+        """
 
 
 class StoreWatch:
-    """Keeps the state of this process in its directory.
+    """Monitors the state directory, and restores its files if they are removed or replaced.
 
-    ``restart_advice``: what the operator must do about the state if dnslb has to be restarted."""
+    ``restart_advice`` tells the operator how to preserve the state if dnslb has to be restarted.
+    """
 
     def __init__(
         self,
@@ -69,7 +71,7 @@ class StoreWatch:
         self._problem: str | None = None
         self._is_given_up = False
         self.is_taken = False
-        """Whether another process has the directory, so that this one must not write to DNS."""
+        """Whether another process has locked the directory, so this one must not write to DNS."""
         self.on_change: Callable[[], None] = lambda: None
         """Called when `is_taken` has changed."""
 
@@ -80,7 +82,7 @@ class StoreWatch:
             await self.check()
 
     async def require_durable(self) -> None:
-        """Raise `CommandRefused` unless a restart would find what is stored next."""
+        """Raise `CommandRefused` unless the next stored change would survive a restart."""
         await self.check()
         if self._problem is not None:
             raise CommandRefused(f"not done, nothing was changed: {self._problem}")
@@ -135,7 +137,7 @@ class StoreWatch:
 
 
 class WatchedElector:
-    """Implements `dnslb.ports.Elector`: withholds the lease while the directory is taken."""
+    """An elector wrapper that withholds the lease while another process has the state directory."""
 
     def __init__(self, elector: Elector, watch: StoreWatch) -> None:
         self._elector = elector
@@ -149,7 +151,7 @@ class WatchedElector:
             granted = lease
             publish_lease(None if self._watch.is_taken else lease)
 
-        # The other process may have written to DNS meanwhile, so this is no clean start.
+        # The other process may have written to DNS in the meantime, so this is not a clean start.
         self._watch.on_change = lambda: publish(granted and replace(granted, clean_start=False))
         await self._elector.run(publish)
 

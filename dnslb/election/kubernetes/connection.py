@@ -285,7 +285,7 @@ class _TrustingAsCurl(HTTPSConnection):
 
 
 def _keeping_sockets(manager: urllib3.PoolManager) -> urllib3.PoolManager:
-    """Add `_SocketKeeper` and `_TrustingAsCurl` to the connection classes of ``manager``'s pools."""
+    """Mix `_SocketKeeper` and `_TrustingAsCurl` into the pools' connection classes."""
     pools = {}
     known: dict[str, type[urllib3.HTTPConnectionPool]] = manager.pool_classes_by_scheme
     for scheme, pool in known.items():

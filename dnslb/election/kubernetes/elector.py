@@ -177,7 +177,7 @@ class KubernetesElector:
         self._context.alerts.put("critical", STUCK, where, sentence, step)
 
     async def _wait(self, until_boot: float) -> None:
-        """Sleep until ``until_boot``, a watch event or the expiry of our lease, whichever is first."""
+        """Sleep until ``until_boot``, or until a watch event arrives or our lease expires."""
         now = self._clock.now()
         holding = self._contest.holding(now.boot)
         ends_at = math.inf if holding is None else holding.good_until
@@ -187,7 +187,7 @@ class KubernetesElector:
         self._woken = trio.Event()
 
     def _now(self) -> Now:
-        """Return the current time, and drop the lease if the wall clock jumped (`safety.md` 1.1)."""
+        """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
         now = self._clock.now()
         if self._last is not None and was_clock_set(self._last, now):
             self._contest.drop(now)
@@ -365,7 +365,7 @@ class KubernetesElector:
     # ---------------------------------------------------------------------------- giving it up
 
     async def resign(self, reason: str) -> None:
-        """Release the Lease so that another instance can lead, and compete again after a backoff."""
+        """Release the Lease to let another instance lead; compete again after a backoff."""
         await self._give_up(reason, backs_off=True)
 
     async def step_aside(self, reason: str) -> None:

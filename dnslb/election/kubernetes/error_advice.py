@@ -72,7 +72,7 @@ _BY_HAND = "Run it by hand, as the user and with the arguments and environment o
 
 
 class _RootLogCapture(threading.local):
-    """A per-thread logging filter that captures the root logger's messages instead of logging them."""
+    """A per-thread logging filter that captures and suppresses the root logger's messages."""
 
     words: list[str] | None = None
     """The captured messages, or None while this thread is not capturing."""
@@ -113,7 +113,7 @@ def plugin_failure(words: list[str]) -> str:
 
 
 def is_about_plugin(text: str) -> bool:
-    """Return whether an error from the `kubernetes` package may quote a credential plugin's output."""
+    """Return whether an error from the `kubernetes` package may quote a plugin's output."""
     return text.startswith(("exec:", "cmd-path:"))
 
 

@@ -81,7 +81,7 @@ def from_spec(spec: Payload) -> LeaseRecord:
 
 
 def to_spec(record: LeaseRecord, over: Payload) -> dict[str, JsonValue]:
-    """Return ``record`` as a Lease ``spec``, keeping other keys (such as strategy) from ``over``."""
+    """Return ``record`` as a Lease ``spec``, keeping the other keys of the old spec ``over``."""
     return {
         **over,
         "holderIdentity": record.holder,
@@ -161,7 +161,7 @@ class ReadLease:
 
 @dataclass(frozen=True, slots=True)
 class WriteLease:
-    """An instruction to create the Lease (if ``existing`` is None) or replace exactly that version."""
+    """An instruction to update the Lease version ``existing``, or create it if that is None."""
 
     step: Step
     existing: KubernetesObject | None
@@ -175,7 +175,7 @@ class WriteLease:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """An instruction to send nothing before ``until`` (boot clock), unless a watch event arrives."""
+    """An instruction to wait for a watch event, or until ``until`` on the boot clock."""
 
     until: float
 
@@ -486,7 +486,7 @@ class LeaseContest:
     # ------------------------------------------------------------------------------ giving it up
 
     def drop(self, now: Now) -> None:
-        """Revoke the right to write, for example after a clock jump, until a new renewal succeeds."""
+        """Revoke the right to write, as after a clock jump, until a new renewal succeeds."""
         self._counts_from = now.boot
         if self._holding is not None:
             self._holding = replace(self._holding, good_until=-math.inf)

@@ -505,7 +505,7 @@ class KubernetesStateStore:
         return await trio.to_thread.run_sync(to_data, kept, self._where, abandon_on_cancel=True)
 
     async def _seen_after(self, data: object, error: KubernetesUnknown) -> KubernetesObject:
-        """Return the ConfigMap if an unconfirmed write was applied, or else raise `StoreUncertain`."""
+        """Return the ConfigMap if an unconfirmed write was applied, or raise `StoreUncertain`."""
         sentence = f"{self._where} may be changed or not: {error}"
         with trio.move_on_after(LOOK_S_MAX):
             try:
@@ -546,7 +546,7 @@ class KubernetesStateStore:
         return f"{next_step(error, self._namespace)}; {meanwhile}"
 
     def _set_alert(self, alert: _Alert | None) -> None:
-        """Raise ``alert``. If it is None, raise the alert about a failed watch, or else clear both."""
+        """Show ``alert``; if it is None, show the watch's alert, or else clear the alert."""
         self._alert = alert
         if (shown := alert or self._watch_alert) is None:
             self._alerts.clear(NOTICE)

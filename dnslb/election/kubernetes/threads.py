@@ -42,7 +42,7 @@ class CancellableCall:
             release()
 
     def hold(self, release: Callable[[], None]) -> None:
-        """Register ``release`` to be called once, from either thread, when the call is abandoned."""
+        """Have ``release`` called once, from either thread, when the call is abandoned."""
         with self._lock:
             if not self._is_abandoned:
                 self._release = release

@@ -1,1 +1,1 @@
-"""Several instances, one of them the writer: consensus, its store, its wire and its lease."""
+"""Leader election and state replication with Raft: consensus, storage, transport and lease."""

@@ -1,6 +1,6 @@
-"""What operators ask of the cluster: changes of its members, and the commands of raftadmin.
+"""Cluster administration: membership changes and the raftadmin commands.
 
-A refusal is a `CommandRefused` that says why; nothing was changed then.
+A rejected command raises `CommandRefused` with the reason, and changes nothing.
 """
 
 from __future__ import annotations
@@ -29,8 +29,7 @@ ROLL_BACK_S = 5.0
 
 
 def why_not_electable(voters: Collection[str], living: Collection[str]) -> str | None:
-    """Why a configuration with these voters is refused; None if the living ones could elect a
-    leader."""
+    """Return why these voters could not elect a leader, or None if a quorum of them is up."""
     needed = majority(len(voters))
     there = sorted(set(voters) & set(living))
     if len(there) >= needed:
@@ -43,15 +42,17 @@ def why_not_electable(voters: Collection[str], living: Collection[str]) -> str |
 
 
 class MembershipChanges:
-    """Adds, promotes, demotes and removes members, one command at a time. No command leaves a
-    cluster that could not elect a leader. A new member gets a vote only once it has the log; if it
-    does not get that far, the change is undone. ``staged``: the ids of members on their way to a
-    vote."""
+    """Adds, promotes, demotes and removes members, one command at a time.
+
+    No command may leave a cluster that cannot elect a leader. A new member becomes a voter only
+    after it has caught up with the log; if it does not, the change is rolled back.
+    """
 
     def __init__(self, node: RaftNode, clock: Clock) -> None:
         self._node = node
         self._clock = clock
         self._turn = trio.Lock()
+        # The ids of the members that are catching up before their promotion to voter.
         self.staged: frozenset[str] = frozenset()
 
     # -------------------------------------------------------------------------------- members
@@ -65,9 +66,12 @@ class MembershipChanges:
         previous_index: int = 0,
         timeout_s: float = CATCH_UP_S,
     ) -> int:
-        """Checks who answers at ``address``, adds it without a vote, waits until it has the log,
-        then makes it a voter. Returns the index of the configuration, the present one if nothing
-        had to change."""
+        """Add a member, and return the log index of the resulting configuration.
+
+        Verifies which process listens at ``address``, adds it as a non-voter, and, if it is to
+        vote, promotes it once it has caught up. If nothing has to change, the current
+        configuration's index is returned.
+        """
         async with self._turn:
             await self._begin(previous_index)
             before = self._configuration.find(member_id)
@@ -78,7 +82,7 @@ class MembershipChanges:
             except CommandRefused:
                 if before is None or (before.address, before.suffrage) != (address, suffrage):
                     raise
-                # It does not answer, but it was added before.
+                # The probe failed, but the member was already added with this address and suffrage.
                 wanted = before
             if before == wanted:
                 return self._node.member.journal.configuration_index
@@ -97,7 +101,7 @@ class MembershipChanges:
             return await self._promote(before, wanted, timeout_s)
 
     async def _probed(self, member_id: str, address: str, suffrage: Suffrage) -> Member:
-        """The member that answers at ``address``, if it may belong to this cluster."""
+        """Return the member found at ``address``; raise `CommandRefused` if it may not join."""
         us = self._node.identity()
         if member_id == us.id:
             own = self._configuration.find(member_id)
@@ -110,7 +114,7 @@ class MembershipChanges:
         if taken and taken != [member_id]:
             gone = "" if taken[0] in self._living() else f": remove_server {taken[0]} first"
             raise CommandRefused(f"{address} is the address of {taken[0]}{gone}.")
-        _member(member_id, address, suffrage, "0")  # raises before anybody is contacted
+        _member(member_id, address, suffrage, "0")  # validate the id and address before connecting
         hello = await self._node.transport.probe(member_id, address)
         if hello.command_version < us.command_version:
             raise CommandRefused(
@@ -142,7 +146,7 @@ class MembershipChanges:
         raise CommandRefused(f"{failure} The members are as before.")
 
     async def _roll_back(self, before: Member | None, member_id: str, failure: str) -> None:
-        """Restores ``before``. Raises `CommandRefused` if that is not committed in time."""
+        """Undo a failed promotion. Raises `CommandRefused` if that is not committed in time."""
         old = self._configuration
         undone = old.without(member_id) if before is None else old.with_member(before)
         with trio.move_on_after(ROLL_BACK_S):
@@ -154,12 +158,12 @@ class MembershipChanges:
         )
 
     def _caught_up(self, member_id: str) -> bool:
-        """Whether the member answers and has all committed entries."""
+        """Return whether the member is reachable and has all committed entries."""
         member = self._node.member
         return member_id in self._living() and member.match_of(member_id) >= member.commit > 0
 
     async def demote(self, member_id: str, *, previous_index: int = 0) -> int:
-        """Makes a voter a non-voter, which still receives the log."""
+        """Make a voter a non-voter, which still receives the log."""
         async with self._turn:
             await self._begin(previous_index)
             before = self._found(member_id)
@@ -170,7 +174,7 @@ class MembershipChanges:
             return await self._change(self._configuration.with_member(demoted))
 
     async def remove(self, member_id: str, *, previous_index: int = 0) -> int:
-        """Removes a member from the cluster. Changes nothing if that was done before."""
+        """Remove a member from the cluster. Does nothing if it was already removed."""
         async with self._turn:
             await self._begin(previous_index)
             node = self._node
@@ -184,21 +188,25 @@ class MembershipChanges:
             return await self._change(self._configuration.without(member_id))
 
     async def raise_epoch(self, wanted: int) -> None:
-        """Raises the cluster's epoch to ``wanted``, if it is lower."""
+        """Raise the cluster's epoch to ``wanted``, if it is lower."""
         async with self._turn:
             await self._begin(0)
             if self._configuration.epoch < wanted:
                 await self._change(replace(self._configuration, epoch=wanted))
 
     async def check_leaving(self) -> None:
-        """Raises `CommandRefused` unless the others could elect a leader without this one, which
-        its successor is to remove or demote."""
+        """Raise `CommandRefused` unless the other voters could elect a leader without this one.
+
+        Called before the leader hands over so that its successor can remove or demote it.
+        """
         await self._begin(0)
         await self._check_electable(self._configuration.voters - {self._node.member.id})
 
     async def _check_electable(self, voters: frozenset[str]) -> None:
-        """Raises `CommandRefused` unless enough of ``voters`` live. A new leader first waits to
-        hear them."""
+        """Raise `CommandRefused` unless a quorum of ``voters`` is reachable.
+
+        Waits up to one election timeout first, since a new leader has not heard from everyone yet.
+        """
         if not voters:
             only = ", ".join(self._configuration.voters)
             raise CommandRefused(f"{only} is the only voter (1 - 1 = 0): nobody could elect.")
@@ -227,8 +235,11 @@ class MembershipChanges:
             raise CommandRefused(f"{member.id} does not lead{where}.")
 
     async def _begin(self, previous_index: int) -> None:
-        """Raises `CommandRefused` unless this member leads and ``previous_index`` is 0 or that of
-        the present configuration."""
+        """Check the preconditions of a membership change, and raise `CommandRefused` if one fails.
+
+        This member must be the leader, and ``previous_index`` must be 0 or the index of the current
+        configuration.
+        """
         member = self._node.member
         with trio.move_on_after(READY_S):
             await self._until(lambda: member.role != "leader" or member.ready)
@@ -240,7 +251,7 @@ class MembershipChanges:
             )
 
     def _living(self) -> frozenset[str]:
-        """This leader, and the members that answered within the shortest election timeout."""
+        """Return this leader and the members that responded within the election timeout."""
         member = self._node.member
         since = self._clock.now().mono - member.settings.timings.election_s_min
         ids = (one.id for one in self._configuration.members)
@@ -282,21 +293,27 @@ class _Operation:
 
 
 class AsyncOperations:
-    """Changing commands, each with a token. They go on if the caller disconnects. Their number is
-    limited, and a result is forgotten after an hour."""
+    """Runs mutating commands in the background, each identified by a token.
+
+    An operation continues if its caller disconnects. The number of operations is limited, and
+    results are discarded after an hour.
+    """
 
     def __init__(self) -> None:
         self._kept: dict[str, _Operation] = {}
         self._nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
-        """Runs the operations until cancelled."""
+        """Run the operations until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             await trio.sleep_forever()
 
     def begin(self, what: str, work: Callable[[], Awaitable[ClusterReply]]) -> str:
-        """Starts an operation and returns its token. Raises `CommandRefused`."""
+        """Start an operation and return its token.
+
+        Raises `CommandRefused` if there are too many.
+        """
         self._prune()
         if self._nursery is None or len(self._kept) >= KEPT_MAX:
             raise CommandRefused(f"{KEPT_MAX} commands are under way or not forgotten; try later.")
@@ -316,11 +333,11 @@ class AsyncOperations:
             one.over.set()
 
     def knows(self, token: str) -> bool:
-        """Whether this member gave the token and has not forgotten it."""
+        """Return whether this member issued the token and still has its operation."""
         return token in self._kept
 
     async def wait(self, token: str) -> ClusterReply:
-        """Waits for the result. Raises `CommandRefused`, also for an unknown token."""
+        """Wait for an operation's result. Raises `CommandRefused` if it failed or is unknown."""
         one = self._kept.get(token)
         if one is None:
             raise CommandRefused(
@@ -335,7 +352,10 @@ class AsyncOperations:
         return one.end
 
     def forget(self, token: str) -> None:
-        """Raises `CommandRefused` for an unknown token or an operation that is under way."""
+        """Discard a finished operation.
+
+        Raises `CommandRefused` if it is unknown or still running.
+        """
         one = self._kept.get(token)
         if one is None:
             raise CommandRefused(f"no command with the token {token[:40]!r} is known here")
@@ -370,19 +390,21 @@ CHANGING = frozenset(
 TOKEN_COMMANDS = frozenset(("await", "forget"))
 AT_LEADER = CHANGING | TOKEN_COMMANDS | {"verify_leader"}
 READ_ONLY = frozenset(("applied_index", "get_configuration", "last_index", "state", "stats"))
-"""Commands that only show what the member itself holds."""
+"""Commands that only read this member's local state."""
 OPAQUE_BYTES_MAX = 64 * 1024
 NEW_LEADER_S = 5.0
 SHUTDOWN_AFTER_S = 0.2
-"""So that the answer still reaches the caller."""
+"""The delay before shutting down, so that the response still reaches the caller."""
 _STATES: Mapping[Role, str] = {"leader": "LEADER", "candidate": "CANDIDATE"}
 _encode = msgspec.msgpack.Encoder().encode
 
 
 @dataclass(eq=False)
 class RaftCommands:
-    """The twenty commands of raftadmin. The leader carries out those that change something, and
-    logs who asked. ``stop``: asks the daemon to end."""
+    """Executes the twenty raftadmin commands.
+
+    Mutating commands are forwarded to the leader, which logs who sent them.
+    """
 
     node: RaftNode
     clock: Clock
@@ -393,6 +415,7 @@ class RaftCommands:
     removals: RemovalNotices
     note: Note
     stop: Callable[[], None]
+    """Asks the daemon to shut down."""
     _stopping: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
@@ -417,12 +440,12 @@ class RaftCommands:
         }
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
-        """Carries out a command here or at the leader. Raises `CommandRefused`."""
+        """Execute a command locally, or forward it to the leader. Raises `CommandRefused`."""
         await trio.lowlevel.checkpoint()
         self._check(command)
         if command.name in AT_LEADER:
             if command.name in TOKEN_COMMANDS and self.operations.knows(command.arguments[0]):
-                # A member that has handed over the leadership still knows its own operations.
+                # A former leader still has the results of the operations that it started.
                 return await self.lead(command)
             return await self._at_leader(command)
         if command.name == "leader":
@@ -447,7 +470,7 @@ class RaftCommands:
         return await self.lead(command)
 
     async def lead(self, command: ClusterCommand) -> ClusterReply:
-        """Carries out a command as the leader, which this member must be."""
+        """Execute a leader-only command on this member."""
         self._check(command)
         operations = self.operations
         if command.name == "verify_leader":
@@ -509,7 +532,7 @@ class RaftCommands:
         return _index(index)
 
     async def _remove_self(self, command: ClusterCommand) -> ClusterReply:
-        """A leader cannot remove or demote itself: its successor does."""
+        """Hand over the leadership, and have the successor remove or demote this member."""
         await self.membership.check_leaving()
         successor, _ = await self.elector.hand_over(None)
         with trio.move_on_after(NEW_LEADER_S):
@@ -593,8 +616,10 @@ class RaftCommands:
         return ClusterReply(tuple(lines), {"servers": servers, "index": index})
 
     def _contact_age_s(self) -> float | None:
-        """Since the leader's last message. On the leader: since a majority last answered. None:
-        never."""
+        """Return the seconds since the last message from the leader, or None if there was none.
+
+        On the leader itself, this is the time since a quorum last responded.
+        """
         member, now = self.node.member, self.clock.now().mono
         if member.role != "leader":
             at = member.last_contact_at

@@ -17,13 +17,13 @@ from dnslb.model.stored_state import StoredState
 from dnslb.net.clock import Clock
 
 CONFIRM_S_MAX = 3.0
-"""How long a member tries to confirm that it has everything; clients wait longer."""
+"""The time allowed to confirm that this member is up to date; less than the client's timeout."""
 
 Execute = Callable[[ClusterCommand], Awaitable[ClusterReply]]
 
 
 def is_empty(state: StoredState) -> bool:
-    """Return whether a state has no record, operator's decision, or found or learned endpoint."""
+    """Return whether the state lacks records, overrides, and discovered or detected data."""
     checkpoint = state.checkpoint
     has_content = checkpoint.owned or checkpoint.found or checkpoint.ways
     return not has_content and state.operator == OperatorState()
@@ -34,8 +34,9 @@ async def take_backup(
 ) -> Backup:
     """Return this member's replicated state as a state file, and whether it may be stale.
 
-    ``execute`` runs a Raft command at the leader. Raises `CommandRefused` if the state is empty, so
-    that it cannot replace a good backup."""
+    ``execute`` runs a Raft command on the leader. Raises `CommandRefused` if the state is empty, so
+    that an empty backup never replaces a good one.
+    """
     stale = await _why_stale(node, execute)
     if is_empty(machine.state):
         why = f" ({stale}); use another member" if stale else ": the cluster has stored nothing yet"
@@ -47,9 +48,10 @@ async def take_backup(
 
 
 async def _why_stale(node: RaftNode, execute: Execute) -> str | None:
-    """Wait until this member has applied all that was acknowledged, or return why it has not.
+    """Wait until this member has applied every committed entry; return why it could not, or None.
 
-    A barrier is committed after everything before it, and the leaders of all releases know it."""
+    This uses a barrier, which commits after all earlier entries and which every release supports.
+    """
     why = f"no leader with a quorum responded within {CONFIRM_S_MAX:g} s"
     with trio.move_on_after(CONFIRM_S_MAX):
         try:

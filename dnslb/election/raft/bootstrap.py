@@ -1,9 +1,10 @@
-"""The first start of a cluster whose members are known (``-raft-first-members``).
+"""Bootstraps a cluster from a static list of initial members (``-raft-first-members``).
 
-The members wait with empty directories until each of them has found all others, and none of them
-belongs to a cluster. Then one of them, the founder, founds a cluster in which only it has a vote,
-and adds the others as `add_voter` does. The cluster writes nothing before all of them have a vote
-(`safety.md` 5.3). So of two founders with the same list, at most one can ever write.
+The members start with empty directories. The one with the lowest id is the bootstrap member: it
+waits until it has reached all the others and none of them belongs to a cluster. It then creates a
+cluster in which it is the only voter, and promotes the others as `add_voter` does. The cluster
+writes nothing until all of them are voters (`safety.md` 5.3). So if two bootstrap members use the
+same list, at most one of their clusters can ever write.
 """
 
 from __future__ import annotations
@@ -25,18 +26,27 @@ from dnslb.model.lease import next_epoch
 from dnslb.net.clock import Clock
 
 LOOK_S = 0.5
-"""Between two looks at members that are missing."""
+"""The interval between attempts to reach the missing members."""
 ELSEWHERE_S = 5.0
-"""How long another first member may belong to a cluster before that is told: usually it is the
-founder, which adds this one next."""
+"""How long to wait before alerting that another initial member already belongs to a cluster.
+
+Usually that is the bootstrap member, which is about to add this one.
+"""
 OLD_LEASE_S = max(promise_s(profile.lease_s) for profile in PROFILES.values())
-"""A directory that was lost may have acknowledged a lease in another cluster. It belonged to the
-same host, so the lease has run out so long after that host got its vote here."""
+"""How long a new cluster waits before it may write.
+
+A host that lost its directory may have acknowledged a lease in an earlier cluster; this long after
+the host became a voter here, that lease has expired.
+"""
 
 
 class FirstStart:
-    """``first_members``: id → address of all, empty without ``-raft-first-members``. ``may_found``:
-    False if this directory may be that of another member."""
+    """One initial member's part in bootstrapping the cluster.
+
+    ``first_members`` maps each initial member's id to its address, and is empty without
+    ``-raft-first-members``. ``may_found`` is False if this member must not bootstrap, because it
+    may be an existing member under a new name.
+    """
 
     def __init__(
         self,
@@ -60,7 +70,7 @@ class FirstStart:
         self._met: dict[str, Hello] = {}
 
     async def run(self) -> None:
-        """Returns when the cluster has begun."""
+        """Take part in the bootstrap, and return once the cluster is allowed to write."""
         member = self._node.member
         while self.is_planned and not member.configuration.cluster_id:
             await self._look()
@@ -75,7 +85,7 @@ class FirstStart:
                 await self._node.wait_event()
 
     async def _look(self) -> None:
-        """Asks all others at once who they are."""
+        """Probe all other initial members concurrently for their identities."""
         self._met = {}
         async with trio.open_nursery() as nursery:
             for one, address in self._others.items():
@@ -107,7 +117,7 @@ class FirstStart:
         return Configuration(secrets.token_hex(8), UNDATED, tuple(sorted((us, *others))))
 
     async def _complete(self) -> None:
-        """As the leader: gives each member its vote, and then the cluster its epoch."""
+        """As the leader, promote all initial members to voters, and then set the first epoch."""
         for one in self._without_vote():
             with suppress(CommandRefused):
                 await self._membership.add(one.id, one.address, "voter")
@@ -124,7 +134,7 @@ class FirstStart:
     # --------------------------------------------------------------------------------- for people
 
     def advice(self) -> message_text.Advice | None:
-        """What this member waits for, if a person can do something about it."""
+        """Return an alert about what the bootstrap is waiting for, or None."""
         member = self._node.member
         if member.configuration.cluster_id:
             names = [one.id for one in self._without_vote()]

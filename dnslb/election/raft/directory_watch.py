@@ -1,4 +1,4 @@
-"""Keeps a running member's state in its directory: the Raft side of `store_watch`."""
+"""Restores a running member's database if its directory is lost; see `store_watch`."""
 
 from __future__ import annotations
 
@@ -21,12 +21,13 @@ RESTART_ADVICE = (
 
 
 class MemberFiles:
-    """Implements `dnslb.election.store_watch.StateFiles`.
+    """Implements `dnslb.election.store_watch.StateFiles` for a Raft member's database.
 
-    Until it is rewritten, the member goes on with the database that it has open. That is safe: a
-    restart finds either that database with all that was written, or none, and an empty directory
-    never passes for this member (`safety.md` 5.2). No thread is used, as for all access to the
-    database, so nothing changes while it is copied."""
+    Until the files are rewritten, the member keeps using the database that it has open. That is
+    safe: a restart finds either that complete database or none, and an empty directory is never
+    accepted as this member (`safety.md` 5.2). Like all database access, the rewrite runs on the
+    event loop, so nothing changes during the copy.
+    """
 
     def __init__(self, directory: StateDirectory, store: SqliteStore, node: RaftNode) -> None:
         self._directory = directory
@@ -44,16 +45,18 @@ class MemberFiles:
             return None
         journal = self._node.member.journal
         kept = self._store.rewrite(journal.hard_state, tuple(journal.entries), journal.snapshot)
-        # A directory that was moved away is an outdated copy now, which the others must refuse.
+        # If the directory was moved away, it is now a stale copy. A new run id makes the others
+        # reject it.
         self._node.renew_run()
         return kept
 
 
 async def hand_over_while_taken(watch: StoreWatch, node: RaftNode, elector: RaftElector) -> None:
-    """Let another member lead while this one may not write. Runs until cancelled."""
+    """Transfer the leadership whenever this member's directory is taken over. Runs forever."""
     while True:
         await trio.sleep(CHECK_EVERY_S)
         if watch.is_taken and node.member.role == "leader":
-            # Without a successor the watch's alert stays, and the next turn tries again.
+            # If there is no successor, the watch's alert stays active and the next iteration
+            # retries.
             with contextlib.suppress(CommandRefused):
                 await elector.hand_over(None)

@@ -1,7 +1,7 @@
-"""Publishes the leader's lease to the daemon, gives it up, and hands the leadership over.
+"""Publishes the Raft leader's lease to the daemon, and handles resignation and leadership transfer.
 
-Before another member is asked to lead, no write is under way and none begins in this term. A lease
-that was given up stays so for the rest of its term (`safety.md` 1.5).
+Before another member is asked to take over, all DNS writes have finished and no new one can start
+in this term. A lease that was given up is never regained in the same term (`safety.md` 1.5).
 """
 
 from __future__ import annotations
@@ -23,18 +23,22 @@ from dnslb.ports import PublishLease
 CATCH_UP_S = 2.0
 LEAVE_S_MAX = 1.2
 UNSTEADY_LOSSES, UNSTEADY_S = 8, 10.0
-"""A lease that ended so often within that time, while its holder went on leading, is not steady."""
+"""The lease counts as unstable if a leader loses it this many times within this many seconds."""
 LACKING_S = 5.0
-"""How long a leader may have no lease; that of a new one begins sooner."""
+"""A leader without a lease for this long counts as unstable; a new leader gets one sooner."""
 LEASE_WAIT_S_MAX = 3.0
-"""How long a command waits for a new leader's lease, which begins only after the previous one's
-end."""
+"""How long a command waits for a new leader's lease, which starts only after the previous leader's
+has expired.
+"""
 
 
 class RaftElector:
-    """Implements `dnslb.ports.Elector`. Call `after_event` after each event of the node, in the
-    same turn of the loop, so that a lost lease is known before anything else happens. ``nonce``: of
-    this process."""
+    """Implements `dnslb.ports.Elector` on top of a `RaftNode`.
+
+    Call `after_event` after each event of the node, in the same turn of the event loop, so that a
+    lost lease is published before anything else runs. ``nonce`` identifies this process in fencing
+    tokens.
+    """
 
     def __init__(
         self,
@@ -57,7 +61,9 @@ class RaftElector:
         self._losses: deque[float] = deque(maxlen=UNSTEADY_LOSSES)
         self._lacking_at = math.inf
         self._last_token: FencingToken | None = None
+        # The term in which this leader resigned, or -1.
         self._given_up = -1
+        # When a leader that resigned steps down, so that a new term can start.
         self._again_at = math.inf
         self._resignations = Resignations()
         self._sleep = trio.CancelScope()
@@ -68,7 +74,7 @@ class RaftElector:
         return self._node.member
 
     def after_event(self) -> None:
-        """Publishes the lease if it changed."""
+        """Publish the lease to the daemon if it has changed."""
         lease = self._lease()
         if self._publish is not None and lease != self._published:
             if lease is None and self._leads(self._member.term):
@@ -83,15 +89,13 @@ class RaftElector:
             self._lacking_at = self._clock.now().mono
 
     def is_unsteady(self) -> bool:
-        """Whether this leader may write never, or only now and then, since it hears a majority too
-        late."""
+        """Return whether this leader often lacks a lease because its quorum is too slow."""
         now, losses = self._clock.now().mono, self._losses
         is_often = len(losses) == UNSTEADY_LOSSES and now - losses[0] < UNSTEADY_S
         return self._member.role == "leader" and (is_often or now - self._lacking_at > LACKING_S)
 
     def _lease(self) -> Lease | None:
-        """The present lease. Also schedules the next look at it, for when it begins or ends by
-        itself."""
+        """Return the current lease, and schedule a wake-up for when it starts or expires."""
         member, now = self._member, self._clock.now()
         span = member.lease()
         due_boot = math.inf
@@ -107,8 +111,11 @@ class RaftElector:
         return lease
 
     def _token(self, member: RaftMember) -> FencingToken:
-        """One per term: an epoch that is raised in between, or not committed yet, counts from the
-        next."""
+        """Return the fencing token of the current term.
+
+        The token is fixed for the term: an epoch that is raised or committed later applies from the
+        next term.
+        """
         if self._last_token is None or self._last_token.term != member.term:
             _, configuration = member.journal.configuration_at(member.commit)
             epoch = configuration.epoch
@@ -127,8 +134,7 @@ class RaftElector:
                 self._node.step_down()
 
     async def wait_lease(self) -> None:
-        """Returns once this leader may write, or is not about to: it leads no more, gave up the
-        lease, or reaches no majority."""
+        """Wait until this leader has a lease, or clearly will not get one soon."""
         await trio.lowlevel.checkpoint()
         with trio.move_on_after(LEASE_WAIT_S_MAX):
             while self._published is None and self._leads(self._member.term):
@@ -137,22 +143,26 @@ class RaftElector:
                 await self._node.wait_event()
 
     async def resign(self, reason: str) -> None:
-        """Gives up the lease for the rest of this term, and later the leadership too, so that this
-        or another member can try again in a new term."""
+        """Give up the lease for the rest of this term, and step down after a backoff.
+
+        This or another member can then try again in a new term.
+        """
         await trio.lowlevel.checkpoint()
         member, now = self._member, self._clock.now()
         if member.role != "leader" or self._given_up == member.term:
             return
         pause_s, text = self._resignations.add(reason, now.mono)
-        # Meanwhile it goes on leading, without a lease.
+        # Until the backoff ends, this member stays the leader, but without a lease.
         self._given_up, self._again_at = member.term, now.mono + pause_s
         self._note("resigned", text, term=member.term)
         self.after_event()
 
     async def confirm(self, since_boot: float) -> str | None:
-        """Whether a majority took this for its leader in a round that began after ``since_boot``
-        (`safety.md` 1.8). Usually that is known from storing the decision, else a round begins now.
-        Returns why nothing may be sent, or None."""
+        """Confirm leadership before a DNS write; return None, or why the write must not be sent.
+
+        A quorum must have acknowledged a round that started after ``since_boot`` (`safety.md` 1.8).
+        Replicating the decision usually provides that; otherwise a new round is started.
+        """
         member = self._member
         if member.confirmed_boot > since_boot:
             await trio.lowlevel.checkpoint()
@@ -167,8 +177,11 @@ class RaftElector:
     # ------------------------------------------------------------------------------ handing over
 
     async def hand_over(self, target: str | None) -> tuple[str, int]:
-        """Transfers the leadership to ``target``, or to the voter with most of the log; returns the
-        new leader and its term. After a `CommandRefused` this member or another one leads."""
+        """Transfer the leadership, and return the new leader and its term.
+
+        If ``target`` is None, the most up-to-date voter is chosen. Raises `CommandRefused` if the
+        transfer fails; either this member or another one may then be the leader.
+        """
         async with self._transfer:
             return await self._hand_over(target)
 
@@ -198,9 +211,11 @@ class RaftElector:
         raise NoLeader(f"{successor} was asked to lead, and nobody has taken over yet; ask again.")
 
     async def _ask_successor(self, target: str | None, term: int) -> str:
-        """Asks the successor as soon as it has the whole log, which is why proposals are frozen.
-        The lease ends in the same turn: `after_event` sees that before a byte of the request is
-        sent."""
+        """Freeze proposals until the successor has the whole log, then send it `TimeoutNow`.
+
+        The lease ends in the same turn of the event loop, so `after_event` revokes it before the
+        request is sent.
+        """
         member = self._member
         deadline = self._clock.now().mono + CATCH_UP_S
         while True:
@@ -219,7 +234,7 @@ class RaftElector:
         return self._member.role == "leader" and self._member.term == term
 
     async def leave(self) -> None:
-        """Before a stop: hands over within about a second, if another voter is connected."""
+        """Transfer the leadership before shutdown, within about a second, or else step down."""
         member = self._member
         others = member.configuration.voters & self._node.transport.peers
         if member.role == "leader" and others:

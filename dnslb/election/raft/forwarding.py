@@ -1,7 +1,7 @@
-"""Forwards commands and reads from members that do not lead to the leader, and answers them there.
+"""Forwards commands and queries from followers to the leader, and serves them on the leader.
 
-A command is sent once. If no answer comes, the caller is told that it may or may not have been
-done. The member that received it has already checked who may ask.
+A command is sent only once. If there is no response, the caller gets an error saying that the
+outcome is unknown. The member that received the command has already authorized it.
 """
 
 from __future__ import annotations
@@ -37,14 +37,16 @@ RAFT_S_MAX = 60.0
 READ_S_MAX = 5.0
 READ_BYTES_MAX = PEER_PAYLOAD_BYTES_MAX - 1024
 LEADER_S_MAX = 3.0
-"""How long a command waits for a leader: long enough for some elections."""
+"""How long a command waits for a leader to be elected; enough for several elections."""
 SPARE_S = 5.0
 LATE_S = 2.0
-"""How long a former leader may still answer: the command itself may have made it hand over."""
+"""How long to keep waiting for a former leader, since the command itself may have caused the
+leadership transfer.
+"""
 
 
 class LeaderCommands(Protocol):
-    """What a leader does for other members. Implemented by `member.RaftElection`."""
+    """The requests that a member serves for its peers. Implemented by `member.RaftElection`."""
 
     async def lead(self, command: ClusterCommand) -> ClusterReply: ...
 
@@ -55,19 +57,23 @@ class LeaderCommands(Protocol):
 
 @dataclass(eq=False)
 class _PendingRequest:
-    """``reads``: it changes nothing, so that a missing answer does no harm. ``own``: it need not be
-    a leader that answers."""
+    """A forwarded request that is waiting for its response."""
 
     leader: str
     reads: bool
+    """Whether the request is read-only, so that a lost response is harmless."""
     own: bool = False
+    """Whether the request asks for the peer's own data, so that it need not be the leader."""
     event: trio.Event = field(default_factory=trio.Event)
     answer: LeaderReply | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
 class LeaderForwarding:
-    """``leader``: carries out the requests of others while this member leads."""
+    """Sends requests to the leader or other members, and serves the requests that they send.
+
+    ``leader`` executes the incoming requests.
+    """
 
     def __init__(self, node: RaftNode, leader: LeaderCommands, note: Note) -> None:
         self._node = node
@@ -80,7 +86,7 @@ class LeaderForwarding:
         self._nursery: trio.Nursery | None = None
 
     async def run(self) -> None:
-        """Serves requests of other members until cancelled."""
+        """Serve requests from other members until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             await trio.sleep_forever()
@@ -88,7 +94,7 @@ class LeaderForwarding:
     # ------------------------------------------------------------------------------- who leads
 
     async def find_leader(self) -> str:
-        """The id of the member that leads, which may be this one. Raises `NoLeader`."""
+        """Wait for a leader and return its id, possibly this member's own. Raises `NoLeader`."""
         member = self._node.member
         with trio.move_on_after(LEADER_S_MAX):
             while True:
@@ -112,31 +118,35 @@ class LeaderForwarding:
     # ------------------------------------------------------------------------------- requests
 
     async def ask_raft(self, leader: str, command: ClusterCommand) -> ClusterReply:
-        """Raises `CommandRefused`; if it is a `NotLeader`, that names the address to ask
-        instead."""
+        """Forward a Raft admin command to the leader, and return its reply.
+
+        Raises `CommandRefused`; the subclass `NotLeader` carries the address to contact instead.
+        """
         answer = await self._ask(leader, lambda t: RaftCommandRequest(t, command), RAFT_S_MAX)
         return _fitting(leader, answer.raft)
 
     async def ask_command(self, leader: str, command: Command, timeout_s: float) -> CommandReply:
-        """As `ask_raft`."""
+        """Forward an operator command to the leader. Raises the same errors as `ask_raft`."""
         answer = await self._ask(
             leader, lambda t: OperatorCommandRequest(t, command, timeout_s), timeout_s + SPARE_S
         )
         return _fitting(leader, answer.command)
 
     async def ask_read(self, leader: str, path: str, parameters: Mapping[str, str]) -> bytes:
-        """As `ask_raft`: the leader's response as bytes."""
+        """Forward a control API query to the leader, and return the response body."""
         answer = await self._ask(leader, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX)
         return _fitting(leader, answer.read)
 
     async def ask_member(self, peer: str, path: str, parameters: Mapping[str, str] = {}) -> bytes:
-        """What a connected member answers to one of `inquiries.QUESTIONS`. Raises
-        `CommandRefused`."""
+        """Send one of `peer_queries.QUESTIONS` to a connected member, and return its response.
+
+        Raises `CommandRefused` if the member does not respond.
+        """
         answer = await self._ask(peer, lambda t: ReadRequest(t, path, {**parameters}), READ_S_MAX)
         return answer.read or b""
 
     async def ask_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
-        """What each other member answers by itself."""
+        """Send a query to every other member, and collect each one's own response or error."""
         told = MemberAnswers({}, {})
         own = {**parameters, HERE: "1"}
 
@@ -146,7 +156,8 @@ class LeaderForwarding:
                     peer, lambda ticket: ReadRequest(ticket, path, own), READ_S_MAX
                 )
                 told.answers[peer] = reply.read or b""
-            except CommandRefused as refused:  # too slow, too much, or of an older release
+            # A timeout, an oversized response, or an older release.
+            except CommandRefused as refused:
                 told.silent[peer] = str(refused)
 
         member, connected = self._node.member, self._node.transport.peers
@@ -193,8 +204,11 @@ class LeaderForwarding:
         return answer
 
     def send(self, peer: str, message: PeerMessage) -> None:
-        """Sends without waiting; the message may be lost. One that is too long, which its own
-        bounds should prevent, is dropped and logged once per type."""
+        """Send a message to a peer without waiting; delivery is not guaranteed.
+
+        An oversized message, which its own limits should prevent, is dropped and logged once per
+        message type.
+        """
         data = peers.to_bytes(message)
         if len(data) <= PEER_PAYLOAD_BYTES_MAX:
             self._node.transport.send(peer, PeerPayload(data))
@@ -250,13 +264,13 @@ class LeaderForwarding:
             return LeaderReply(ask.ticket, refusal=str(refused), leaderless=lost)
 
     def disconnected(self, peer: str) -> None:
-        """No answer will come from this peer any more."""
+        """Fail all requests that are waiting for a response from ``peer``."""
         for request in self._waiting.values():
             if request.leader == peer:
                 request.event.set()
 
     def after_event(self) -> None:
-        """Shortens the wait for a member that no longer leads; it may be stopped or unreachable."""
+        """Shorten the timeout of requests to a former leader, which may be down or unreachable."""
         leader, now = self._node.member.leader, mono_s()
         for request in self._waiting.values():
             if request.leader == leader or request.own:
@@ -271,12 +285,12 @@ Answer = TypeVar("Answer")
 
 
 def _fitting(leader: str, answer: Answer | None) -> Answer:
-    """``answer``: None for an answer to another question."""
+    """Return ``answer``, or raise `CommandRefused` if the reply was of the wrong type (None)."""
     if answer is None:
         raise CommandRefused(f"{leader} gave no answer that fits.")
     return answer
 
 
 def _asks_for_own(ask: LeaderRequest) -> bool:
-    """Whether any member can answer, by what it knows itself."""
+    """Return whether the request asks for the receiver's own data, so any member can serve it."""
     return isinstance(ask, ReadRequest) and (HERE in ask.parameters or ask.path in QUESTIONS)

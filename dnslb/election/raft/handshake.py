@@ -1,9 +1,18 @@
-"""How a stream between members begins: frames, the greeting, and the check for copies.
+"""The handshake between Raft members: framing, identity checks, and detection of cloned members.
 
-A copy of a member's directory must not take part beside the member itself. So each process adds a
-random run id to its directory, and each member remembers the last run that it accepted of every
-other. An old copy lacks that run. A copy of a running member has it, so that member adds another
-run as soon as a second process appears under its name.
+A connection is set up in three stages:
+
+1. Greeting. Each side sends a `Hello` with its id, cluster id and incarnation, or a `Refusal` (see
+   `why_refused`).
+2. Clone check. Both sides exchange an `Introduction` and then a `Verdict` (see `CopyDetector`).
+   This and the next stage are skipped if one side runs 0.1.0.
+3. Admission. Each side sends `Begin` once all reachable voters have accepted it. Raft messages
+   follow.
+
+A copy of a member's directory must never participate alongside the original. So each process stores
+a new random *run id* in its directory, and each member remembers the last run id that it accepted
+from each peer. A stale copy lacks that run id. A copy of a running member has it, so the original
+is challenged to create a new one as soon as a second process appears under its name.
 """
 
 from __future__ import annotations
@@ -27,15 +36,18 @@ _encode = msgspec.msgpack.Encoder().encode
 
 # ------------------------------------------------------------------------- frames and greeting
 #
-# How a stream begins; a frame is its length in four bytes, big-endian, and that many bytes:
+# The handshake on the wire. A frame is a four-byte big-endian length, followed by that many bytes:
 #
-#     MAGIC  frame(Hello) ──►               from the side that dialled
+#     MAGIC  frame(Hello) ──►               from the side that connected
 #          ◄── frame(Hello | Refusal)
-#     frame(Introduction), frame(Verdict), frame(Begin)    from both, if both know runs
+#     frame(Introduction), frame(Verdict), frame(Begin)    from both, if both support run ids
 #     frame(message) ◄──► frame(message)
 
 MAGIC = b"\x00dnslb\x00\x01"
-"""The zero byte tells a member from HTTP and TLS; the last byte is the version of what follows."""
+"""The first bytes of a Raft connection.
+
+The leading zero distinguishes it from HTTP and TLS, and the last byte is the protocol version.
+"""
 
 HELLO_BYTES_MAX = 2048
 SENTENCE_LENGTH_MAX = 500
@@ -46,51 +58,57 @@ _Token = Annotated[str, Meta(pattern=r"\A[0-9a-f]{0,64}\Z")]
 
 
 class Hello(Struct, frozen=True, array_like=True, tag="hello", forbid_unknown_fields=True):
-    """``to``: the id that the sender expects here. ``cluster_id``: "" until it belongs to a
-    cluster. ``purpose`` "probe": it only wants to know who answers."""
+    """The first handshake message, in which each side identifies itself."""
 
     id: _Id
     to: _Id
+    """The member id that the sender expects the receiver to have."""
     cluster_id: _Token
+    """The sender's cluster id, or "" if it has not joined a cluster yet."""
     incarnation: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
     command_version: Annotated[int, Meta(ge=1, le=255)]
     purpose: Literal["member", "probe"] = "member"
+    """"probe" if the sender only wants to learn the receiver's identity."""
 
 
 class Refusal(Struct, frozen=True, array_like=True, tag="refusal", forbid_unknown_fields=True):
-    """``removed``: the sender leads the cluster that the refused member was removed from."""
+    """The response to a `Hello` that is rejected, with the reason."""
 
     sentence: Annotated[str, Meta(max_length=SENTENCE_LENGTH_MAX)]
     removed: bool = False
+    """Whether the sender is the leader of the cluster from which the receiver was removed."""
 
 
 RUNS_SINCE = 3
-"""The command version from which on a member takes part in the exchange of runs. 0.1.0 announces 2
-and refuses a greeting with fields that it does not know."""
+"""The first command version that supports run ids. 0.1.0 announces version 2, and rejects a `Hello`
+with unknown fields, so run ids are exchanged in separate messages.
+"""
 
 
 class Introduction(Struct, frozen=True, array_like=True, tag="introduction"):
-    """``run``: of this process (`CopyDetector`). ``accepted``: the receiver's run that was accepted
-    last here, "" for none. ``address``: as configured, for people. Later releases may add
-    fields."""
+    """The handshake message that carries run ids. Later releases may add fields."""
 
     run: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
+    """The run id of the sending process (see `CopyDetector`)."""
     accepted: _Token
+    """The receiver's run id that the sender last accepted, or "" if none."""
     address: Annotated[str, Meta(max_length=300)]
+    """The sender's configured address, used only in messages to the operator."""
 
 
 class Verdict(Struct, frozen=True, array_like=True, tag="verdict"):
-    """``has_run``: the sender's directory knows the run that the receiver accepted last.
-    ``objection``: why the receiver is not taken for the member that it claims to be, "" if it is.
-    ``passing``: only because another process is starting under the same name."""
+    """The handshake message that reports the result of the clone check."""
 
     has_run: bool
+    """Whether the sender's directory contains the run id that the receiver last accepted."""
     objection: Annotated[str, Meta(max_length=SENTENCE_LENGTH_MAX)] = ""
+    """Why the sender considers the receiver a clone, or "" if it accepts the receiver."""
     passing: bool = False
+    """Whether the objection is temporary: another process is connecting under the same name."""
 
 
 class Begin(Struct, frozen=True, array_like=True, tag="begin"):
-    """All voters that can be asked have agreed to the sender: messages follow."""
+    """The last handshake message: all reachable voters have accepted the sender."""
 
 
 Greeting = Hello | Refusal
@@ -108,18 +126,21 @@ def greeting_frame(greeting: Greeting | RunCheck) -> bytes:
 
 
 def greeting_from_bytes(data: bytes) -> Greeting:
-    """Raises `InvalidValue`."""
+    """Decode a `Hello` or `Refusal`. Raises `InvalidValue` for anything else."""
     return decode(_greetings, data, "this is no greeting of a member")
 
 
 def run_check_from_bytes(data: bytes) -> RunCheck:
-    """Raises `InvalidValue`."""
+    """Decode an `Introduction`, `Verdict` or `Begin`. Raises `InvalidValue` for anything else."""
     return decode(_run_checks, data, "this is not what follows a greeting")
 
 
 class FrameReader:
-    """Splits a stream into frames; ``bytes_max`` may be raised in between. A frame that is too long
-    is refused by its length, before it has arrived."""
+    """Splits a byte stream into length-prefixed frames.
+
+    An oversized frame is rejected from its header, before its content arrives. ``bytes_max`` may be
+    raised between frames.
+    """
 
     def __init__(self, bytes_max: int = HELLO_BYTES_MAX) -> None:
         self.bytes_max = bytes_max
@@ -129,7 +150,7 @@ class FrameReader:
         self._buffer += data
 
     def frames(self) -> Iterator[bytes]:
-        """All complete frames. Raises `InvalidValue` for a length of 0 or above the limit."""
+        """Yield all complete frames. Raises `InvalidValue` for an empty or oversized frame."""
         while (one := self.next_frame()) is not None:
             yield one
 
@@ -150,47 +171,53 @@ class FrameReader:
 
 @dataclass(frozen=True, slots=True)
 class ConnectionFailure:
-    """Why there is no stream to or from a peer. ``spoken``: a process answered there; False where
-    nobody did. ``removed``: as in `Refusal`. ``copy``: it is a copy of the peer (`CopyDetector`).
-    ``step``: what a person should do, if that is known."""
+    """The reason why a connection to or from a peer could not be established."""
 
     sentence: str
     spoken: bool = True
+    """Whether a process responded at all; False if the peer was unreachable."""
     removed: bool = False
+    """Whether the leader reported that this member was removed from the cluster."""
     copy: bool = False
+    """Whether the other process is a clone of the peer (see `CopyDetector`)."""
     step: str = ""
+    """The next step for the operator, or "" if unknown."""
 
     def __str__(self) -> str:
         return f"{self.sentence.removesuffix('.')}: {self.step}." if self.step else self.sentence
 
     @classmethod
     def refusal(cls, text: str, address: str = PLACE, before: str = "", **more: bool) -> Self:
-        """``text``: as `why_refused` gives it, here or at ``address``."""
+        """Build a failure from a `why_refused` text, filling in ``address`` in its next step."""
         why, step = parted(text)
         return cls(f"{before}{why}.", step=step.replace(PLACE, address), **more)
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """This member as it greets others. ``cluster_id``: "" until it belongs to a cluster. ``leads``:
-    its configuration is the newest; that of a follower may lack members. ``removed_members``: by
-    id, who removed them and when."""
+    """The facts about this member that the handshake needs."""
 
     id: str
     incarnation: str
     cluster_id: str
+    """The cluster id, or "" if this member has not joined a cluster yet."""
     command_version: int
     configuration: Configuration
     leads: bool = False
+    """Whether this member is the leader. A follower's configuration may lack new members."""
     removed_members: Mapping[str, str] = field(default_factory=dict)
+    """For each removed member's id, a phrase that says who removed it and when."""
 
     def hello(self, to: str, purpose: Literal["member", "probe"] = "member") -> Hello:
         return Hello(self.id, to, self.cluster_id, self.incarnation, self.command_version, purpose)
 
 
 def why_refused(us: Identity, hello: Hello) -> str | None:
-    """Why a peer is refused, then what to do (`advice.parted`); None when it is accepted. Both ends
-    show it. A member is its id together with the incarnation of its directory (`safety.md` 5.2)."""
+    """Return why a peer's `Hello` is rejected, as "REASON: NEXT STEP.", or None to accept it.
+
+    Both sides show the text, and split it with `message_text.parted`. A member is identified by its
+    id together with the incarnation of its directory (`safety.md` 5.2).
+    """
     if hello.to != us.id:
         return f"This is {us.id}, not {hello.to}: {_step_to_successor(us, hello)}."
     if hello.purpose == "probe":
@@ -218,7 +245,7 @@ def why_refused(us: Identity, hello: Hello) -> str | None:
 
 
 def _step_to_successor(us: Identity, hello: Hello) -> str:
-    """Whoever asks finds this member at the address of another one."""
+    """Return the next step for a peer that expected a different member at this address."""
     is_member = us.cluster_id and us.cluster_id == hello.cluster_id
     if is_member or hello.purpose == "probe":
         return f"check the address of {hello.to}"
@@ -226,7 +253,7 @@ def _step_to_successor(us: Identity, hello: Hello) -> str:
 
 
 def is_removed(us: Identity, hello: Hello) -> bool:
-    """Whether that peer was removed from the cluster that this member leads."""
+    """Return whether the peer was removed from the cluster that this member leads."""
     ours = us.leads and bool(us.cluster_id) and hello.cluster_id == us.cluster_id
     return ours and us.configuration.find(hello.id) is None
 
@@ -234,12 +261,14 @@ def is_removed(us: Identity, hello: Hello) -> bool:
 READ_BYTES = 256 * 1024
 BROKEN_STREAM = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 NO_MEMBER = (*BROKEN_STREAM, InvalidValue)
-"""What a stream raises whose other end is gone, or speaks no language of members."""
+"""The exceptions raised when the other end is gone or does not speak the Raft protocol."""
 
 
 async def read_some(stream: trio.abc.Stream) -> bytes | bytearray:
-    """Some bytes. Raises `trio.BrokenResourceError` at the end: no stream between members ends in
-    an orderly way."""
+    """Read at least one byte from the stream.
+
+    Raises `trio.BrokenResourceError` at end of stream, since the protocol has no orderly close.
+    """
     data = await stream.receive_some(READ_BYTES)
     if not data:
         raise trio.BrokenResourceError("the other end closed the stream")
@@ -247,7 +276,7 @@ async def read_some(stream: trio.abc.Stream) -> bytes | bytearray:
 
 
 async def read_frame(stream: trio.abc.Stream, reader: FrameReader) -> bytes:
-    """Raises `InvalidValue`, `OSError`, or trio's errors for a broken stream."""
+    """Read one frame. Raises `InvalidValue` if it is invalid, or one of `BROKEN_STREAM`."""
     while (data := reader.next_frame()) is None:
         reader.feed(await read_some(stream))
     return data
@@ -256,53 +285,65 @@ async def read_frame(stream: trio.abc.Stream, reader: FrameReader) -> bytes:
 # ------------------------------------------------------------------------- check for copies
 
 ADMISSION_S = 1.0
-"""How long a new process waits for voters that neither answer nor refuse."""
+"""How long a new process waits for the verdict of voters that do not respond."""
 PROOF_S = 3.0
-"""How long a connected member has to prove that it still runs, when another process claims its
-name."""
+"""How long a connected member has to prove that it is still running when another process claims its
+name.
+"""
 MEETING_S = PROOF_S + ADMISSION_S + 1.0
 RENEWAL_S = 3600.0
-"""A member whose log grows adds a run this often, so that a backup of it is known to be old. A
-younger backup cannot be told from the member, if that never runs again."""
+"""How often a member whose log is growing creates a new run id, so that older backups are
+recognized as stale. A more recent backup is indistinguishable from the member if the original never
+runs again.
+"""
 COPIES_MAX = 64
 
 Said = TypeVar("Said", bound=RunCheck)
 
 
 class RunHistory(Protocol):
-    """This member's directory, as far as it concerns runs. Implemented by `node.RaftNode`."""
+    """This member's identity and stored run ids. Implemented by `node.RaftNode`."""
 
     def identity(self) -> Identity: ...
 
     def introduction(self, peer: str) -> Introduction:
-        """What this process tells a peer about itself."""
+        """Return the `Introduction` that this process sends to ``peer``."""
 
     def has_run(self, run: str) -> bool:
-        """Whether our directory had that run."""
+        """Return whether this member's directory contains the run id."""
 
     def refused(self, peer: str, failure: ConnectionFailure) -> None: ...
 
 
 class PeerStreams(Protocol):
-    """The streams of this process to other members. Implemented by `transport.Transport`."""
+    """This process's connections to other members. Implemented by `transport.Transport`."""
 
     def is_connected(self, peer: str) -> bool: ...
 
     def challenge(self, peer: str) -> bool:
-        """Asks the connected process for a new run; False if there is none that could answer."""
+        """Ask the connected peer to create a new run id; return False if it cannot be asked."""
 
     def hang_up_all(self) -> None: ...
 
 
 class CopyDetector:
-    """A process takes part only once all voters that can be reached have agreed, and none objects
-    (`safety.md` 5.2). So a copy can take part only if nobody who hears the member itself can be
-    asked."""
+    """Keeps a clone of a member (a process on a copied directory) out of the cluster.
+
+    Each side of a new connection judges the other. A peer is a clone if its directory lacks the run
+    id last accepted from that member, or if the original is still connected and answers a challenge
+    with a new run id. If two processes connect under one name at the same time, the later one gets
+    a temporary objection and must collect all verdicts again.
+
+    A process participates only once all reachable voters have accepted it and none objects; an
+    objection closes all its connections (`safety.md` 5.2). So a clone can participate only if it
+    reaches no voter that is in contact with the original.
+    """
 
     def __init__(self, directory: RunHistory, streams: PeerStreams) -> None:
         self._directory = directory
         self._streams = streams
         self._waits_for_silent = True
+        # Each peer's objection to this process; None if it accepted us or is unreachable.
         self._answers: dict[str, str | None] = {}
         self._contests = 0
         self._changed = trio.Event()
@@ -310,7 +351,7 @@ class CopyDetector:
         self._copies: deque[str] = deque(maxlen=COPIES_MAX)
 
     async def run(self) -> None:
-        """Stops waiting for voters that say nothing, `ADMISSION_S` after the start or a contest."""
+        """Stop waiting for unresponsive voters `ADMISSION_S` after startup or a name conflict."""
         while True:
             contests = self._contests
             await trio.sleep(ADMISSION_S)
@@ -324,17 +365,19 @@ class CopyDetector:
 
     @property
     def objection(self) -> str | None:
-        """Why another member takes this process for a copy; None if none does. It then takes no
-        part."""
+        """Why another member considers this process a clone, or None.
+
+        While there is an objection, this process does not participate in the cluster.
+        """
         return next(filter(None, self._answers.values()), None)
 
     def cannot_ask(self, peer: str) -> None:
-        """The peer cannot be reached; an earlier answer still counts."""
+        """Record that the peer can give no verdict now; an earlier verdict still counts."""
         self._answers.setdefault(peer, None)
         self.wake()
 
     def forget(self, peer: str) -> None:
-        """The peer is no member any more."""
+        """Discard the peer's verdict on this process."""
         self._answers.pop(peer, None)
         self.wake()
 
@@ -347,13 +390,15 @@ class CopyDetector:
             self._streams.hang_up_all()
 
     def wake(self) -> None:
-        """To be called when an answer came or a stream ended."""
+        """Wake the waiting handshakes. Call this when a verdict arrives or a connection closes."""
         self._changed.set()
         self._changed = trio.Event()
 
     def _contested(self, peer: str) -> None:
-        """The peer is greeting another process under our name. Neither takes part before one of
-        them has the agreement of all voters at the same time."""
+        """Restart admission because ``peer`` is in a handshake with another process of our name.
+
+        Neither process participates until one of them is accepted by all voters at the same time.
+        """
         self._contests += 1
         if self._answers.get(peer) is None:
             self._answers.pop(peer, None)
@@ -361,7 +406,7 @@ class CopyDetector:
         self.wake()
 
     async def _wait_admission(self) -> bool:
-        """Waits until this process may take part; False if a member objects."""
+        """Wait until this process may participate; return False if a peer objects."""
         contests = self._contests
         while self.objection is None and contests == self._contests:
             if not self._waits_for_silent or self._have_all_answered():
@@ -382,8 +427,11 @@ class CopyDetector:
         return any(one == peer for one, _ in self._meetings)
 
     async def meet(self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello) -> str | None:
-        """Exchanges runs after the greeting. Returns the run of the other process once both accept
-        each other, "" if its release has no runs, None if either refuses."""
+        """Run the clone check and admission that follow the greeting.
+
+        Returns the peer's run id if both sides accept each other, "" if the peer's release has no
+        run ids, and None if either side rejects the other.
+        """
         if not self._both_know_runs(hello):
             self.cannot_ask(hello.id)
             return "" if await self._wait_admission() else None
@@ -408,7 +456,7 @@ class CopyDetector:
                 verdict = Verdict(has_run, f"{peer} itself is connected, and answers")
             said = await _exchange(stream, reader, verdict)
             if not said.has_run or verdict.objection:
-                # The judgement of a copy does not count.
+                # The peer is a clone, so ignore its verdict on us.
                 self.cannot_ask(peer)
                 self._report_copy(peer, theirs, verdict, said)
                 return None
@@ -435,7 +483,8 @@ class CopyDetector:
             return None
         finally:
             if not has_begun:
-                # Its agreement ends with this stream: it may agree to another process next.
+                # The peer's acceptance ends with this connection: it may accept another process
+                # next.
                 self.forget(peer)
 
     def _report_copy(
@@ -451,7 +500,7 @@ class CopyDetector:
 
     @contextmanager
     def _claimed(self, peer: str, run: str) -> Iterator[bool]:
-        """Yields whether no other process claims the same name at this moment."""
+        """Register a handshake with ``peer``; yield whether no other process is using its name."""
         is_alone = not any(one == peer and other != run for one, other in self._meetings)
         self._meetings[peer, run] += 1
         try:
@@ -461,7 +510,7 @@ class CopyDetector:
             self._meetings += Counter()
 
     async def _is_connected_elsewhere(self, peer: str, run: str) -> bool:
-        """Whether the real peer is another process, which is connected and answers."""
+        """Return whether another process, still connected and responsive, is the real ``peer``."""
         known = self._known(peer)
         if run in self._copies or known in ("", run) or not self._streams.challenge(peer):
             return run in self._copies
@@ -474,13 +523,13 @@ class CopyDetector:
         return True
 
     def _known(self, peer: str) -> str:
-        """The last run of that member that was accepted here."""
+        """Return the last run id that this member accepted from ``peer``."""
         return self._directory.introduction(peer).accepted
 
     # ------------------------------------------------------------------------------- probes
 
     async def is_copy(self, stream: trio.abc.Stream, reader: FrameReader, hello: Hello) -> bool:
-        """Whether the process that was probed is a copy of a member. Raises what a stream may."""
+        """Return whether a probed process is a clone of a member. Stream errors propagate."""
         peer = hello.id
         member = self._directory.identity().configuration.find(peer)
         if member is None or member.incarnation != hello.incarnation:
@@ -503,7 +552,7 @@ class CopyDetector:
 
 
 async def _exchange(stream: trio.abc.Stream, reader: FrameReader, ours: Said) -> Said:
-    """Sends one step of the exchange and returns the other side's."""
+    """Send one handshake message, and return the peer's message of the same type."""
     await stream.send_all(greeting_frame(ours))
     theirs = run_check_from_bytes(await read_frame(stream, reader))
     if not isinstance(theirs, type(ours)):

@@ -1,7 +1,7 @@
-"""The leader's lease: how a leader knows that its time to write is over before another begins.
+"""The Raft leader's lease, which ensures that two leaders never write DNS at the same time. No I/O.
 
-Pure. Each instant is an argument, in seconds of this member's own boot clock; only durations travel
-(`safety.md` 1).
+All times are passed in as seconds on this member's own boot clock. Only durations are sent to other
+members (`safety.md` 1). `LeaseBook` has the theory of operation.
 """
 
 from __future__ import annotations
@@ -17,15 +17,17 @@ from msgspec.structs import replace
 from dnslb.errors import InvalidValue
 
 DRIFT = 0.10
-"""How much faster one member's clock may run than another's, slewing included."""
+"""The tolerated difference in clock rate between members, including NTP slewing."""
 
 LEASE_S_MAX = 30.0
-"""The longest lease that a member acknowledges: a longer one could keep it from voting for too
-long."""
+"""The longest lease that a member acknowledges.
+
+A longer one could delay the next leader for too long.
+"""
 
 
 def promise_s(lease_s: float) -> float:
-    """How long a member is bound, by its own clock, by a lease that the leader's clock measures."""
+    """Return how long a follower must honor a lease of ``lease_s``, allowing for clock drift."""
     return lease_s * (1 + DRIFT)
 
 
@@ -34,17 +36,19 @@ PROMISE_S_MAX = promise_s(LEASE_S_MAX)
 
 @dataclass(frozen=True, slots=True)
 class Timings:
-    """Refuses values under which no lease could live, or that no promise covers. Users choose one
-    of `PROFILES`.
+    """Raft's election, heartbeat and lease timing. Users choose one of `PROFILES`.
 
-    ``election_s_min`` to ``election_s_max``: how long a leader may be silent before a member asks
-    for votes. ``heartbeat_s``: between two rounds. ``lease_s``: how long the leader may write after
-    it sent a round that a majority acknowledged."""
+    Raises `InvalidValue` for combinations under which a lease could not be sustained.
+    """
 
     election_s_min: float
+    """The minimum election timeout: how long a follower waits for the leader before campaigning."""
     election_s_max: float
+    """The maximum election timeout; each timeout is chosen at random between the two."""
     heartbeat_s: float
+    """The interval between heartbeat rounds."""
     lease_s: float
+    """How long the leader may write after sending a round that a quorum acknowledged."""
 
     def __post_init__(self) -> None:
         for field in fields(self):
@@ -85,11 +89,11 @@ PROFILES = {"lan": LAN, "wan": WAN}
 
 
 ROUNDS_MAX = 256
-"""Rounds that are remembered. Forgetting one can only end a lease earlier."""
+"""The number of rounds remembered. Forgetting a round is safe: it can only shorten the lease."""
 
 
 class Round(Struct, frozen=True):
-    """One wave of messages from the leader to all members, asking for a lease of ``lease_s``."""
+    """One heartbeat from the leader to all members, which requests a lease of ``lease_s``."""
 
     number: int
     sent_at: float
@@ -97,15 +101,16 @@ class Round(Struct, frozen=True):
 
 
 class Release(Struct, frozen=True):
-    """A leader's assurance that it writes no more in ``term``. ``wait_s``: how long it would still
-    have had to wait before writing; its successor waits instead."""
+    """A leader's guarantee that it will not write again in ``term``."""
 
     term: int
     wait_s: float
+    """The rest of the leader's own wait for its predecessor's lease, which the successor inherits.
+    """
 
 
 class Span(Struct, frozen=True):
-    """When a leader may write, on its boot clock."""
+    """The interval in which a leader may write, on its boot clock."""
 
     begins_at: float
     ends_at: float
@@ -115,55 +120,71 @@ class Span(Struct, frozen=True):
 
 
 class LeaseBook(Struct, frozen=True):
-    """What one member has promised, must wait for and has sent. Immutable; make one with `started`.
+    """One member's lease state: its promises as a follower, and its lease as the leader.
 
-        acknowledging a leader, sending a round, starting ──► promise: the longest given so far
-        standing: own promise, and what each vote says of its voter's ──► ``waits_until``
-        leading: a round that a majority acknowledged ──► lease, from ``waits_until`` until
-                                                          ``lease_s`` after the round was sent
+    The state is immutable: create it with `started`; each step returns a new value.
 
-    Why this is safe: two majorities share a voter. Its promise to the old leader outlives the old
-    lease, even if its clock runs faster by `DRIFT`; it travels with its vote, and the new leader
-    waits it out. Nothing shortens a promise or a wait, except a `Release`.
+    - A member that acknowledges a round *promises* that no new leader it votes for will write
+      before that lease has expired. The leader makes the same promise when it sends a round, and so
+      does every member at startup.
+    - A candidate collects the remaining promise times from its own state and from each vote. The
+      latest one becomes ``waits_until``.
+    - A leader's lease runs from ``waits_until`` until ``lease_s`` after it sent the latest round
+      that a quorum acknowledged.
 
-    ``term``: in which the member stands or leads; if it does neither, it follows. ``acknowledged``:
-    by member, the newest round of this term."""
+    This is safe because any two quorums share a voter. That voter's promise outlasts the old lease,
+    even if its clock runs faster by `DRIFT`, and the new leader waits for the promise to expire.
+    Only a `Release` from the old leader shortens the wait.
+    """
 
     member: str
     lease_s: float
     promised_until: float
+    """When the latest promise that this member has made expires."""
     term: int = 0
+    """The term in which this member last campaigned."""
     standing: bool = False
+    """Whether this member is a candidate."""
     leading: bool = False
     inherits: bool = False
+    """Whether a `Release` started this election, so that the voters' promises can be ignored."""
     released: bool = False
+    """Whether this leader has given up its lease for the rest of the term."""
     waits_until: float = -math.inf
+    """When the previous leader's lease has certainly expired."""
     newest_round: int = 0
     rounds: tuple[Round, ...] = ()
     acknowledged: tuple[tuple[str, int], ...] = ()
+    """For each member, the latest round of this term that it acknowledged."""
 
     @classmethod
     def started(cls, member: str, *, at: float, lease_s: float, largest_s: float) -> Self:
-        """``largest_s``: the longest lease that this member's store says it ever acknowledged. What
-        it had promised before it stopped is unknown, so that whole length counts from now; on a
-        first start too, since the directory may have been lost."""
+        """Return the lease state of a member that has just started.
+
+        ``largest_s`` is the longest lease that it ever acknowledged, according to its store. Its
+        promises from before the restart are unknown, so it promises that full duration from now.
+        This also applies to a first start, since the directory may have been lost.
+        """
         longest = max(_lease_s(lease_s), largest_s)
         return cls(member, lease_s, promised_until=at + promise_s(longest))
 
     # ------------------------------------------------------------------------- every member
 
     def promise(self, *, at: float, lease_s: float) -> Self:
-        """To be called before a round or entries are acknowledged. If ``lease_s`` is the longest so
-        far, it must be durable before the acknowledgement leaves."""
+        """Promise to honor a lease of ``lease_s``. Call this before acknowledging the leader.
+
+        If ``lease_s`` is the longest so far, it must be stored durably before the acknowledgement
+        is sent.
+        """
         until = at + promise_s(_lease_s(lease_s))
         return replace(self, promised_until=max(self.promised_until, until))
 
     def promise_left_s(self, at: float) -> float:
-        """What a vote that is granted now must carry."""
+        """Return the remaining promise time, which a vote granted at ``at`` must carry."""
         return max(0.0, self.promised_until - at)
 
     def follow(self) -> Self:
-        """Ends a candidacy or leadership, and with it the lease, at once."""
+        """Become a follower, which ends any candidacy, leadership and lease at once."""
         return replace(
             self,
             standing=False,
@@ -179,8 +200,11 @@ class LeaseBook(Struct, frozen=True):
     # ---------------------------------------------------------------------------- candidate
 
     def stand(self, term: int, *, at: float, release: Release | None = None) -> Self:
-        """Stands in ``term``. ``release``: from the previous leader, if it asked for this very
-        election; valid only within the event in which it arrived."""
+        """Become a candidate in ``term``.
+
+        ``release`` comes from the previous leader if it requested this election. It is valid only
+        within the event in which it arrived.
+        """
         if term <= self.term:
             raise InvalidValue(f"{self.member} stood in term {self.term}, not again in {term}")
         inherits = release is not None and release.term == term - 1
@@ -192,9 +216,11 @@ class LeaseBook(Struct, frozen=True):
         )
 
     def vote(self, term: int, *, left_s: float, at: float) -> Self:
-        """A vote was received ``at``; ``left_s``: what is left of its voter's promise. It counts
-        from now, not from when the vote was requested: the voter may have made a promise in
-        between."""
+        """Record a vote received at ``at``, whose voter has ``left_s`` of its promise left.
+
+        That time counts from receipt, not from the vote request, because the voter may have made a
+        new promise in between.
+        """
         if not self.standing or term != self.term:
             return self
         if not (0 <= left_s <= PROMISE_S_MAX):
@@ -204,7 +230,7 @@ class LeaseBook(Struct, frozen=True):
         return replace(self, waits_until=max(self.waits_until, at + left_s))
 
     def lead(self) -> Self:
-        """Elected. Each vote that counted must have been passed to `vote`."""
+        """Become the leader. Every vote that counted must have been passed to `vote` first."""
         if not self.standing:
             raise InvalidValue(f"{self.member} cannot lead a term in which it does not stand")
         return replace(self, standing=False, leading=True)
@@ -212,8 +238,10 @@ class LeaseBook(Struct, frozen=True):
     # ------------------------------------------------------------------------------- leader
 
     def begin_round(self, *, at: float) -> Self:
-        """To be called before the first message of `newest_round` is sent. The leader itself
-        promises what it asks of the others."""
+        """Start a heartbeat round. Call this before sending the first message of `newest_round`.
+
+        The leader makes the same promise that it asks of its followers.
+        """
         if not self.leading:
             raise InvalidValue(f"{self.member} does not lead")
         sent = Round(self.newest_round + 1, at, self.lease_s)
@@ -225,7 +253,7 @@ class LeaseBook(Struct, frozen=True):
         )
 
     def acknowledge(self, voter: str, *, term: int, number: int) -> Self:
-        """``voter`` acknowledged the round ``number`` of ``term``."""
+        """Record that ``voter`` acknowledged round ``number`` of ``term``."""
         if not self.leading or term != self.term or number > self.newest_round:
             return self
         newest = dict(self.acknowledged)
@@ -235,8 +263,10 @@ class LeaseBook(Struct, frozen=True):
         return replace(self, acknowledged=tuple(sorted(newest.items())))
 
     def confirmed_round(self, voters: Collection[str]) -> int:
-        """The newest round that a majority of ``voters`` acknowledged, 0 for none. ``voters``: of
-        the newest configuration in the log, committed or not."""
+        """Return the number of the latest round that a quorum of ``voters`` acknowledged, or 0.
+
+        ``voters`` must come from the latest configuration in the log, committed or not.
+        """
         if not self.leading or not voters:
             return 0
         newest = dict(self.acknowledged)
@@ -245,28 +275,32 @@ class LeaseBook(Struct, frozen=True):
         return heard[len(voters) // 2]
 
     def span(self, voters: Collection[str]) -> Span | None:
-        """The lease, None without one. It may begin later, or have ended already."""
+        """Return the lease interval, which may lie in the future or the past, or None."""
         newest = None if self.released else self.newest_confirmed(voters)
         if newest is None:
             return None
         return Span(self.waits_until, newest.sent_at + newest.lease_s)
 
     def newest_confirmed(self, voters: Collection[str]) -> Round | None:
-        """As `confirmed_round`; None also for a round that is forgotten."""
+        """Return the latest round that a quorum acknowledged, or None if it is no longer kept."""
         number = self.confirmed_round(voters)
         return next((one for one in self.rounds if one.number == number), None)
 
     def release(self, *, at: float) -> tuple[Self, Release]:
-        """Gives up the lease for the rest of this term. No write may be under way; only then may
-        another member be asked to stand, with the `Release`."""
+        """Give up the lease for the rest of this term, and return the `Release` for the successor.
+
+        No DNS write may be in flight when this is called.
+        """
         if not self.leading:
             raise InvalidValue(f"{self.member} does not lead and has nothing to release")
         release = Release(self.term, max(0.0, self.waits_until - at))
         return replace(self, released=True), release
 
     def forget_rounds(self) -> Self:
-        """After the wall clock jumped against the boot clock. The boot clock may have stood still,
-        so there is no lease until a round that begins from now on is acknowledged."""
+        """Invalidate the lease after the wall clock jumped relative to the boot clock.
+
+        The boot clock may have been suspended, so only rounds that start from now on count.
+        """
         return replace(self, rounds=())
 
 

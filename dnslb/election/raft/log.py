@@ -1,6 +1,6 @@
-"""The Raft log of one member: its entries, the members they configure, and the term and vote.
+"""One member's Raft log: its entries, the cluster configuration, and the current term and vote.
 
-`Journal` holds them in memory and hands what changed to a `Store`.
+`Journal` keeps them in memory and writes changes to a `Store`.
 """
 
 from __future__ import annotations
@@ -26,14 +26,17 @@ Suffrage = Literal["voter", "nonvoter"]
 
 @dataclass(frozen=True, slots=True, order=True)
 class Member:
-    """``address``: host:port that others dial. ``incarnation``: random, hexadecimal, made with the
-    member's directory. A member that lost its directory has another one, and counts as another
-    member."""
+    """One server in the cluster configuration."""
 
     id: str
     address: str
+    """The host:port at which other members connect to it."""
     suffrage: Suffrage
     incarnation: str
+    """A random hexadecimal id created with the member's directory.
+
+    A member that lost its directory gets a new one, and counts as a different member.
+    """
 
     def __post_init__(self) -> None:
         if not _ID.fullmatch(self.id):
@@ -50,13 +53,18 @@ class Member:
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """All members, sorted by id, as one log entry holds them. The newest in the log is in force,
-    committed or not (Raft, Ongaro's thesis, 4.1). ``cluster_id`` never changes; ``epoch`` only
-    rises. A member that waits to be added has an empty one, without a cluster id."""
+    """The cluster membership, as stored in one log entry.
+
+    The latest configuration in the log is in effect, committed or not (Ongaro's thesis, 4.1). A
+    member that has not joined a cluster yet has an empty configuration.
+    """
 
     cluster_id: str = ""
+    """A random id that never changes after bootstrap."""
     epoch: int = 0
+    """The epoch of the cluster's fencing tokens; it only increases."""
     members: tuple[Member, ...] = ()
+    """All voters and non-voters, sorted by id."""
 
     def __post_init__(self) -> None:
         if not self.members and not self.cluster_id:
@@ -83,13 +91,13 @@ class Configuration:
         return frozenset(one.id for one in self.members if one.suffrage == "voter")
 
     def find(self, member_id: str) -> Member | None:
-        for one in self.members:  # Asked for with every message: a generator takes twice as long.
+        for one in self.members:  # Called for every message; a generator would take twice as long.
             if one.id == member_id:
                 return one
         return None
 
     def with_member(self, member: Member) -> Self:
-        """With ``member`` added, or in place of the one with its id."""
+        """Return a copy with ``member`` added, replacing any member with the same id."""
         others = (one for one in self.members if one.id != member.id)
         return type(self)(self.cluster_id, self.epoch, tuple(sorted((*others, member))))
 
@@ -100,21 +108,23 @@ class Configuration:
 
 @dataclass(frozen=True, slots=True)
 class ConfigurationChange:
-    """The content of a configuration entry."""
+    """The content of a configuration entry in the log: the old and the new membership."""
 
     old: Configuration
     new: Configuration
 
 
 def majority(voters: int) -> int:
-    """How many of ``voters`` voters decide."""
+    """Return the quorum size for a cluster with this many voters."""
     return voters // 2 + 1
 
 
 def why_change_refused(change: ConfigurationChange, *, leader: str) -> str | None:
-    """Why a cluster led by ``leader`` refuses the change; None if it may be proposed. At most one
-    voter may come or go at a time, so that any majority before meets any majority after
-    (`safety.md` 5.0)."""
+    """Return why ``leader`` must reject a configuration change, or None if it is allowed.
+
+    At most one voter may be added or removed at a time, so that every old quorum overlaps every new
+    one (`safety.md` 5.0).
+    """
     old, new = change.old, change.new
     if new == old:
         return "The configuration is that already."
@@ -144,7 +154,7 @@ Decoded = TypeVar("Decoded")
 
 
 def decode(decoder: msgspec.msgpack.Decoder[Decoded], data: bytes, otherwise: str) -> Decoded:
-    """Raises `InvalidValue`, which says ``otherwise`` and why."""
+    """Decode MessagePack data. Raises `InvalidValue` with ``otherwise`` as the message prefix."""
     try:
         return decoder.decode(data)
     except (msgspec.MsgspecError, ValueError, RecursionError) as e:
@@ -156,20 +166,24 @@ def to_bytes(change: ConfigurationChange) -> bytes:
 
 
 def from_bytes(data: bytes) -> ConfigurationChange:
-    """Raises `InvalidValue`."""
+    """Decode a configuration change. Raises `InvalidValue` if the data is malformed."""
     return decode(_changes, data, "this is no change of a configuration")
 
 
 UNDATED = 1
-"""The epoch of a cluster whose first members do not all have a vote yet. Nobody writes under it;
-the leader replaces it when they do (`safety.md` 5.3)."""
+"""The placeholder epoch during bootstrap, under which no member may write.
+
+The leader replaces it once all initial members are voters (`safety.md` 5.3).
+"""
 
 COMMAND = b"\x00"
 NO_OP = b"\x01"
 CONFIGURATION = b"\x02"
 OPAQUE = b"\x04"
-"""The first byte of an entry's command is its kind, with pysyncobj's values (3 is taken by itself).
-OPAQUE entries stay in the log and change nothing."""
+"""The first byte of a command gives the entry type, using pysyncobj's values (it reserves 3).
+
+OPAQUE entries are stored in the log but have no effect.
+"""
 
 COMMAND_BYTES_MAX = 1024 * 1024
 STATE_BYTES_MAX = 64 * 1024 * 1024
@@ -177,7 +191,7 @@ VERSION_MAX = 255
 
 
 class Entry(NamedTuple):
-    """The fields are in the order that pysyncobj expects. ``position``: the log index."""
+    """A Raft log entry, with fields in pysyncobj's order. ``position`` is the log index."""
 
     command: bytes
     position: int
@@ -185,21 +199,21 @@ class Entry(NamedTuple):
 
 
 FIRST_ENTRY = Entry(NO_OP, 1, 0)
-"""Every log begins with this entry, so that each later one has a predecessor."""
+"""Every log starts with this entry, so that each real entry has a predecessor."""
 
 
 def regular_command(data: bytes, version: int) -> bytes:
-    """A command for the state machine; ``version``: the oldest command version that has it."""
+    """Encode a state machine command that requires command version ``version`` or newer."""
     return COMMAND + bytes((version,)) + data
 
 
 def opaque_command(data: bytes) -> bytes:
-    """An entry that the state machine ignores; without bytes, a barrier."""
+    """Encode a command that the state machine ignores. Empty ``data`` gives a no-op barrier."""
     return OPAQUE + data if data else NO_OP
 
 
 def configuration_change(command: bytes) -> ConfigurationChange | None:
-    """The configuration change in a command; None for any other command."""
+    """Decode a configuration command; return None if the command is of another type."""
     return from_bytes(command[1:]) if command[:1] == CONFIGURATION else None
 
 
@@ -208,37 +222,44 @@ def configuration_command(change: ConfigurationChange) -> bytes:
 
 
 def bootstrap_entry(configuration: Configuration) -> Entry:
-    """The second entry of a new cluster, after `FIRST_ENTRY`."""
+    """Return the entry with a new cluster's initial configuration, which follows `FIRST_ENTRY`."""
     return Entry(configuration_command(ConfigurationChange(Configuration(), configuration)), 2, 0)
 
 
 class HardState(Struct, frozen=True):
-    """What a member must not forget, beside its log. The names of the fields are stored. ``voted``:
-    for whom in ``term``, "" for nobody. ``commit``: an index that is known to be committed, perhaps
-    not the newest. ``largest_lease_s``: the longest lease that was ever acknowledged.
-    ``cluster_id``: "" until the member belongs to a cluster."""
+    """The persistent Raft state of a member apart from its log.
+
+    The field names are a stored format.
+    """
 
     term: int = 0
     voted: str = ""
+    """The candidate voted for in ``term``, or "" if none."""
     commit: int = 1
+    """An index known to be committed, though not necessarily the latest."""
     largest_lease_s: float = 0.0
+    """The longest lease that this member has ever acknowledged."""
     cluster_id: str = ""
+    """The cluster id, or "" if the member has not joined a cluster yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The state after the entry ``index``, and the configuration in force then, from the entry
-    ``configuration_index``. The names of the fields are stored."""
+    """The state machine's state and the cluster configuration as of log entry ``index``.
+
+    The field names are a stored format.
+    """
 
     index: int
     term: int
     configuration: Configuration
     configuration_index: int
+    """The index of the log entry that set ``configuration``."""
     state: bytes
 
 
 class AcceptedRun(NamedTuple):
-    """A run (`handshake`) of the member whose directory has that ``incarnation``."""
+    """A peer's run id (see `handshake`), with the incarnation of the peer's directory."""
 
     incarnation: str
     run: str
@@ -246,58 +267,64 @@ class AcceptedRun(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class WriteBatch:
-    """What a store writes in one transaction. Entries before ``first`` are deleted, and those from
-    ``rewrite_from`` on are replaced by ``entries``. None: unchanged. ``incarnation``: only when a
-    recovery makes the directory another member's, and only together with ``hard_state``. ``runs``:
-    new ones of this directory; ``accepted``: of other members, by id (`handshake`)."""
+    """The changes that a store writes in one transaction. A field that is None stays unchanged."""
 
     first: int
+    """Entries before this index are deleted."""
     rewrite_from: int
+    """Entries from this index on are replaced by ``entries``."""
     entries: tuple[Entry, ...] = ()
     hard_state: HardState | None = None
     snapshot: Snapshot | None = None
     incarnation: str | None = None
+    """A new incarnation. Only recovery sets this, and only together with ``hard_state``."""
     runs: tuple[str, ...] = ()
+    """This member's new run ids (see `handshake`)."""
     accepted: Mapping[str, AcceptedRun] = field(default_factory=dict)
+    """The newly accepted run ids of other members, by member id."""
 
 
 @dataclass(frozen=True, slots=True)
 class StoredMember:
-    """What a store holds when it is opened. ``accepted``: by id, the run of each other member that
-    was accepted last."""
+    """The contents of a member's store at the time it is opened."""
 
     incarnation: str
     hard_state: HardState
     entries: tuple[Entry, ...]
     snapshot: Snapshot | None
     accepted: Mapping[str, AcceptedRun] = field(default_factory=dict)
+    """The last accepted run id of each other member, by member id."""
 
 
 class Store(Protocol):
-    """Durable storage. Only `commit` changes it: completely or not at all."""
+    """Durable storage for a member's Raft state. Only `commit` changes it, atomically."""
 
     def load(self) -> StoredMember: ...
 
     def commit(self, batch: WriteBatch) -> None:
-        """Returns once all of it is durable. After a `StoreError` it may or may not be: nothing
-        that relies on it may be sent, and the store refuses everything."""
+        """Write the batch, and return once it is durable.
+
+        After a `StoreError` the outcome is unknown: nothing that depends on the batch may be sent,
+        and the store rejects all further calls.
+        """
 
     def has_run(self, run: str) -> bool:
-        """Whether this directory, or the one that it is a copy of, had that run."""
+        """Return whether the run id was recorded in this directory, including before any copy."""
 
     def close(self) -> None: ...
 
 
 class BrokenLog(AssertionError):
-    """Something happened that Raft rules out. The process must stop: going on could lose
-    decisions."""
+    """A Raft invariant was violated. The process must stop, or it could lose committed state."""
 
 
 class Journal:
-    """Call `sync` before anything that relies on a change leaves the process (`safety.md` 5.1).
-    What Raft rules out raises `BrokenLog`: a gap, a second vote in a term, a falling term, the
-    removal of a committed entry. ``run``: the newest of this process (`handshake`), "" before its
-    first."""
+    """A member's Raft log, snapshot and hard state, held in memory and persisted by `sync`.
+
+    Call `sync` before sending any message that depends on a change (`safety.md` 5.1). Violating a
+    Raft invariant raises `BrokenLog`: a gap in the log, a second vote in one term, a decreasing
+    term, or the removal of a committed entry.
+    """
 
     def __init__(self, store: Store) -> None:
         self._store = store
@@ -311,6 +338,7 @@ class Journal:
         self._rewrite_from = self._durable_last + 1
         self._durable_hard_state = self._old_hard_state = stored.hard_state
         self._new_snapshot: Snapshot | None = None
+        # The current run id of this process (see `handshake`), or "" before the first.
         self.run = ""
         self._new_runs: list[str] = []
         self._accepted = dict(stored.accepted)
@@ -334,16 +362,19 @@ class Journal:
 
     @property
     def entries(self) -> list[Entry]:
-        """Read only."""
+        """The entries that are still in the log. Callers must not modify the list."""
         return self._entries
 
     def term_at(self, index: int) -> int | None:
-        """None for an index that is not in the log."""
+        """Return the term of the entry at ``index``, or None if it is not in the log."""
         place = index - self.first
         return self._entries[place].term if 0 <= place < len(self._entries) else None
 
     def read_from(self, index: int, *, bytes_max: int, count_max: int) -> tuple[Entry, ...]:
-        """At least one entry if there is one, however large. ``index`` must be above `first`."""
+        """Return a batch of entries starting at ``index``, which must be greater than `first`.
+
+        The first entry is included even if it exceeds ``bytes_max``.
+        """
         chosen: list[Entry] = []
         size = 0
         for entry in self._entries[index - self.first : index - self.first + count_max]:
@@ -366,8 +397,7 @@ class Journal:
         return self.snapshot.configuration_index if self.snapshot else 0
 
     def configuration_at(self, index: int) -> tuple[int, Configuration]:
-        """The index of the configuration that was in force at a log index, and that
-        configuration."""
+        """Return the configuration in effect at ``index``, as (its log index, configuration)."""
         for place, configuration in reversed(self._changes):
             if place <= index:
                 return place, configuration
@@ -376,7 +406,7 @@ class Journal:
         return 0, Configuration()
 
     def had_member(self, member_id: str) -> bool:
-        """Whether a configuration that is still kept lists it."""
+        """Return whether any configuration in the log or snapshot contains the member."""
         kept = [self.snapshot.configuration] if self.snapshot else []
         kept += [configuration for _, configuration in self._changes]
         return any(configuration.find(member_id) for configuration in kept)
@@ -393,7 +423,7 @@ class Journal:
         self._read_changes(entries)
 
     def cut_from(self, index: int) -> None:
-        """Removes the entries from ``index`` on."""
+        """Remove the entry at ``index`` and all later ones."""
         if index <= max(self.hard_state.commit, self.first):
             raise BrokenLog(
                 f"entry {index} is to be taken back, {self.hard_state.commit} is committed"
@@ -428,7 +458,10 @@ class Journal:
         self.hard_state = replace(hard_state, term=term, voted=voted)
 
     def set_commit(self, index: int) -> None:
-        """Written with the next batch: after a restart any committed index will do."""
+        """Advance the commit index.
+
+        It is saved lazily, since a stale one is safe after a restart.
+        """
         if not self.hard_state.commit <= index <= self.last:
             raise BrokenLog(
                 f"commit index {index} after {self.hard_state.commit}, with a log up to {self.last}"
@@ -436,30 +469,33 @@ class Journal:
         self.hard_state = replace(self.hard_state, commit=index)
 
     def note_lease(self, lease_s: float) -> None:
-        """To be called before a lease of that length is acknowledged or requested."""
+        """Track the longest lease duration.
+
+        Call this before acknowledging or requesting a lease.
+        """
         if lease_s > self.hard_state.largest_lease_s:
             self.hard_state = replace(self.hard_state, largest_lease_s=lease_s)
 
     # ----------------------------------------------------------------------------------- runs
 
     def begin_run(self, run: str) -> None:
-        """``run``: random; must be durable before others learn of it."""
+        """Record a new random run id. Call `sync` before announcing it to other members."""
         self.run = run
         self._new_runs.append(run)
 
     def has_run(self, run: str) -> bool:
-        """Whether this directory had that run."""
+        """Return whether this directory has recorded the run id."""
         return run in self._new_runs or self._store.has_run(run)
 
     def accepted_run(self, member_id: str) -> str:
-        """The last accepted run of a member; "" for none, or if it is no member."""
+        """Return the last run id accepted from a current member, or "" if there is none."""
         member, accepted = self.configuration.find(member_id), self._accepted.get(member_id)
         if member is None or accepted is None or accepted.incarnation != member.incarnation:
             return ""
         return accepted.run
 
     def accept_run(self, member_id: str, accepted: AcceptedRun) -> None:
-        """Ignored unless it is a run of a member."""
+        """Record a peer's run id, unless the peer is not a member with that incarnation."""
         member = self.configuration.find(member_id)
         if member is None or member.incarnation != accepted.incarnation:
             return
@@ -471,8 +507,11 @@ class Journal:
     def compact(
         self, snapshot: Snapshot, *, keep: int, keep_bytes: int = COMMAND_BYTES_MAX
     ) -> None:
-        """Replaces the log up to the snapshot. ``keep`` entries before it stay, for members that
-        are a little behind, as long as they are within ``keep_bytes``."""
+        """Replace the log up to ``snapshot`` with the snapshot.
+
+        Up to ``keep`` earlier entries, within ``keep_bytes``, are retained for slightly lagging
+        followers.
+        """
         if self.term_at(snapshot.index) != snapshot.term or snapshot.index > self.hard_state.commit:
             raise BrokenLog(f"a snapshot of entry {snapshot.index}, which is not committed here")
         self._new_snapshot = self.snapshot = snapshot
@@ -485,8 +524,11 @@ class Journal:
         self._changes = [one for one in self._changes if one[0] >= self.first]
 
     def install(self, snapshot: Snapshot) -> None:
-        """Installs a leader's snapshot that is ahead of this member's commit index. Later entries
-        stay if they match it, so that nothing acknowledged is lost."""
+        """Install a snapshot from the leader that is ahead of this member's commit index.
+
+        Later entries are kept if the log matches the snapshot, so that no acknowledged entry is
+        lost.
+        """
         if snapshot.index <= self.hard_state.commit:
             raise BrokenLog(f"an old snapshot of entry {snapshot.index}")
         self._adopt_cluster(snapshot.configuration.cluster_id)
@@ -514,7 +556,7 @@ class Journal:
         )
 
     def _has_new_hard_state(self) -> bool:
-        """A new commit index alone is not worth a write."""
+        """Return whether the hard state needs saving; a new commit index alone does not count."""
         hard_state, durable = self.hard_state, self._durable_hard_state
         if hard_state is durable or hard_state is self._old_hard_state:
             return False
@@ -524,7 +566,7 @@ class Journal:
         return False
 
     def sync(self) -> None:
-        """Makes all changes durable. After a `StoreError` the journal is of no use."""
+        """Make all changes durable. After a `StoreError`, this object must not be used again."""
         if not self.dirty:
             return
         begin = max(self._rewrite_from, self.first)

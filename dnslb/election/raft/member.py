@@ -1,7 +1,7 @@
-"""A member of a Raft cluster, assembled from its parts on its directory.
+"""Assembles a complete Raft member from its components, on top of its state directory.
 
-After an event the parts learn of it in this order: first the state, then the lease, which relies on
-it (`safety.md` 1.2), then everything that is only shown.
+After each Raft event, the components are notified in this order: first the state store, then the
+elector, whose lease depends on the state (`safety.md` 1.2), then those that only report status.
 """
 
 from __future__ import annotations
@@ -70,30 +70,35 @@ from dnslb.model.status import Attention
 from dnslb.net.clock import Clock
 
 LET_LEAD_S = 1.0
-"""How often a member whose configuration has a mistake looks for another one that can lead."""
+"""How often a leader with an invalid configuration looks for another member to take over."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberOptions:
-    """``directory``: the member's own. ``bootstrap``: found a cluster, unless the directory has
-    ever belonged to one. ``first_members``: see `FirstStart`. ``dry_run``: only show what the
-    directory holds; the member never runs, so it neither votes nor leads. ``moved``: new
-    addresses of members, by their old ones."""
+    """The startup options of a Raft member."""
 
     me: MemberInfo
     owner_id: str
     directory: Path
+    """This member's own state directory."""
     profile: str
     bootstrap: bool
+    """Whether to bootstrap a new cluster, unless the directory has ever belonged to one."""
     first_members: Mapping[str, str] = field(default_factory=dict)
+    """The addresses of the initial members, by id; see `FirstStart`."""
     dry_run: bool = False
+    """Whether to only show the directory's contents, without ever voting or leading."""
     moved: Mapping[str, str] = field(default_factory=dict)
+    """Maps the old addresses of members that have moved to their new addresses."""
 
 
 class RaftElection:
-    """Implements `dnslb.ports.Cluster`; ``store``, ``elector`` and ``source`` are the other ports.
-    ``own_alerts``: for those that are about this member's own files; the others show them, too.
-    Raises `LocalError` when the directory or what is in it cannot be used."""
+    """A complete Raft member. Implements `dnslb.ports.Cluster`.
+
+    Its attributes ``store``, ``elector`` and ``source`` implement the daemon's other ports.
+    ``own_alerts`` takes alerts about this member's own files, which the other members also show.
+    Raises `LocalError` if the state directory or its contents are unusable.
+    """
 
     def __init__(
         self,
@@ -128,8 +133,11 @@ class RaftElection:
         self.watched_elector = WatchedElector(self.elector, self.watch)
 
     def _bootstrap(self, options: MemberOptions) -> None:
-        """Founds a cluster if that is asked for, but not beside a member that may be this one under
-        another name."""
+        """Bootstrap a cluster if requested.
+
+        This is refused if a sibling directory holds a member that may be this one under an earlier
+        name.
+        """
         is_new = not self._journal.hard_state.cluster_id
         left = left_behind(options.directory) if is_new else None
         founds = options.bootstrap or options.me.id == min(options.first_members, default="")
@@ -157,7 +165,8 @@ class RaftElection:
         self, options: MemberOptions, rng: random.Random, dial: Dial, prove: VerifyPeer
     ) -> None:
         clock, around = self._clock, self._around
-        # The nonce is part of the markers in zones, so a copy of the cluster has other tokens.
+        # The nonce is part of the ownership markers, so a cloned cluster has different fencing
+        # tokens.
         nonce = secrets.token_hex(8)
         self._journal.begin_run(nonce)
         self._began_at_term = self._journal.hard_state.term
@@ -209,7 +218,7 @@ class RaftElection:
         self.status = self._make_status(options)
         self._dry_run = options.dry_run
         if options.dry_run:
-            # Applies what is committed. No election is due yet, so no message results.
+            # Apply the committed entries. No election is due yet, so this sends no messages.
             member.tick(clock.now())
         self._version = options.me.version
         self._connected: frozenset[str] = frozenset()
@@ -234,14 +243,14 @@ class RaftElection:
         )
 
     def close(self) -> None:
-        """Closes the store and releases the directory."""
+        """Close the database and unlock the state directory."""
         self._journal.close()
         self._directory.close()
 
     # -------------------------------------------------------------------------------- running
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Until cancelled. Raises `StoreError` or `BrokenLog` when the member stopped."""
+        """Run the member until cancelled. Raises `StoreError` or `BrokenLog` on a fatal error."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._operations.run)
             nursery.start_soon(self._forwarding.run)
@@ -255,16 +264,16 @@ class RaftElection:
             task_status.started()
 
     async def accept(self, stream: trio.abc.Stream, begun: bytes) -> None:
-        """Serves a stream that another member dialled."""
+        """Serve an incoming connection from another member; ``begun`` is the data already read."""
         await self.node.transport.accept(stream, begun)
 
     def hang_up(self) -> None:
-        """Ends all streams, so that the other members notice at once that this one stops."""
+        """Close all peer connections, so that the other members notice the shutdown at once."""
         for peer in self.node.transport.peers:
             self.node.transport.hang_up(peer)
 
     def _after_event(self) -> None:
-        """Called after every event, in the same turn of the loop."""
+        """Notify all components after a Raft event, in the same turn of the event loop."""
         self.store.after_event()
         self.elector.after_event()
         self.status.after_event()
@@ -296,7 +305,7 @@ class RaftElection:
             self.source.connected(new)
 
     def _update_voters(self) -> bool:
-        """Whether the voters of the committed configuration changed."""
+        """Refresh ``voters`` from the committed configuration, and return whether they changed."""
         member, before = self.node.member, self.voters
         _, configuration = member.journal.configuration_at(member.commit)
         if configuration is self._in_force:
@@ -336,8 +345,11 @@ class RaftElection:
             self._removals.refused(failure)
 
     def tell_digest(self, digest: str, parts: Callable[[], Parts] = dict) -> None:
-        """Sets the digest of this member's configuration, which the others compare with theirs.
-        ``parts``: its parts, in case they differ."""
+        """Set the digest of this member's dnslb configuration, and announce it to the other
+        members.
+
+        ``parts`` returns the details that are compared if the digests differ.
+        """
         self.status.inquiries.parts = parts
         if digest != self.status.digest:
             self.status.digest = digest
@@ -346,8 +358,11 @@ class RaftElection:
             self._check_agreement()
 
     async def let_others_lead(self) -> None:
-        """Our configuration has a mistake: once this member leads, it hands over to one that has
-        another configuration. Only once: that one may have a mistake, too."""
+        """Once this member is the leader, hand over to a member with a different configuration.
+
+        Used when our own configuration is invalid. It happens only once, because the other
+        configuration may be invalid too.
+        """
         member = self.node.member
         while True:
             await trio.sleep(LET_LEAD_S)
@@ -377,17 +392,17 @@ class RaftElection:
         return self.status.view()
 
     async def lead(self, command: ClusterCommand) -> ClusterReply:
-        """As the leader, for another member."""
+        """Execute a Raft admin command that another member forwarded to this leader."""
         return await self._commands.lead(command)
 
     async def perform_here(self, command: Command, timeout_s: float) -> CommandReply:
-        """Carries out an operator's command as the leader; waits for the lease to begin."""
+        """Execute an operator command on this leader, after waiting for its lease to start."""
         await self.watch.require_durable()
         await self.elector.wait_lease()
         return await self._around.perform(command, timeout_s)
 
     async def read_here(self, path: str, parameters: Mapping[str, str]) -> bytes:
-        """As the leader, for another member, or about this one alone."""
+        """Serve a query from another member, either as the leader or about this member itself."""
         if path == PROBE:
             return await self.successors.answer(parameters)
         if path in QUESTIONS:
@@ -395,8 +410,10 @@ class RaftElection:
         return await self._around.read(path, parameters)
 
     async def read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
-        """The leader's answer; None if this member leads. Raises `CommandRefused` if no leader can
-        be asked."""
+        """Forward a query to the leader and return its response, or None if this is the leader.
+
+        Raises `CommandRefused` if no leader is reachable.
+        """
         member = self.node.member
         if member.role == "leader":
             await trio.lowlevel.checkpoint()
@@ -410,11 +427,11 @@ class RaftElection:
         return await take_backup(self.node, self.machine, self.execute, self._clock)
 
     async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
-        """What each other member answers by itself."""
+        """Send a query to every other member, and return each one's own response."""
         return await self._forwarding.ask_members(path, parameters)
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
-        """An operator's command, here or at the leader. Raises `CommandRefused`."""
+        """Execute an operator command, forwarding it if necessary. Raises `CommandRefused`."""
         leader = await self._forwarding.find_leader()
         if leader == self.node.member.id:
             return await self.perform_here(command, timeout_s)
@@ -425,21 +442,21 @@ class RaftElection:
         return reply
 
     def report(self, report: Report) -> None:
-        """Relays a report that reached this member to the others."""
+        """Relay a health report that this member received to the other members."""
         self.source.hand_on(report)
 
     def tell_needs(self, rows: Sequence[Attention]) -> None:
-        """Sets this member's alerts, which the others also show while it leads."""
+        """Set this member's alerts, which the other members also show while it is the leader."""
         self.status.alerts = rows
 
     # ------------------------------------------------------------------------------ markers
 
     def knows_marker(self, zone: str) -> bool:
-        """Whether the zone's marker ever held a token of this cluster."""
+        """Return whether the zone's ownership marker has ever held a token of this cluster."""
         return zone in self.machine.marked
 
     def alone_since(self) -> int | None:
-        """The term since which only this process can have led; None if other members vote."""
+        """Return the term since which only this process can have led; None if others vote."""
         journal = self._journal
         if journal.configuration.voters != {self.node.member.id}:
             return None
@@ -447,15 +464,17 @@ class RaftElection:
         return max(self._began_at_term, journal.entries[0].term if changed is None else changed)
 
     async def note_marker(self, zone: str) -> None:
-        """Records that the zone's marker holds a token of this cluster. Raises `StoreError`."""
+        """Record that the zone's marker holds a token of this cluster. Raises `StoreError`."""
         if not self.knows_marker(zone):
             await self.store.replicate((RecordMarkers((zone,)),))
 
     async def outbid(self, zone: str, epoch: int) -> None:
-        """Takes over the zone from the owner of its marker, which has this ``epoch``; a person must
-        have allowed it. Afterwards the cluster's epoch is above the marker's and no less than the
-        wall clock, and this member no longer leads, since its plans name the old epoch. Raises
-        `StoreError`."""
+        """Take over a zone whose ownership marker has ``epoch``, with the operator's approval.
+
+        Raises the cluster's epoch above the marker's, and at least to the current Unix time. This
+        member then steps down, because its pending plans use the old epoch. Raises `StoreError` on
+        failure.
+        """
         wanted = next_epoch(self._clock.now().wall, epoch)
         if wanted > EPOCH_MAX:
             raise StoreError(

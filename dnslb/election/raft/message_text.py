@@ -1,7 +1,7 @@
-"""What a person reads about the members of a cluster, and should do. Pure.
+"""The text of alerts about Raft cluster members, with next steps for the operator. No I/O.
 
-Commands are complete, so that they can be copied. ``HOST:PORT`` in them stands for an address that
-only the reader of a refusal knows.
+Commands are given in full, so that they can be copied. ``HOST:PORT`` in a handshake refusal is a
+placeholder for an address that only the receiver knows.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ OTHER_CLUSTER = (
 
 
 class Advice(NamedTuple):
-    """An attention row, but for its kind and subject."""
+    """The severity, message and next step of an alert; the caller adds the kind and subject."""
 
     severity: Severity
     sentence: str
@@ -29,20 +29,22 @@ class Advice(NamedTuple):
 
 
 def add(member_id: str, address: str = PLACE) -> str:
+    """Return the command that adds a member as a voter."""
     return f"{RAFT} add_voter {member_id} {address}"
 
 
 def replace(old: str, new: str, address: str = PLACE) -> str:
-    """Commands for a member whose directory is another one than before, or whose id is."""
+    """Return the commands that replace a member whose directory or id has changed."""
     return f"{RAFT} remove_server {old}; then {add(new, address)}"
 
 
 def certificate(member_id: str) -> str:
+    """Return the next step for a member whose certificate has the wrong name or role."""
     return f"dnslb pki issue {member_id} -role member -host HOST makes a certificate for it"
 
 
 def valid_certificates(member_id: str) -> str:
-    """For a TLS handshake that failed."""
+    """Return the next step after a failed TLS handshake."""
     return (
         f"see that {member_id} and this member have valid certificates of the same CA (raft-ca, "
         "raft-crt, raft-key), and that their clocks are right (docs/tls.md)"
@@ -50,12 +52,12 @@ def valid_certificates(member_id: str) -> str:
 
 
 def with_tls(member_id: str) -> str:
-    """For a process that ends a connection without TLS, and says nothing."""
+    """Return the next step when a peer closes our plaintext connection without a response."""
     return f"if {member_id} uses TLS, this member needs raft-ca, raft-crt and raft-key, too"
 
 
 def without_tls(member_id: str, address: str) -> str:
-    """For a process that answers without TLS."""
+    """Return the next step when a peer responds to our TLS connection in plaintext."""
     return (
         f"see what listens at {address}; if it is {member_id}, it needs raft-ca, raft-crt and "
         "raft-key, as this member has them"
@@ -63,19 +65,21 @@ def without_tls(member_id: str, address: str) -> str:
 
 
 def about_tls(member_id: str, address: str) -> tuple[str, ...]:
-    """All steps that say that one of the two ends lacks TLS, or the right certificates."""
+    """Return all the next steps that indicate a TLS or certificate mismatch with a member."""
     return valid_certificates(member_id), with_tls(member_id), without_tls(member_id, address)
 
 
 def parted(refusal: str) -> tuple[str, str]:
-    """What a member says when it refuses another one: why, and what to do. So no step that is part
-    of a refusal has a colon and a blank in it."""
+    """Split a handshake refusal into its reason and its next step, at the last ": ".
+
+    A next step in a refusal must therefore never contain ": ".
+    """
     why, _, step = refusal.removesuffix(".").rpartition(": ")
     return why or refusal, step if why else ""
 
 
 def look_at(member_id: str) -> str:
-    """For a member that cannot be reached."""
+    """Return the next step for an unreachable member."""
     return f"see whether {member_id} runs, and whether the network lets the members reach it"
 
 
@@ -89,14 +93,17 @@ def silent(
     copy_runs: bool,
     known_step: str = "",
 ) -> Advice:
-    """A member that the leader does not hear. ``heard_by``: others that do. ``known_step``: what to
-    do about what was found at its address."""
+    """Return the alert for a member that does not respond to the leader.
+
+    ``heard_by`` lists the members that do reach it. ``known_step`` is the next step for the
+    connection failure seen at its address, if any.
+    """
     step = (
         f"start {member_id}, or repair the network between it and {leader}; only if it is gone for "
         f"good: {RAFT} remove_server {member_id}"
     )
     if known_step:
-        # What takes a connection and ends it may also be a proxy, with nobody behind it.
+        # A connection that is accepted and then closed may only be a proxy whose backend is down.
         step = f"{known_step}; else {step}"
     if heard_by:
         step = (
@@ -120,10 +127,13 @@ def no_leader(
     replaced: Collection[str] = (),
     is_wan: bool = False,
 ) -> Advice:
-    """``reached``: voters, this member included. ``missing``: the others, each with a sentence that
-    says why it is not connected. ``replaced``: those of them in whose place another directory or
-    member answers, so that no start helps. ``is_wan``: whether this member has the slower
-    profile."""
+    """Return the alert for a member that knows of no leader.
+
+    ``reached`` counts the reachable voters, including this member. ``missing`` maps each other
+    voter to the reason why it is not connected. ``replaced`` lists those whose address now has a
+    different member or directory, so that starting them would not help. ``is_wan`` is whether this
+    member uses the "wan" timing profile.
+    """
     sentence = (
         f"{me} finds no leader and writes nothing: unless another member leads, DNS stays as it "
         f"is. It reaches {reached} of {voters} voters, and {needed} are needed"
@@ -153,7 +163,7 @@ def no_leader(
 
 
 def no_steady_lease(me: str, lease_s: float, *, is_wan: bool) -> Advice:
-    """For a leader whose lease is renewed too late all the time."""
+    """Return the alert for a leader whose lease renewals keep arriving too late."""
     return Advice(
         "critical",
         f"{me} leads, but may write DNS only now and then, or never: for that, a majority of the "
@@ -163,7 +173,7 @@ def no_steady_lease(me: str, lease_s: float, *, is_wan: bool) -> Advice:
 
 
 def no_steady_leader(elections: int, within_s: float, *, is_wan: bool) -> Advice:
-    """For members that elect one leader after the other, each of them too late."""
+    """Return the alert for a cluster that keeps electing new leaders."""
     return Advice(
         "critical",
         f"the members held {elections} elections within {within_s:g} s, so DNS is written now and "
@@ -173,7 +183,7 @@ def no_steady_leader(elections: int, within_s: float, *, is_wan: bool) -> Advice
 
 
 def is_replaced(step: str) -> bool:
-    """Whether a step is about a member whose directory or place somebody else has."""
+    """Return whether a next step advises replacing a member, by looking for remove_server."""
     return f"{RAFT} remove_server" in step
 
 
@@ -186,8 +196,11 @@ def _slower(is_wan: bool) -> str:
 def no_reserve(
     needed: Sequence[str], voters: int, majority: int, unreached: Sequence[str]
 ) -> Advice:
-    """``needed``: voters without whom nobody could lead; ``unreached``: pairs of voters that do not
-    reach each other, as text."""
+    """Return the alert for a cluster that could not survive the failure of certain voters.
+
+    ``needed`` lists the voters without which no leader could be elected. ``unreached`` describes
+    the pairs of voters that are not connected.
+    """
     return Advice(
         "warning",
         f"without {' or '.join(needed)} nobody could lead, and DNS would stay as it is: no other "
@@ -198,8 +211,10 @@ def no_reserve(
 
 
 def not_met(me: str, missing: Mapping[str, str]) -> Advice:
-    """Before a cluster begins. ``missing``: its other first members, each with a sentence that says
-    why it was not met."""
+    """Return the alert for a bootstrap that is waiting to reach other initial members.
+
+    ``missing`` maps each of them to the reason why it was not reached.
+    """
     names = " and ".join(sorted(missing))
     sentence = f"the cluster begins when {names} can be reached, too, and nothing is written before"
     why = _first([missing[one] for one in sorted(missing)], "; ")
@@ -208,7 +223,7 @@ def not_met(me: str, missing: Mapping[str, str]) -> Advice:
 
 
 def began_without(me: str, address: str, there: str, cluster_id: str) -> Advice:
-    """A first member with an empty directory, when another one belongs to a cluster already."""
+    """Return the alert for an empty initial member whose peers have already formed a cluster."""
     return Advice(
         "warning",
         f"{there} belongs to the cluster {cluster_id} already, and {me} has an empty directory: it "
@@ -218,7 +233,7 @@ def began_without(me: str, address: str, there: str, cluster_id: str) -> Advice:
 
 
 def not_begun(without_vote: Sequence[str]) -> Advice:
-    """Some first members have no vote yet, after the cluster was founded."""
+    """Return the alert for a bootstrap in which some initial members are not voters yet."""
     names = " and ".join(without_vote)
     return Advice(
         "info",
@@ -228,7 +243,7 @@ def not_begun(without_vote: Sequence[str]) -> Advice:
 
 
 def _some(names: Sequence[str], count: int) -> str:
-    """``m1 or m2``, ``m1 and m2``, ``2 of m1, m2, m3``."""
+    """Format a choice of ``count`` names: ``m1 or m2``, ``m1 and m2`` or ``2 of m1, m2, m3``."""
     if len(names) <= count:
         return " and ".join(names)
     if count == 1:

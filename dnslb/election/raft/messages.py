@@ -1,7 +1,7 @@
-"""Raft's messages between members, as values and as bytes. Pure.
+"""The Raft protocol messages and their MessagePack encoding. No I/O.
 
-Bytes become a message only if each field has its type and is within its bound; decoding runs no
-code, as pickle's would. Durations travel, never instants (`safety.md` 1.2 to 1.5).
+Decoding checks the type and bounds of every field and, unlike pickle, runs no code. Messages carry
+durations, never timestamps (`safety.md` 1.2 to 1.5).
 """
 
 from __future__ import annotations
@@ -27,26 +27,26 @@ PromiseLeft = Annotated[float, Meta(ge=0, le=PROMISE_S_MAX)]
 
 ENTRIES_MAX = 1024
 BATCH_BYTES_MAX = 1024 * 1024
-"""A batch ends with the entry that exceeds this, so it has at most this and one more command."""
+"""The size limit of a batch of entries. A batch may exceed it by at most one command."""
 CHUNK_BYTES_MAX = 256 * 1024
 PEER_PAYLOAD_BYTES_MAX = 2 * 1024 * 1024
 MESSAGE_BYTES_MAX = BATCH_BYTES_MAX + COMMAND_BYTES_MAX + ENTRIES_MAX * 32 + 64 * 1024
 
 
 class _RaftMessage(Struct, frozen=True, tag=True, array_like=True, forbid_unknown_fields=True):
-    """The tags of messages are part of the protocol: they stay when a class is renamed."""
+    """The base class of Raft messages. Tags are part of the wire format, and must never change."""
 
     term: Count
 
 
 class AppendEntries(_RaftMessage, frozen=True, tag="append"):
-    """The leader's entries after ``prev_index``; without entries a heartbeat. ``round``: what an
-    acknowledgement confirms, for the lease of ``lease_s``. ``sequence`` numbers the leader's
-    messages to this member."""
+    """Replicates the leader's entries after ``prev_index``; with no entries, it is a heartbeat."""
 
     round: Count
+    """The heartbeat round. Acknowledging it grants the leader a lease of ``lease_s``."""
     lease_s: LeaseSeconds
     sequence: Count
+    """The sequence number among the leader's messages to this follower."""
     commit: Count
     prev_index: Count
     prev_term: Count
@@ -54,7 +54,10 @@ class AppendEntries(_RaftMessage, frozen=True, tag="append"):
 
 
 class InstallSnapshot(_RaftMessage, frozen=True, tag="chunk"):
-    """One chunk of the leader's snapshot, which has ``size`` bytes; ``digest``: its CRC-32."""
+    """One chunk of the leader's snapshot.
+
+    ``size`` and ``digest`` (CRC-32) cover the whole snapshot.
+    """
 
     round: Count
     lease_s: LeaseSeconds
@@ -70,78 +73,89 @@ class InstallSnapshot(_RaftMessage, frozen=True, tag="chunk"):
 
 
 class AppendEntriesReply(_RaftMessage, frozen=True, tag="heard"):
-    """Answers `AppendEntries` and `InstallSnapshot`. ``matches``: all entries before ``next_index``
-    are as the leader has them; otherwise the leader should try again from there. ``snapshot``:
-    index of the snapshot that is being received, ``offset``: its bytes that are here; 0 for
-    none."""
+    """A follower's response to `AppendEntries` or `InstallSnapshot`."""
 
     round: Count
     sequence: Count
     next_index: Count
     matches: bool
+    """Whether all entries before ``next_index`` match the leader's.
+
+    If not, the leader should retry from ``next_index``.
+    """
     snapshot: Count = 0
+    """The index of the snapshot being received, or 0 if none."""
     offset: Count = 0
+    """How many bytes of that snapshot have been received."""
 
 
 class RequestVote(_RaftMessage, frozen=True, tag="ask"):
-    """``last_index`` and ``last_term``: the end of the candidate's log."""
+    """A candidate's request for a vote, with the index and term of its last log entry."""
 
     last_index: Count
     last_term: Count
 
 
 class RequestVoteReply(_RaftMessage, frozen=True, tag="vote"):
-    """A granted vote; a refusal sends nothing. ``left_s``: how much longer the voter is bound by
-    the lease that it acknowledged."""
+    """A granted vote. No message is sent for a denied vote."""
 
     left_s: PromiseLeft
+    """The time remaining on the voter's lease promise, which the new leader must wait out."""
 
 
 class PreVote(_RaftMessage, frozen=True, tag="sound"):
-    """Asks who would vote for the sender in ``term``, and changes nothing (Ongaro's thesis,
-    9.6)."""
+    """Asks whether the receiver would grant a vote in ``term``, without changing any state.
+
+    See Ongaro's thesis, 9.6.
+    """
 
     last_index: Count
     last_term: Count
 
 
 class PreVoteReply(_RaftMessage, frozen=True, tag="echo"):
-    """``term``: as asked; ``current_term``: the one that the receiver of the question is in."""
+    """The response to a `PreVote`.
+
+    ``term`` echoes the request; ``current_term`` is the responder's.
+    """
 
     current_term: Count
     granted: bool
 
 
 class StaleTerm(_RaftMessage, frozen=True, tag="outdated"):
-    """Tells an old leader that ``term`` has begun."""
+    """Notifies a deposed leader that the newer ``term`` has started."""
 
 
 class TimeoutNow(_RaftMessage, frozen=True, tag="stand-now"):
-    """The leader of ``term`` has given up its lease and asks for an election at once. ``wait_s``:
-    how long it would still have had to wait itself before it could write."""
+    """Tells a follower to start an election at once, after the leader has given up its lease."""
 
     wait_s: PromiseLeft
+    """The rest of the leader's own wait for its predecessor's lease, which the successor inherits.
+    """
 
 
 class PeerPayload(Struct, frozen=True, tag="beside", array_like=True, forbid_unknown_fields=True):
-    """A message beside consensus, encoded by `peers`. It may be lost."""
+    """Carries a message that is not part of Raft (see `peers`). Delivery is not guaranteed."""
 
     data: Annotated[bytes, Meta(max_length=PEER_PAYLOAD_BYTES_MAX)]
 
 
 class RunChallenge(Struct, frozen=True, tag="rival", array_like=True):
-    """Another process claims your name: prove that you run, by announcing a new run
-    (`handshake`)."""
+    """Asks a member to prove that it is running, by announcing a new run id.
+
+    Sent when another process claims the member's name (see `handshake`).
+    """
 
 
 class RunRenewed(Struct, frozen=True, tag="renewed", array_like=True):
-    """The sender has a new run id, which is durable in its directory."""
+    """Announces the sender's new run id, which it has already stored durably."""
 
     run: Annotated[str, Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
 
 
 RunMessage = RunChallenge | RunRenewed
-"""Sent only to peers that announced `RUNS_SINCE`."""
+"""The messages that are sent only to peers whose command version is at least `RUNS_SINCE`."""
 Message = (
     AppendEntries
     | InstallSnapshot
@@ -165,7 +179,7 @@ def to_bytes(message: Message) -> bytes:
 
 
 def from_bytes(data: bytes) -> Message:
-    """Raises `InvalidValue`."""
+    """Decode and validate a Raft message. Raises `InvalidValue` if it is malformed."""
     message: Message = decode(_messages, data, "this is no message of a member")
     if isinstance(message, AppendEntries):
         for entry in message.entries:

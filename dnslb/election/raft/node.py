@@ -1,7 +1,7 @@
-"""One running member: drives `core.RaftMember` with the transport and the clock.
+"""Runs one Raft member: drives `core.RaftMember` with the network transport and the clock.
 
-Handles one event at a time and sends messages in the order in which they were decided. If the
-member stops (full disk, broken log), the whole task tree ends.
+Events are handled one at a time, and messages are sent in the order in which they were produced. A
+fatal error (full disk, corrupt log) ends the whole task tree.
 """
 
 from __future__ import annotations
@@ -48,20 +48,21 @@ from dnslb.model.instant import Now
 from dnslb.net.clock import Clock
 
 TICK_DELAY_S = 0.001
-"""pysyncobj acts after its deadlines, not at them."""
+"""Ticks are delayed by this much, because pysyncobj acts only once a deadline has passed."""
 
 IDLE_S_MAX = 1.0
-"""The longest time between two ticks, so that a step of the wall clock is noticed."""
+"""The maximum interval between ticks, so that a wall clock jump is noticed promptly."""
 
 Changed = Callable[[], None]
 
 
 @dataclass(eq=False)
 class _Proposal:
-    """A caller that waits for its commands; ``ticket``: of the last one, 0 until it is proposed."""
+    """The commands that one caller has proposed, and the outcome that it is waiting for."""
 
     commands: tuple[bytes, ...]
     ticket: int = 0
+    """The ticket of the last command, or 0 until the commands are appended to the log."""
     outcome: ProposalResult | CommandRefused | StoreError | None = None
     over: trio.Event = field(default_factory=trio.Event)
 
@@ -71,13 +72,15 @@ class _Proposal:
 
 
 class RaftNode:
-    """``address``: as configured, told to others. ``moved``: new addresses, by those that the
-    cluster's configuration still has; members that all moved could not elect the leader that
-    records the new ones. ``removed_members``: by id, who removed them and
-    when; a removed member that connects is refused with that.
+    """The async runtime around a `RaftMember`: timers, connections, proposals and snapshots.
 
-    ``on_change`` is called after every event in the same turn of the loop, so that a lost lease is
-    published before anything else happens. It must not wait or begin another event."""
+    ``address`` is this member's configured address, which it announces to its peers. ``moved`` maps
+    addresses in the cluster configuration to new ones; without it, members that have all moved
+    could not elect the leader that must record the new addresses.
+
+    ``on_change`` is called after every event, in the same turn of the event loop, so that a lost
+    lease is published before anything else runs. It must not block or start another event.
+    """
 
     def __init__(
         self,
@@ -107,6 +110,7 @@ class RaftNode:
         self._versions: dict[str, int] = {}
         self._heard: dict[str, float] = {}
         self._disconnecting: dict[str, float] = {}
+        # For each removed member's id, who removed it and when. Quoted if that member reconnects.
         self.removed_members: dict[str, str] = {}
         self._dialled: Configuration | None = None
         self._awaited: trio.Event | None = None
@@ -117,7 +121,7 @@ class RaftNode:
         self._renewed_at_index = member.journal.last
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Until cancelled. Raises `StoreError` or `BrokenLog` when the member stopped."""
+        """Run the member until cancelled. Raises `StoreError` or `BrokenLog` on a fatal error."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self.transport.run)
             self._dial_members()
@@ -128,7 +132,7 @@ class RaftNode:
             await self._tick()
 
     async def _tick(self) -> None:
-        """Ticks when the member asks for it; every event may move that instant."""
+        """Call `RaftMember.tick` at each deadline, which any event may reschedule."""
         while True:
             with self._sleep:
                 await trio.sleep_forever()
@@ -142,7 +146,7 @@ class RaftNode:
             self._schedule_tick()
 
     async def _keep_log_short(self) -> None:
-        """Takes snapshots. A thread encodes them: a large state would delay heartbeats."""
+        """Take snapshots when due, encoding them in a thread so as not to delay heartbeats."""
         while True:
             while not self._is_snapshot_due:
                 await self._snapshot_wanted.park()
@@ -159,8 +163,7 @@ class RaftNode:
         self._sleep.deadline = min(due, latest)
 
     def _now(self) -> Now:
-        """The time. A step of the wall clock since the last event drops the lease (`safety.md`
-        1.1)."""
+        """Return the time, dropping the lease if the wall clock jumped (`safety.md` 1.1)."""
         now = self._clock.now()
         if was_clock_set(self._last, now):
             self.member.drop_lease()
@@ -187,8 +190,7 @@ class RaftNode:
         self._on_change()
 
     def renew_run(self) -> None:
-        """Begins a new run of this process, which earlier copies of its directory lack
-        (`handshake`)."""
+        """Create and announce a new run id, which exposes older copies of the directory."""
         run = secrets.token_hex(8)
         self._apply(self.member.begin_run(run, self._now()))
         self._renewed_at_index = self.member.journal.last
@@ -197,7 +199,7 @@ class RaftNode:
                 self.transport.send(peer, RunRenewed(run))
 
     def _dial_members(self) -> None:
-        """Keeps a stream to each other member."""
+        """Tell the transport to stay connected to every other member of the configuration."""
         self._dialled = self.member.configuration
         members = self._dialled.members
         self.transport.set_peers(
@@ -209,7 +211,7 @@ class RaftNode:
         )
 
     def _disconnect_removed(self) -> None:
-        """A leader ends streams from ids that are no members, after `FAREWELL_S`."""
+        """As the leader, disconnect peers that are not members, after `FAREWELL_S`."""
         leads = self.member.role == "leader"
         non_members = self.transport.peers.difference(self._others()) if leads else frozenset()
         if not non_members and not self._disconnecting:
@@ -223,10 +225,12 @@ class RaftNode:
     # ------------------------------------------------------------------------------- commands
 
     async def propose(self, *parts: bytes, version: int = 1, spoken: int = 1) -> ProposalResult:
-        """Proposes a command, split into ``parts`` that follow each other in the log, and waits for
-        the result of the last one. Raises `CommandRefused`; a caller that is cancelled does not
-        learn the result. If some member has not announced ``version``, it is refused, unless
-        ``spoken``, the newest version that was ever used in this cluster, covers it."""
+        """Propose a command as consecutive log entries, and wait for the last one's result.
+
+        Raises `CommandRefused` if some member has not announced support for command ``version``,
+        unless the cluster has already used that version (``spoken`` is the highest one used). A
+        cancelled caller does not learn the result.
+        """
         behind = self._behind(version, spoken)
         if behind:
             raise CommandRefused(
@@ -236,7 +240,7 @@ class RaftNode:
         return await self._propose(*(regular_command(one, version) for one in parts))
 
     def is_understood(self, version: int, spoken: int) -> bool:
-        """Whether `propose` would accept it."""
+        """Return whether all members support the command ``version``, as `propose` requires."""
         return not self._behind(version, spoken)
 
     def _behind(self, version: int, spoken: int) -> list[str]:
@@ -245,15 +249,15 @@ class RaftNode:
         return [one for one in self._others() if self.announced(one) < version]
 
     def older_than(self, version: int) -> list[str]:
-        """Members that have announced an older command version."""
+        """Return the members that have announced a command version lower than ``version``."""
         return [one for one in self._others() if self._versions.get(one, version) < version]
 
     async def propose_opaque(self, data: bytes) -> ProposalResult:
-        """As `propose`, for an entry that the state machine ignores; without bytes, a barrier."""
+        """Propose an entry that the state machine ignores. Empty ``data`` makes it a barrier."""
         return await self._propose(opaque_command(data))
 
     async def _propose(self, *commands: bytes) -> ProposalResult:
-        # Here too, since one that is refused later takes all others of its turn with it.
+        # Check the limits here too: a later rejection would fail every proposal in the same batch.
         queued = sum(len(one.commands) for one in self._proposals)
         self.member.refuse_excess(commands, queued=queued)
         proposal = _Proposal(commands)
@@ -262,7 +266,7 @@ class RaftNode:
         return await self._outcome(proposal)
 
     async def _propose_together(self) -> None:
-        """Puts all proposals of one turn of the loop into one event."""
+        """Batch all proposals from one turn of the event loop into a single Raft event."""
         while True:
             await self._proposals_ready.wait()
             self._proposals_ready = trio.Event()
@@ -283,7 +287,7 @@ class RaftNode:
             self._apply(effects)
 
     async def change(self, new: Configuration) -> ProposalResult:
-        """As `propose`, for a new configuration."""
+        """Propose a new cluster configuration, and wait for the result."""
         proposal = _Proposal(())
         proposal.ticket, effects = self.member.change(new, self._now())
         self._waiting[proposal.ticket] = proposal
@@ -298,12 +302,12 @@ class RaftNode:
         outcome = proposal.outcome
         assert outcome is not None
         if isinstance(outcome, CommandRefused | StoreError):
-            # Each waiting caller raises an exception of its own.
+            # Give each waiting caller its own exception object.
             raise type(outcome)(str(outcome)) from outcome
         return outcome
 
     async def verify(self, timeout_s: float) -> bool:
-        """Whether a majority confirms, in a round that begins now, that this is its leader."""
+        """Start a heartbeat round, and return whether a quorum confirms this leader in time."""
         round_, effects = self.member.begin_round(self._now())
         self._apply(effects)
         with trio.move_on_after(timeout_s):
@@ -313,28 +317,27 @@ class RaftNode:
         return False
 
     async def wait_event(self) -> None:
-        """Returns soon after the next event, sometimes without one."""
+        """Wait for the next Raft event. Spurious wake-ups are possible."""
         if self._awaited is None:
             self._awaited = trio.Event()
         await self._awaited.wait()
 
     def transfer(self, target: str | None) -> str:
-        """Gives up the lease and asks ``target``, or the best successor, to stand; returns its id.
-        No write may be under way. Raises `CommandRefused`."""
+        """Start a leadership transfer, and return the successor's id; see `RaftMember.transfer`."""
         successor, effects = self.member.transfer(target, self._now())
         self._apply(effects)
         return successor
 
     def found(self, first: Configuration) -> None:
-        """See `RaftMember.found`."""
+        """Bootstrap a cluster with the configuration ``first``; see `RaftMember.found`."""
         self._apply(self.member.found(first, self._now()))
 
     def step_down(self) -> None:
-        """Ends this leadership."""
+        """Give up the leadership and become a follower."""
         self._apply(self.member.step_down(self._now()))
 
     def snapshot(self) -> None:
-        """Takes a snapshot now."""
+        """Take a snapshot now."""
         self._apply(self.member.snapshot(self._now()))
 
     def _others(self) -> list[str]:
@@ -342,11 +345,11 @@ class RaftNode:
         return [one for one in ids if one != self.member.id]
 
     def announced(self, peer: str) -> int:
-        """The command version in the peer's last greeting."""
+        """Return the command version that the peer announced in its last handshake."""
         return self._versions.get(peer, 1)
 
     def heard_at(self, peer: str) -> float | None:
-        """When the last message of any kind came over the present stream, on trio's clock."""
+        """Return when the peer last sent a message on the current connection, on trio's clock."""
         return self._heard.get(peer)
 
     # ------------------------------ `transport.TransportHandler` and `handshake.RunHistory`
@@ -394,7 +397,8 @@ class RaftNode:
         cluster_id = self.member.journal.hard_state.cluster_id
         effects = self.member.receive(peer, message, self._now())
         if self.member.journal.hard_state.cluster_id != cluster_id:
-            # Members of any cluster may have connected while this one belonged to none.
+            # This member has just joined a cluster. Its earlier connections may be from other
+            # clusters.
             for other in self.transport.peers - {peer}:
                 self.transport.hang_up(other)
         self._apply(effects)
@@ -404,16 +408,18 @@ class RaftNode:
 
 
 UNDECIDED_S = 5.0
-"""How long a proposal waits once its proposer no longer leads."""
+"""How long to keep waiting for a proposal's result after losing the leadership."""
 LOOK_S = 1.0
 
 
 async def await_outcome(
     node: RaftNode, propose: Callable[[], Awaitable[ProposalResult]]
 ) -> ProposalResult | None:
-    """The result of ``propose``, which may never come if the leadership is lost. None: it is
-    unknown whether the proposal is in force; never report that as done or as failed. Raises what
-    ``propose`` raises."""
+    """Run ``propose`` and return its result, giving up some time after the leadership is lost.
+
+    None means that the outcome is unknown; never report that as success or failure. Exceptions from
+    ``propose`` propagate.
+    """
     term = node.member.term
     results: list[ProposalResult | CommandRefused | StoreError] = []
     async with trio.open_nursery() as nursery:

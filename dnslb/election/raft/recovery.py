@@ -1,7 +1,7 @@
-"""Founds a new cluster from what is left of one that lost its quorum for good. Pure.
+"""Creates a new cluster from a surviving member after permanent quorum loss, or from a backup.
 
-`dnslb raft recover` asks a person first. All that is written is one `WriteBatch`, so after an
-interruption the directory holds the old member or the new one.
+No I/O: the result is a single `WriteBatch`, so after an interruption the directory holds either the
+old member or the new one. `dnslb raft recover` asks the operator for confirmation first.
 """
 
 from __future__ import annotations
@@ -31,22 +31,24 @@ from dnslb.errors import CommandRefused
 
 @dataclass(frozen=True, slots=True)
 class LostCluster:
-    """What the directory of ``us`` knows. ``others``: members by the newest configuration here, or
-    by one that may still be in force elsewhere. Entries up to ``commit`` are known to be committed;
-    later ones, up to ``last``, may be."""
+    """What a surviving member's directory records about a cluster that lost its quorum."""
 
     cluster_id: str
     epoch: int
     us: Member
+    """The surviving member."""
     others: tuple[Member, ...]
+    """The other members of the latest configuration, or of one still in effect elsewhere."""
     term: int
     commit: int
+    """The highest log index known to be committed."""
     last: int
+    """The last log index. Entries after ``commit`` may or may not have been committed."""
     last_term: int
 
 
 def examine(journal: Journal, member_id: str) -> LostCluster:
-    """Raises `CommandRefused` if there is nothing to recover."""
+    """Summarize the cluster in a member's log. Raises `CommandRefused` if recovery cannot apply."""
     newest, hard_state = journal.configuration, journal.hard_state
     if not newest.cluster_id:
         raise CommandRefused(
@@ -81,7 +83,7 @@ def examine(journal: Journal, member_id: str) -> LostCluster:
 
 
 def _configurations(journal: Journal) -> list[Configuration]:
-    """The newest that is known to be committed, then all after it."""
+    """Return the latest committed configuration, followed by all later ones."""
     commit = journal.hard_state.commit
     later = (configuration_change(one.command) for one in journal.entries if one.position > commit)
     _, committed = journal.configuration_at(commit)
@@ -91,17 +93,19 @@ def _configurations(journal: Journal) -> list[Configuration]:
 def found_new_cluster(
     journal: Journal, us: Member, *, cluster_id: str, incarnation: str, epoch: int
 ) -> WriteBatch:
-    """Makes ``us`` the only voter of a new cluster. ``incarnation`` and ``cluster_id``: new,
-    random, hexadecimal.
+    """Return the write batch that makes ``us`` the only voter of a new cluster.
 
-    The old cluster and the new one can never be mistaken for each other (`safety.md` 5.4): another
-    cluster id makes their members refuse each other, a higher epoch makes the new writes win where
-    the provider compares, and another incarnation frees this member from the old promises and
-    votes. The whole log is kept, since any of it may have been committed: a pause that is forgotten
-    is worse than one too many."""
+    ``incarnation`` and ``cluster_id`` must be new random hexadecimal strings.
+
+    The old and new clusters can never be confused (`safety.md` 5.4). The new cluster id makes their
+    members reject each other, the higher epoch fences out the old cluster at providers that check
+    it, and the new incarnation frees this member from its old promises and votes. The whole log is
+    kept, since any entry may have been committed, and losing a pause is worse than keeping an
+    uncommitted one.
+    """
     member = replace(us, suffrage="voter", incarnation=incarnation)
     configuration = Configuration(cluster_id, epoch, (member,))
-    # Nobody led this term, so no other log can hold the same entry.
+    # Use a new term, so that no other log can contain the same entry.
     term = journal.hard_state.term + 1
     change = configuration_command(ConfigurationChange(Configuration(), configuration))
     founding = Entry(change, journal.last + 1, term)
@@ -122,8 +126,11 @@ def found_new_cluster(
 
 
 def restore(saved: Saved, us: Member, *, cluster_id: str, epoch: int) -> WriteBatch:
-    """For an empty directory: makes ``us`` the only voter of a new cluster that begins with a saved
-    state. Its incarnation and ``cluster_id``: new, random, hexadecimal."""
+    """Return the write batch that restores a backup into an empty directory.
+
+    ``us`` becomes the only voter of a new cluster. Its incarnation and ``cluster_id`` must be new
+    random hexadecimal strings.
+    """
     checkpoint = saved.state.checkpoint
     zones = {owned.zone for owned in checkpoint.owned.values()} | checkpoint.places.keys()
     machine = DecisionMachine()
@@ -143,7 +150,7 @@ def restore(saved: Saved, us: Member, *, cluster_id: str, epoch: int) -> WriteBa
 
 
 def _without_change(entry: Entry) -> Entry:
-    """Drops changes of the old cluster's members, but keeps the indexes of all other entries."""
+    """Replace a configuration entry with a no-op, so that all other entries keep their indexes."""
     if configuration_change(entry.command) is None:
         return entry
     return Entry(NO_OP, entry.position, entry.term)

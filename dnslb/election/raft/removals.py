@@ -1,8 +1,8 @@
-"""Removal notices: who was removed from the cluster, by whom, and whether it was this member.
+"""Tracks which members were removed from the cluster and by whom, to inform the operator.
 
-For people only; consensus does not rely on them. The leader that removes a member tells all others,
-and the removed one while it still has a stream. A member that connects later learns it when its
-greeting is refused.
+Consensus does not depend on these notices. The leader that removes a member notifies all connected
+peers, including the removed one. A removed member that connects later finds out when its handshake
+is rejected.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ REMEMBERED_MAX = 64
 
 
 class RemovalNotices:
-    """``send``: a message to a peer, which may be lost."""
+    """Sends and receives notices about removed members.
+
+    ``send`` sends a message to a peer, without guaranteed delivery.
+    """
 
     def __init__(
         self, node: RaftNode, clock: Clock, note: Note, send: Callable[[str, PeerMessage], None]
@@ -32,7 +35,7 @@ class RemovalNotices:
         self._ours: tuple[float, str] | None = None
 
     def announce(self, member_id: str, by: str, index: int) -> None:
-        """Tells all others that this leader removed a member, for the person ``by``."""
+        """Notify all peers that this leader removed a member for the operator ``by``."""
         self._remember(MemberRemoved(member_id, by[:300], index, 0.0))
         for peer in self._node.transport.peers:
             self._send(peer, MemberRemoved(member_id, by[:300], index, 0.0))
@@ -54,7 +57,7 @@ class RemovalNotices:
         return words
 
     def refused(self, failure: ConnectionFailure) -> None:
-        """A leader of our own cluster says that this is no member any more."""
+        """Record that the leader rejected our handshake because this member was removed."""
         before = self.sentence
         if before is None:
             cluster = self._node.member.configuration.cluster_id
@@ -71,8 +74,10 @@ class RemovalNotices:
 
     @property
     def sentence(self) -> str | None:
-        """Says that this member was removed; None if nobody said so, or once a leader speaks to it
-        again."""
+        """The message that this member was removed, or None if it was not.
+
+        The notice is cleared once a leader contacts this member again.
+        """
         member = self._node.member
         if self._ours is None:
             return None

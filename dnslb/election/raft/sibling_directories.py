@@ -1,5 +1,8 @@
-"""The directories of other members beside our own: those of this machine under an earlier name, and
-those of members that run here, too."""
+"""Finds the other member directories that share a parent directory with ours.
+
+They belong either to this machine's member under an earlier name, or to other members that run on
+this machine.
+"""
 
 from __future__ import annotations
 
@@ -17,18 +20,20 @@ from dnslb.errors import StoreError
 
 
 class Neighbour(NamedTuple):
-    """A member of a cluster, by what is stored in its directory. ``used_at``: when that changed
-    last, in seconds since 1970."""
+    """A cluster member, as recorded in a sibling directory."""
 
     id: str
     address: str
     directory: Path
     used_at: float
+    """When its database last changed, as a Unix time."""
 
 
 def neighbours(raft_dir: Path) -> Iterator[Neighbour]:
-    """All members that have a directory there. What cannot be read, belongs to no cluster yet, or
-    is a copy under another name is left out. Changes nothing there."""
+    """Yield each member that has a directory in ``raft_dir``, without modifying anything.
+
+    Skips directories that are unreadable, belong to no cluster yet, or are renamed copies.
+    """
     try:
         names = sorted(entry.name for entry in os.scandir(raft_dir) if entry.is_dir())
     except OSError:
@@ -55,14 +60,18 @@ def _read(directory: Path) -> Neighbour | None:
 
 @cache
 def earlier_name(raft_dir: Path, address: str) -> str | None:
-    """The id of the member at this address that ran here last; None if there is none. A process
-    keeps the answer, so that a reload has the same."""
+    """Return the id of the member that last ran on this machine at ``address``, or None.
+
+    The result is cached, so that a configuration reload gets the same id.
+    """
     ours = [one for one in neighbours(raft_dir) if one.address == address]
     return max(ours, key=lambda one: one.used_at).id if ours else None
 
 
 def left_behind(directory: Path) -> Neighbour | None:
-    """The member that ran last of those that have a directory beside ``directory``, and do not run
-    now: it may be this one under another name."""
+    """Return the most recently used sibling member that is not running, or None.
+
+    It may be this member under an earlier name.
+    """
     found = [one for one in neighbours(directory.parent) if not is_in_use(one.directory)]
     return max(found, key=lambda one: one.used_at, default=None)

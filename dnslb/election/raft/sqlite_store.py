@@ -1,8 +1,8 @@
-"""A member's log, term, vote and snapshot in one SQLite database.
+"""Stores a member's Raft log, term, vote and snapshot in one SQLite database.
 
-One database, because truncating the log and writing the snapshot that replaces it must be one
-transaction (`docs/internals/decisions.md`). Damage is reported with what to do, never read as
-empty.
+They share a database because truncating the log and writing the snapshot that replaces it must be
+one transaction (`docs/internals/decisions.md`). Corruption raises an error with recovery steps; it
+is never read as an empty store.
 """
 
 from __future__ import annotations
@@ -60,12 +60,15 @@ create table if not exists accepted (
     member text primary key, incarnation text not null, run text not null, digest integer not null
 ) strict, without rowid;
 """
-"""Added to format 1 without raising it: 0.1.0 ignores tables that it does not know, so it can still
-be started on the same directory."""
+"""The tables for run ids.
+
+They were added without a new format version: 0.1.0 ignores unknown tables, so it can still start on
+the same directory.
+"""
 
 
 class _Content(msgspec.Struct, forbid_unknown_fields=True):
-    """The row of the table `facts`, stored by the names of the fields."""
+    """The single row of the `facts` table. The field names are a stored format."""
 
     incarnation: str
     facts: HardState
@@ -77,11 +80,15 @@ _snapshots = msgspec.msgpack.Decoder(Snapshot)
 
 
 class SqliteStore:
-    """``directory`` must exist; a missing database is created, with a new incarnation. Raises
-    `StoreError` if it is damaged, of another format, or in use.
+    """Implements `log.Store` with SQLite.
 
-    `commit` returns once SQLite has synced its write-ahead log (WAL with synchronous=FULL). After
-    an error the store refuses everything: what it holds is unknown until it is opened again."""
+    ``directory`` must exist. A missing database is created, with a new incarnation. Raises
+    `StoreError` if the database is corrupt, in use, or of an unsupported format.
+
+    `commit` returns once SQLite has synced its write-ahead log (WAL with synchronous=FULL). After a
+    write error the store rejects all commits, because its contents are unknown until it is
+    reopened.
+    """
 
     def __init__(self, directory: Path) -> None:
         self.path = directory / DATABASE_NAME
@@ -105,7 +112,7 @@ class SqliteStore:
         self._was_disturbed = False
 
     def load(self) -> StoredMember:
-        """What it held when it was opened."""
+        """Return the contents of the database as of when it was opened."""
         return self._stored
 
     def close(self) -> None:
@@ -178,7 +185,7 @@ class SqliteStore:
             return stored
 
     def _read_runs(self) -> dict[str, AcceptedRun]:
-        """Read our own runs, and return the accepted runs of other members."""
+        """Load our own run ids, and return the accepted run ids of the other members."""
         ask = self._database.execute
         accepted = {}
         self._runs: set[str] = set()
@@ -193,7 +200,7 @@ class SqliteStore:
         return accepted
 
     def _sound(self, rows: list[tuple[bytes, int]], table: str) -> bytes | None:
-        """The checked content of a table with one row; None if it is empty."""
+        """Return the checksum-verified content of a single-row table, or None if it is empty."""
         for content, digest in rows:
             if zlib.crc32(content) != digest:
                 raise self._damaged(f"the {table} are not what was written")
@@ -228,21 +235,22 @@ class SqliteStore:
         return stamp_at(self.path), stamp_at(Path(f"{self.path}-wal"))
 
     def is_in_place(self) -> bool:
-        """Return whether the files at the path are the open database, changed by nobody else."""
+        """Return whether the path still holds the open database, unmodified by others."""
         return not self._was_disturbed and self._read_stamps() == self._stamps
 
     def is_replaced(self) -> bool:
-        """Return whether another database is at the path."""
+        """Return whether a different database file is now at the path."""
         return stamp_at(self.path) is not None and not self.is_in_place()
 
     def rewrite(
         self, hard_state: HardState, entries: tuple[Entry, ...], snapshot: Snapshot | None
     ) -> Path | None:
-        """Write a new database for the same member at the path, and use it from now on.
+        """Write a new database for the same member at the path, and switch to it.
 
-        The content comes from memory, since the open files may have been overwritten. Returns where
-        the database that was at the path is kept, if there was one. Raises `StoreError`; unless the
-        new database is in place by then, the open one stays in use."""
+        The content comes from memory, since the open files may have been overwritten. Returns the
+        path to which an existing database was moved, if there was one. Raises `StoreError` on
+        failure; the open database then stays in use, unless the new one is already in place.
+        """
         first = entries[0].position
         content = WriteBatch(
             first, first, entries, hard_state, snapshot, self._incarnation,
@@ -255,14 +263,15 @@ class SqliteStore:
                 with contextlib.closing(SqliteStore(Path(beside))) as new:
                     new.commit(content)
                 if Path(f"{new.path}-wal").exists():
-                    # Closing reports no error if the log could not be merged into the database.
+                    # A leftover WAL file is the only sign that closing failed to merge it into the
+                    # database.
                     raise StoreError(f"{self.path} cannot be written completely.")
                 kept = _set_aside(self.path)
                 os.rename(new.path, self.path)
             sync_directory(directory)
         except OSError as e:
             raise StoreError(f"{self.path} cannot be written: {e.strerror}.") from e
-        # SQLite sees that its file has moved, and leaves alone what is at the path now.
+        # SQLite detects that its file has moved, so closing it does not touch the new database.
         self._database.close()
         self._broken = "it could not be opened after it was rewritten"
         self._open()
@@ -318,7 +327,7 @@ class SqliteStore:
             ) from e
 
     def _note_own_write(self) -> None:
-        """Remember the new stamps. Files that were removed during the write stay noticed."""
+        """Update the file stamps after our own write, noting any file replaced meanwhile."""
         before, self._stamps = self._stamps, self._read_stamps()
         self._was_disturbed |= any(
             old is not None and (new is None or new.inode != old.inode)
@@ -326,9 +335,11 @@ class SqliteStore:
         )
 
     def _forget(self, first: int) -> int:
-        """Deletes a limited number of entries before ``first``, the oldest ones: deleting a long
-        log at once would delay heartbeats. The rest is harmless and goes with later commits.
-        Returns the oldest position that is left."""
+        """Delete a limited batch of entries before ``first``; return the oldest remaining index.
+
+        Deleting a long log at once would delay heartbeats. The leftover entries are harmless, and
+        later commits delete them.
+        """
         if self._oldest >= first:
             return self._oldest
         ask = self._database.execute
@@ -349,8 +360,10 @@ class SqliteStore:
 
 
 def why_no_store(directory: Path) -> str | None:
-    """Why the directory holds no member's store, found out without changing it. None if it holds
-    one, or if only opening it can tell."""
+    """Return why the directory is not a Raft member's, without modifying it.
+
+    Returns None if it is one, or if only opening the store would tell.
+    """
     path = directory / DATABASE_NAME
     if not path.is_file():
         return f"{directory} is not the directory of a raft member: there is no {DATABASE_NAME}."
@@ -366,8 +379,11 @@ def why_no_store(directory: Path) -> str | None:
 
 
 def copy_store(directory: Path, to: Path) -> None:
-    """Copies what a member has stored, which may be running, to look at it; no member may ever run
-    on the copy. Copies nothing where nothing is stored yet. Raises `StoreError`."""
+    """Copy a member's database for inspection, even while that member is running.
+
+    No member may ever run on the copy. Does nothing if there is no database yet. Raises
+    `StoreError` on failure.
+    """
     paths = [directory / f"{DATABASE_NAME}{end}" for end in ("", "-wal")]
     try:
         for _ in range(COPIES_MAX):
@@ -382,7 +398,7 @@ def copy_store(directory: Path, to: Path) -> None:
 
 
 def _versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
-    """Of those that exist."""
+    """Return the inode, size and modification time of each path that exists."""
     found = {}
     for path in paths:
         with contextlib.suppress(FileNotFoundError):
@@ -392,9 +408,10 @@ def _versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
 
 
 def _set_aside(path: Path) -> Path | None:
-    """Rename the database at ``path`` with its log, and return the new name if there was one.
+    """Move the database at ``path`` and its WAL aside; return its new path, or None if absent.
 
-    The database goes first: without its log it would pass for an older state of the member."""
+    The database is moved first: left without its WAL, it would look like a valid older state.
+    """
     kept = path.with_name(path.name + REPLACED_SUFFIX)
     if exists := path.exists():
         Path(f"{kept}-wal").unlink(missing_ok=True)
@@ -406,7 +423,7 @@ def _set_aside(path: Path) -> Path | None:
 
 
 def _make_file(path: Path) -> None:
-    """Creates the file, readable by its owner only, and makes its directory entry durable."""
+    """Create the file if it is missing, with mode 0600, and sync its directory entry."""
     try:
         os.close(open_for_owner(path, os.O_RDWR | os.O_CREAT))
         sync_directory(path.parent)
@@ -423,7 +440,7 @@ def _digest(*texts: str) -> int:
 
 
 def _incoherence(stored: StoredMember) -> str | None:
-    """Why no member can have written this; None if one can."""
+    """Return why the stored log, snapshot and hard state are inconsistent, or None."""
     entries, hard_state, snapshot = stored.entries, stored.hard_state, stored.snapshot
     if not entries:
         empty = snapshot is None and hard_state == HardState()

@@ -1,8 +1,8 @@
-"""A decision as its difference to the one before, split into steps of bounded size.
+"""Encodes the controller's decisions as a diff against the previous ones, in bounded steps. No I/O.
 
-The guard's memory of a large installation takes megabytes, of which one decision changes little.
-Ages are kept as of one instant, the *anchor*, so that growing older is no change; what happened
-after the anchor has a negative age there. Pure.
+In a large installation, the withdrawal guard's state takes megabytes, and one decision changes
+little of it. Ages are stored relative to a fixed point in time, the *anchor*, so that the passage
+of time alone is not a change. Events after the anchor have negative ages.
 """
 
 from __future__ import annotations
@@ -30,41 +30,45 @@ from dnslb.model.stored_state import (
 from dnslb.model.zone_holder import PLACE_OF_ALL
 
 AGE_S_OFF_MAX = 0.5
-"""Ages that differ by less are the same: some time passes between a decision and its record."""
+"""Ages within this tolerance count as equal, since a decision is recorded with some delay."""
 ROWS_MAX = 2000
-"""Rows per step: some 20 ms of work for each member."""
+"""The maximum number of changed items per step, which is about 20 ms of work for a member."""
 _OTHERS = ""
-"""Stands in the base of a window for all load balancers that lost no address."""
+"""The key in a guard window's base that sums up all load balancers without a withdrawal."""
 _SAMPLE = 200
 
 
 class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """After each step the state must be one that a new leader can continue from. That holds because
-    DNS is written only after the last step, and because owned records are forgotten before the
-    place where they were owned (`safety.md` 3.8).
+    """One step of a diff to the stored decisions. In each mapping, None removes the key.
 
-    ``since_wall``: identifies the record that this one changes. ``anchor_age_s``: how old the
-    anchor is now. All ages are as of now; None: removed. ``anew``: this is another window than
-    before, and ``published`` the number of addresses in DNS when it opened. ``flaps``: fields in
-    the order of `Flaps`. ``kept_out``: False: not any more."""
+    A new leader must be able to continue from the state after any step. That holds because DNS is
+    written only after the last step, and because owned records are removed before the record of
+    where their zone was hosted (`safety.md` 3.8). All ages are as of when the step was proposed.
+    """
 
     since_wall: float
+    """The wall clock time that identifies the decision on which this diff is based."""
     anchor_age_s: float
+    """The age of the anchor."""
     episodes: int
     window_age_s: float | None = None
     anew: bool = False
+    """Whether a new guard window has opened since the previous decision."""
     published: int = 0
+    """The number of addresses that were in DNS when the window opened."""
     base: dict[str, int] = {}
     withdrawn: dict[Member, None] = {}
     held: dict[RRsetKey, Held | None] = {}
     flaps: dict[Member, tuple[int, float | None, float] | None] = {}
+    """The changed flap histories, as tuples in the field order of `Flaps`."""
     lost: dict[Member, float | None] = {}
     owned: dict[RRsetKey, Owned | None] = {}
     places: dict[str, str] = {}
     kept_out: dict[Member, bool] = {}
+    """The changes to the guard's ``kept_out`` set: True adds an endpoint, False removes it."""
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
-        """``checkpoint``: with ages as of the anchor."""
+        """Return ``checkpoint`` with this step applied. Its ages are relative to the anchor."""
         old, past_s = checkpoint.guard, self.anchor_age_s
         held = {
             key: one and replace(one, age_s=one.age_s - past_s) for key, one in self.held.items()
@@ -101,7 +105,7 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         return Window(old.age_s, base, old.withdrawn | self.withdrawn.keys())
 
     def in_steps(self, wall: float) -> Iterator[DecisionStep]:
-        """Splits the change into steps of at most `ROWS_MAX` rows, all recorded at ``wall``."""
+        """Split the diff into steps of at most `ROWS_MAX` items, all recorded at time ``wall``."""
         rest = {name: iter(getattr(self, name).items()) for name in _ROWS}
         count = sum(len(getattr(self, name)) for name in _ROWS)
         step = self
@@ -118,7 +122,7 @@ _ROWS = ("base", "withdrawn", "held", "flaps", "lost", "owned", "places", "kept_
 
 
 def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: float) -> DecisionStep:
-    """``old``: with ages as of the anchor."""
+    """Return ``record`` as a diff against ``old``, whose ages are relative to the anchor."""
     new, window = record.guard, record.guard.window
     past_s = _anchor_age_s(old, new)
     named = {lb: n for lb, n in window.base.items() if lb != _OTHERS} if window else {}
@@ -171,8 +175,11 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
 
 
 def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
-    """By how much most ages grew. Clocks would be less exact: records wait differently long before
-    they are proposed. If nothing of the old memory is left, the anchor is now."""
+    """Estimate the anchor's age as the median growth of the ages that both states contain.
+
+    A clock would be less accurate, because decisions wait for varying times before they are
+    proposed. If the states have nothing in common, the anchor is now.
+    """
     grew = [
         new.lost[member] - age_s
         for member, age_s in islice(old.lost.items(), _SAMPLE)
@@ -194,9 +201,12 @@ def _anchor_age_s(old: GuardMemory, new: GuardMemory) -> float:
 
 
 def _in_safe_place_order(places: Mapping[str, str]) -> dict[str, str]:
-    """Zones with a place of their own come first, then the place of all others, then zones that
-    join the others. In between, a zone may seem to be elsewhere, which leads to a question, but
-    never to be here."""
+    """Order the changes of where zones are hosted, so that every intermediate state is safe.
+
+    Zones with their own location come first, then the default location, then zones that revert to
+    the default. Between steps, a zone may wrongly appear to have moved, which needs the operator's
+    confirmation, but never wrongly appears not to have moved.
+    """
 
     def turn(item: tuple[str, str]) -> int:
         zone, place = item

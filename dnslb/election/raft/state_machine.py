@@ -1,7 +1,8 @@
-"""The replicated state: its commands as bytes, the state machine, and the store built on both.
+"""The replicated state: command encoding, the Raft state machine, and the state store on top.
 
-Members that apply the same commands hold the same state. No monotonic instant is in it (`safety.md`
-5.6): a command carries its proposer's wall clock, and each member works out ages.
+Members that apply the same commands have the same state. The state contains no monotonic clock
+values (`safety.md` 5.6): each command carries its proposer's wall clock time, from which each
+member computes ages.
 """
 
 from __future__ import annotations
@@ -44,23 +45,32 @@ from dnslb.net.clock import Clock
 from dnslb.ports import PublishState
 
 COMMAND_VERSION = 5
-"""The newest command version. Raise it with every new kind or field, and enter that in `_since`: a
-leader proposes only what all members have announced that they understand (`safety.md` 5.5)."""
+"""The newest command version.
+
+Increment it for every new kind of command or field, and update `_since`. A leader proposes only
+commands that all members have announced support for (`safety.md` 5.5).
+"""
 PLAIN_ADDRESSES_SINCE = 5
-"""What is learned of them is sent as endpoints that were found, which version 4 has. So members can
-go back to a release that knows no plain addresses."""
+"""The first command version that supports auto-detected checks.
+
+Their results are encoded as discovered endpoints, which version 4 can read, so members can still be
+rolled back.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class RecordMarkers:
-    """The markers of these zones have held a token of this cluster, so they are known as ours."""
+    """A command recording that these zones' ownership markers have held a token of this cluster."""
 
     zones: tuple[str, ...]
 
 
 class CommandPart(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A part of a command that is too long for one entry. The parts follow each other in the log,
-    and the last one (``number`` = ``count``) applies the command."""
+    """One part of a command that is too large for a single log entry.
+
+    The parts are consecutive in the log, and the last one (``number`` equals ``count``) applies the
+    command.
+    """
 
     number: int
     count: int
@@ -87,12 +97,16 @@ _KINDS: dict[str, type[ReplicatedChange]] = {
     "settle": Settle,
 }
 DELTA_SINCE = 4
-"""The command version from which on decisions carry places and losses and are recorded as
-differences, and long commands are split. Version 3, which no release has, lacks some fields of
-these."""
+"""The first command version in which decisions are recorded as diffs and include zone locations and
+lost endpoints, and in which large commands are split. Version 3 was never released, and lacks some
+of these fields.
+"""
 KNOWN_TO_ALL = 2
-"""Every release knows the command versions up to this one. So a member that was only just added
-keeps no leader from storing by which configuration it decides."""
+"""The highest command version that every release supports.
+
+Such commands need no announcement, so a member that was just added never blocks the leader from
+recording its active configuration.
+"""
 _SINCE = {
     "decided": DELTA_SINCE,
     "found": DELTA_SINCE,
@@ -100,7 +114,7 @@ _SINCE = {
     "part": DELTA_SINCE,
     "put-in-force": 2,
 }
-"""The command version that introduced each kind; 1 for all others."""
+"""The command version that introduced each kind of command; 1 for those not listed."""
 PART_BYTES_MAX = 256 * 1024
 _NAMES = {kind: name for name, kind in _KINDS.items()}
 _encode = msgspec.msgpack.Encoder().encode
@@ -114,13 +128,13 @@ class _Command(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
 
 
 class _Snapshot(msgspec.Struct, array_like=True, forbid_unknown_fields=True):
-    """``parts``: of a command that is not complete yet. ``language``, ``anchor_age_s``: as in
-    `DecisionMachine`."""
+    """The stored form of a `DecisionMachine`, whose attributes explain the fields."""
 
     saved: bytes
     marked: list[str]
     language: int = 1
     parts: tuple[CommandPart, ...] = ()
+    """The parts received so far of an incomplete split command."""
     anchor_age_s: float = 0.0
 
 
@@ -136,8 +150,10 @@ def _to_known_kinds(changes: tuple[ReplicatedChange, ...]) -> tuple[ReplicatedCh
 
 
 def _from_known_kinds(change: ReplicatedChange) -> tuple[ReplicatedChange, ...]:
-    """Undoes `_to_known_kinds`. A leader of an older release may forget places of both kinds at
-    once."""
+    """Reverse `_to_known_kinds`: separate auto-detected checks from discovered endpoints.
+
+    One command from an older leader may remove entries of both kinds.
+    """
     if not isinstance(change, RecordFound) or not (ways := state_codec.to_ways(change.found)):
         return (change,)
     gone = state_codec.to_found(ways)
@@ -146,7 +162,7 @@ def _from_known_kinds(change: ReplicatedChange) -> tuple[ReplicatedChange, ...]:
 
 
 def version_needed(changes: tuple[ReplicatedChange, ...]) -> int:
-    """The oldest command version that has all of these changes."""
+    """Return the lowest command version that supports all of these changes."""
     return max(map(_since, changes), default=1)
 
 
@@ -160,7 +176,10 @@ def _since(change: ReplicatedChange) -> int:
 
 
 def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[ReplicatedChange, ...]:
-    """For members older than `DELTA_SINCE`: decisions must not wait until these are upgraded."""
+    """Strip the fields that members older than `DELTA_SINCE` cannot read.
+
+    This lets the cluster keep recording decisions during a rolling upgrade.
+    """
     return tuple(
         replace(one, places={}, guard=replace(one.guard, lost={}, kept_out=frozenset()))
         if isinstance(one, RecordDecisions)
@@ -172,9 +191,12 @@ def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[Replicate
 def commands_for_older_members(
     changes: tuple[ReplicatedChange, ...],
 ) -> Iterator[tuple[ReplicatedChange, ...]]:
-    """As `without_new_fields`, in commands that are short enough. Each holds all of the guard's
-    memory, since older members know no other way. If that alone is too long, it goes without the
-    flaps, and without the number of addresses per load balancer: only the total matters."""
+    """Yield the changes as commands that older members can read and that fit in a log entry.
+
+    Each command contains the guard's whole state, because older members do not support diffs. If
+    that alone is too large, the flap histories are dropped, and then the address counts per load
+    balancer, of which only the total matters.
+    """
     plain = without_new_fields(changes)
     record = plain[0]
     if len(plain) > 1 or not isinstance(record, RecordDecisions) or _is_short(record):
@@ -198,7 +220,7 @@ def commands_for_older_members(
 
 
 _ROOM = COMMAND_BYTES_MAX // 4
-"""Left for the owned records beside the guard's memory."""
+"""The bytes reserved for owned records in a command that also holds the guard's state."""
 
 
 def _is_short(value: RecordDecisions | GuardMemory, leaves: int = 1024) -> bool:
@@ -206,8 +228,10 @@ def _is_short(value: RecordDecisions | GuardMemory, leaves: int = 1024) -> bool:
 
 
 def to_bytes(changes: tuple[ReplicatedChange, ...], *, by: str, wall: float) -> bytes:
-    """``by``: the proposer's nonce. Raises `StoreError` if the result would not decode to the
-    same."""
+    """Encode changes as a command from the process with nonce ``by``, at wall time ``wall``.
+
+    Raises `StoreError` if the command would not decode to the same changes.
+    """
     try:
         sent = _to_known_kinds(changes)
         listed = [(_NAMES[type(one)], msgspec.Raw(_encode(one))) for one in sent]
@@ -220,7 +244,7 @@ def to_bytes(changes: tuple[ReplicatedChange, ...], *, by: str, wall: float) -> 
 
 
 def split_command(data: bytes, *, by: str, wall: float) -> tuple[bytes, ...]:
-    """Splits a command that is too long for one log entry."""
+    """Split an encoded command into `CommandPart` commands if it is too large for one entry."""
     if len(data) <= PART_BYTES_MAX:
         return (data,)
     pieces = [data[at : at + PART_BYTES_MAX] for at in range(0, len(data), PART_BYTES_MAX)]
@@ -229,7 +253,7 @@ def split_command(data: bytes, *, by: str, wall: float) -> tuple[bytes, ...]:
 
 
 def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
-    """The proposer's nonce, its wall clock, and the changes. Raises `InvalidValue`."""
+    """Decode a command into (proposer's nonce, wall time, changes). Raises `InvalidValue`."""
     try:
         command = _command(data)
         sent = [_decoders[name](bytes(raw)) for name, raw in command.changes]
@@ -240,28 +264,33 @@ def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
 
 
 class DecisionMachine:
-    """The state machine (`core.StateMachine`).
-
-    ``version`` counts changes of the state, ``composed`` changes of the guard's memory. That was
-    composed when its proposer's wall clock showed ``composed_wall``, and its ages are those of
-    ``anchor_age_s`` before (`decision_changes`). ``by``: who proposed the newest change, "" for a
-    snapshot. ``marked``: zones whose markers are ours. ``language``: the newest command version
-    that was ever used. All members knew it then, and each that was added since had to."""
+    """The replicated state machine (`core.StateMachine`), which holds the `StoredState`."""
 
     def __init__(self) -> None:
         self.state = StoredState()
+        # The zones whose ownership markers have held a token of this cluster.
         self.marked: frozenset[str] = frozenset()
+        # The highest command version ever used. All members supported it at that time, and so must
+        # any member added later.
         self.language = 1
+        # Incremented on every change of the state.
         self.version = 0
+        # The nonce of the process that proposed the latest change; "" after loading a snapshot.
         self.by = ""
+        # Incremented on every change of the withdrawal guard's state.
         self.composed = 0
+        # The proposer's wall clock time at the latest change of the guard's state.
         self.composed_wall = 0.0
+        # The guard's ages are as of this many seconds before ``composed_wall`` (see `state_diff`).
         self.anchor_age_s = 0.0
         self._parts: tuple[CommandPart, ...] = ()
 
     def apply(self, index: int, data: bytes) -> StoredState:
-        """Applies all of a command or nothing. If another command follows an incomplete split one,
-        its proposer was cut off, and its parts are dropped."""
+        """Apply a command atomically, and return the new state.
+
+        If another command interrupts a split one, the proposer lost its leadership, and the parts
+        received so far are dropped.
+        """
         before, self._parts = self._parts, ()
         by, wall, changes = from_bytes(data)
         if len(changes) == 1 and isinstance(part := changes[0], CommandPart):
@@ -299,19 +328,19 @@ class DecisionMachine:
         return state
 
     def by_changes(self, record: RecordDecisions) -> DecisionStep:
-        """The record as a difference to the present state, for members from `DELTA_SINCE` on."""
+        """Return ``record`` as a diff against the current state. Requires `DELTA_SINCE`."""
         return diff_decisions(record, self.state.checkpoint.guard, since_wall=self.composed_wall)
 
     def save(self) -> Callable[[], bytes]:
-        # Changes replace these values and never modify them, so another thread may encode them.
+        # These values are immutable, so another thread can safely encode them.
         saved = Saved(self.state, guard_wall=self.composed_wall)
         marked, language = self.marked, self.language
-        # Releases that know only versions 1 and 2 read only snapshots without these.
+        # Releases that support only versions 1 and 2 cannot read a snapshot with these fields.
         new = (self._parts, self.anchor_age_s) if language > 2 else ()
         return lambda: _encode((state_codec.to_bytes(saved), sorted(marked), language, *new))
 
     def load(self, state: bytes) -> None:
-        """Raises `StoreError`."""
+        """Replace the state with that of a snapshot. Raises `StoreError` if it is unreadable."""
         try:
             snapshot = _snapshot(state)
         except (msgspec.MsgspecError, ValueError, RecursionError) as e:
@@ -326,12 +355,12 @@ class DecisionMachine:
 
 
 class RaftStateStore:
-    """Implements `dnslb.ports.StateStore`: the leader proposes changes, and every member publishes
-    them.
+    """Implements `dnslb.ports.StateStore`: the leader proposes changes, and all members apply them.
 
-    Call `after_event` after each event of the node: a change by another member is published in the
-    turn in which it was applied, hence before a lease that relies on it. ``nonce``: of this
-    process."""
+    Call `after_event` after each event of the node. Another member's change is then published in
+    the same turn of the event loop in which it was applied, and so before any lease that depends on
+    it. ``nonce`` identifies this process.
+    """
 
     def __init__(self, node: RaftNode, machine: DecisionMachine, clock: Clock, nonce: str) -> None:
         self._node = node
@@ -349,9 +378,11 @@ class RaftStateStore:
     # ---------------------------------------------------------------------------- the guard's age
 
     def _update_guard_age(self) -> None:
-        """Works out the age of a guard memory that is new here. What was composed before this
-        process began is as old as the wall clock says. Anything later has just been composed,
-        whatever its leader's clock shows."""
+        """Compute the age of the guard's state, if it has changed.
+
+        A state recorded before this process started is aged by the wall clock. Any later state
+        counts as brand new, whatever the leader's clock showed.
+        """
         machine = self._machine
         if machine.composed == self._composed:
             return
@@ -369,7 +400,7 @@ class RaftStateStore:
     # -------------------------------------------------------------------------------- publishing
 
     def after_event(self) -> None:
-        """Publishes a new state, unless it is the result of a `propose` here, which returns it."""
+        """Publish a changed state, unless a local `propose` call is about to return it."""
         self._update_guard_age()
         machine = self._machine
         if machine.version == self._seen or self._publish is None:
@@ -391,14 +422,18 @@ class RaftStateStore:
         assert isinstance(state, StoredState)
         for change in changes:
             if isinstance(change, RecordDecisions):
-                # With ages as of now; the state machine keeps those of an earlier instant.
+                # Return the proposed guard state with its current ages, not ages relative to the
+                # anchor.
                 checkpoint = replace(state.checkpoint, guard=change.guard)
                 state = replace(state, checkpoint=checkpoint)
         return state
 
     async def replicate(self, changes: tuple[ReplicatedChange, ...]) -> ProposalResult:
-        """Returns once the changes are applied here. Raises `StoreError`; part of a decision may
-        then be recorded, which does no harm (`decision_changes`)."""
+        """Replicate changes through the log, and return once this member has applied them.
+
+        Raises `StoreError` on failure. A decision may then be partly recorded, which is harmless
+        (see `state_diff`).
+        """
         teaches = any(isinstance(one, RecordWays) and any(one.ways.values()) for one in changes)
         if teaches and (older := self._node.older_than(PLAIN_ADDRESSES_SINCE)):
             raise StoreError(
@@ -413,7 +448,7 @@ class RaftStateStore:
     def _in_steps(
         self, changes: tuple[ReplicatedChange, ...], wall: float
     ) -> Iterable[tuple[ReplicatedChange, ...]]:
-        """The changes as commands that take effect one after the other."""
+        """Convert the changes into a sequence of commands that all members support."""
         machine = self._machine
         if not self._node.is_understood(DELTA_SINCE, machine.language):
             return commands_for_older_members(changes)

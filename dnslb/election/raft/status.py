@@ -1,6 +1,6 @@
-"""Cluster status for people: who is in touch with whom, the view of the members, and alerts.
+"""Raft cluster status for the operator: connectivity, the member list, and alerts.
 
-Decides nothing: no lease, vote or log entry relies on it.
+This is informational only: no lease, vote or log entry depends on it.
 """
 
 from __future__ import annotations
@@ -47,8 +47,11 @@ from dnslb.ports import Alerts
 def disconnected_pairs(
     voters: Collection[str], said: Mapping[str, Collection[str]]
 ) -> frozenset[frozenset[str]]:
-    """Pairs of voters without a stream between them. ``said``: whom each voter reaches, if it said
-    so. Two that both said nothing are taken to reach each other: unknown is not down."""
+    """Return the pairs of voters that are not connected to each other.
+
+    ``said`` maps each voter that has reported to the voters that it reaches. If neither voter of a
+    pair has reported, they count as connected: unknown is not down.
+    """
     pairs = set()
     for one, other in combinations(sorted(voters), 2):
         told = [b in said[a] for a, b in ((one, other), (other, one)) if a in said]
@@ -60,8 +63,11 @@ def disconnected_pairs(
 def irreplaceable_voters(
     voters: Collection[str], unreached: Collection[frozenset[str]]
 ) -> tuple[str, ...]:
-    """The voters without whom no other voter could lead, sorted. A leader needs streams of its own
-    to a majority; that all reach the present leader is not enough."""
+    """Return, sorted, the voters whose failure would leave no voter able to become leader.
+
+    A leader needs its own connections to a quorum, so it is not enough that all voters reach the
+    current leader.
+    """
 
     def could_lead(one: str, lost: str) -> bool:
         reached = [
@@ -77,27 +83,38 @@ def irreplaceable_voters(
 
 
 LOST_AFTER_ELECTIONS = 2
-"""A member is lost once it was silent for this many of the longest election timeouts: any other
-member would have stood for election by then."""
+"""A member counts as unreachable after this many maximum election timeouts without contact.
+
+By then, a follower would have started an election.
+"""
 TOLD_S_MAX = 3.0
-"""How long the leader's last `ClusterProgress` counts; it sends one every second."""
+"""How long a peer's status message stays valid; peers send one every second."""
 
 
 @dataclass(frozen=True, slots=True)
 class PeerContact:
-    """``heard_s``: since the leader last heard the member; for the leader itself, since this member
-    last heard it. ``reached`` None: not known yet."""
+    """What is known about one member's reachability and replication progress.
+
+    None means unknown.
+    """
 
     heard_s: float | None = None
+    """Seconds since the leader last heard from the member, or since we last heard from the leader.
+    """
     match: int | None = None
+    """The highest log index known to be replicated on the member."""
     lag: int | None = None
+    """How many entries the member is behind the leader."""
     reached: bool | None = None
 
 
 class PeerLiveness:
-    """How the members are doing, as the leader tells it while it leads and goes on sending. Without
-    a leader a member reports only whom it hears itself. An open stream proves nothing: that of a
-    stopped process stays open. ``send``: a message to a peer, which may be lost."""
+    """Tracks which members are reachable, and how far their logs lag.
+
+    Followers use the leader's periodic reports. Without a leader, a member reports only its own
+    contacts. An open connection proves nothing, because a suspended process keeps its connections
+    open. ``send`` sends a message to a peer, without guaranteed delivery.
+    """
 
     def __init__(
         self, node: RaftNode, clock: Clock, send: Callable[[str, PeerMessage], None]
@@ -111,12 +128,11 @@ class PeerLiveness:
 
     @property
     def lost_after_s(self) -> float:
-        """A member that was silent for longer is lost."""
+        """The seconds without contact after which a member counts as unreachable."""
         return LOST_AFTER_ELECTIONS * self._node.member.settings.timings.election_s_max
 
     def send_progress(self) -> None:
-        """Sends the others whom this member hears, and from the leader also the progress of each
-        member."""
+        """Send peers the members that we reach and, as the leader, each member's progress."""
         member = self._node.member
         hears = ReachablePeers(
             tuple(sorted(self.heard() & {one.id for one in member.configuration.members}))
@@ -147,15 +163,17 @@ class PeerLiveness:
         self._reached.pop(peer, None)
 
     def heard_by(self, name: str) -> tuple[str, ...]:
-        """Other members that say that they hear this one."""
+        """Return the other members that report being in contact with the member ``name``."""
         heard = self.heard()
         return tuple(
             peer for peer, one in self._reached.items() if peer in heard and name in one.ids
         )
 
     def heard(self) -> set[str]:
-        """Peers with a stream that are not silent. An older release may have nothing to send for
-        long."""
+        """Return the connected peers that have sent a message recently.
+
+        Peers on older releases always count, because they may be idle for long periods.
+        """
         now, node = self._clock.now().mono, self._node
         return {
             peer
@@ -166,7 +184,7 @@ class PeerLiveness:
         }
 
     def unreached(self) -> frozenset[frozenset[str]]:
-        """Pairs of voters that do not reach each other, as far as this member knows."""
+        """Return the pairs of voters that are known not to reach each other."""
         member, heard = self._node.member, self.heard()
         said: dict[str, Collection[str]] = {
             peer: reached.ids for peer, reached in self._reached.items() if peer in heard
@@ -175,7 +193,7 @@ class PeerLiveness:
         return disconnected_pairs(member.configuration.voters, said)
 
     def of(self, name: str) -> PeerContact:
-        """What is known of the member with this id."""
+        """Return the reachability and replication progress of the member ``name``."""
         member, now = self._node.member, self._clock.now().mono
         ours = member.journal.last
         if member.role == "leader":
@@ -197,16 +215,20 @@ class PeerLiveness:
         return PeerContact(heard_s, told.match, max(0, last - told.match), told.reached)
 
     def _contact(self, heard_at: float | None, name: str) -> tuple[float | None, bool | None]:
-        """The age of the last contact, and whether the member is reached. One that has not been
-        heard yet may still answer, as long as there is a stream to it."""
+        """Return the age of the last contact, and whether the member is reachable.
+
+        Reachability is unknown (None) for a connected member that has not responded yet.
+        """
         if heard_at is None:
             return None, None if name in self._node.transport.peers else False
         heard_s = max(0.0, self._clock.now().mono - heard_at)
         return heard_s, heard_s <= self.lost_after_s
 
     def _is_heard(self, name: str, now: float) -> bool | None:
-        """Whether the member is reached, judged by its messages to this one. If it is silent on an
-        open stream, it may be stopped, or have nothing to say."""
+        """Return whether the member is reachable, judging by its messages to this member.
+
+        Returns None if it is connected but quiet: it may be suspended, or just idle.
+        """
         if name not in self._node.transport.peers:
             return False
         heard_at = self._node.heard_at(name)
@@ -219,28 +241,33 @@ class PeerLiveness:
 
 LOOK_S = 1.0
 LEADERLESS_S = 5.0
+"""How long the cluster may have no leader before an alert fires."""
 QUORUMLESS_S = 1.0
-"""The same where a leader was known and no majority is connected: no election can succeed."""
+"""The shorter delay that applies if a leader was lost and no quorum is connected, since no election
+can then succeed.
+"""
 SILENT_S = 10.0
 REFUSED_S = 15.0
 TERMS_S = 30.0
 TERMS_MAX = 5
-"""More terms within `TERMS_S` are an alert: members that hear each other too late elect all the
-time."""
+"""An alert fires if there are more terms than this within `TERMS_S`, which happens when the members
+respond to each other too slowly.
+"""
 RESERVE_S = 7.0
-"""How long the cluster may depend on one voter before it is an alert; restarts are shorter."""
+"""How long the cluster may depend on a single voter before an alert fires; longer than a restart.
+"""
 WAITING, LEADERLESS, SILENT, REFUSED, DIGEST, ADDRESS, REMOVED, RESERVE, COPY, UNSTEADY = (
     *("raft-waiting", "raft-no-leader", "raft-silent", "raft-refused"),
     *("config-differs", "raft-address", "raft-removed", "raft-no-reserve", "raft-copy"),
     "raft-slow",
 )
 _AlertRows = dict[tuple[str, str], Advice]
-"""By kind and subject."""
+"""Alerts, keyed by kind and subject."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberInfo:
-    """This member as it describes itself. ``address``: as configured."""
+    """This member's id, configured address and dnslb version."""
 
     id: str
     address: str
@@ -249,11 +276,12 @@ class MemberInfo:
 
 @dataclass(frozen=True, slots=True)
 class Beside:
-    """``left``: a member whose directory is beside ours; it does not run, and may be this one under
-    another name. ``founds``: this one was asked to found a cluster."""
+    """A stopped member in a sibling directory, which may be this member under an earlier name."""
 
     left: Neighbour
+    """The stopped member."""
     founds: bool
+    """Whether this member was asked to bootstrap a cluster."""
 
     def why_not_founded(self, member_id: str) -> str:
         left = self.left
@@ -265,9 +293,10 @@ class Beside:
 
 
 class ClusterStatus:
-    """``digest``: of our own configuration; a reload may change it. ``alerts``: our own, which the
-    other members also show while this one leads. ``dry_run``: this member takes no part, so it
-    knows nothing of the others but that they are members."""
+    """Builds this member's view of the cluster, logs leader changes, and raises cluster alerts.
+
+    With ``dry_run``, this member does not participate, so it knows only who the members are.
+    """
 
     def __init__(
         self,
@@ -299,6 +328,7 @@ class ClusterStatus:
         self.inquiries = Inquiries(me.id, forwarding.ask_member)
         self._leader_alerts: tuple[str, LeaderAlerts] = ("", LeaderAlerts(()))
         self._sent_alerts: dict[str, tuple[Attention, ...]] = {}
+        # This member's own alerts, which the others also show while it is the leader.
         self.alerts: Sequence[Attention] = ()
         self._software: dict[str, SoftwareInfo] = {}
         self._refusals: dict[str, tuple[float, ConnectionFailure]] = {}
@@ -311,6 +341,7 @@ class ClusterStatus:
         self._leader_since = clock.now().mono
         self._reserve_missing_at = clock.now().mono
         self._shown: dict[str, set[str]] = {}
+        # The digest of this member's dnslb configuration; a reload may change it.
         self.digest = ""
 
     # ---------------------------------------------------------------------- from other members
@@ -319,11 +350,11 @@ class ClusterStatus:
         self._software[peer] = software
 
     def receive_alerts(self, peer: str, alerts: LeaderAlerts) -> None:
-        """The alerts of ``peer``; shown while it leads."""
+        """Store the alerts of ``peer``, to be shown while it is the leader."""
         self._leader_alerts = (peer, alerts)
 
     def _send_alerts(self) -> None:
-        """As the leader, sends the others our alerts whenever they changed, one for each cause."""
+        """As the leader, send our root-cause alerts to the other members whenever they change."""
         if self._node.member.role != "leader":
             self._sent_alerts = {}
             return
@@ -343,8 +374,10 @@ class ClusterStatus:
                 self._send(peer, LeaderAlerts(tuple(_to_alert(row, wall) for row in rows)))
 
     def refused(self, peer: str, failure: ConnectionFailure) -> None:
-        """There is no stream to or from a peer. What a process said a moment ago tells more than
-        that nobody answers, so it is kept."""
+        """Record why a connection to or from a peer failed.
+
+        A recent error response is more informative than a later timeout, so it is not overwritten.
+        """
         now = self._clock.now().mono
         if failure.copy:
             self._copies[peer] = (now, failure.sentence)
@@ -356,13 +389,12 @@ class ClusterStatus:
             self._refusals[peer] = (now, failure)
 
     def connected(self, peer: str) -> None:
-        """Forgets what the peer said over an older stream."""
+        """Discard what was learned about the peer before this connection."""
         self._refusals.pop(peer, None)
         self._software.pop(peer, None)
 
     def agreed(self, voters: Collection[str]) -> str:
-        """The digest of our configuration if all voters are connected and have the same, else
-        ""."""
+        """Return our configuration digest if all voters are connected and share it, or else ""."""
         if self._me.id not in voters:
             return ""
         peers = self._node.transport.peers
@@ -373,7 +405,7 @@ class ClusterStatus:
         return self.digest
 
     def configured_otherwise(self, voters: Collection[str]) -> tuple[str, ...]:
-        """Those of the connected voters that have another configuration than this member."""
+        """Return the connected voters whose configuration differs from this member's."""
         connected = self._node.transport.peers & frozenset(voters)
         known = {one: self._software[one].digest for one in connected if one in self._software}
         return tuple(
@@ -406,7 +438,7 @@ class ClusterStatus:
         )
 
     def _member_view(self, one: Member, ours: Role) -> MemberView:
-        """``ours``: this member's own role."""
+        """Return the status of one member; ``ours`` is this member's own role."""
         member = self._node.member
         is_self = one.id == member.id
         software = self._software.get(one.id, SoftwareInfo("", ""))
@@ -434,7 +466,7 @@ class ClusterStatus:
     # -------------------------------------------------------------------------------- events
 
     def after_event(self) -> None:
-        """To be called after every event of the node; logs a new leader."""
+        """Log changes of leader and membership. Call this after every event of the node."""
         member = self._node.member
         known = (member.role, member.term, member.leader)
         if known == self._last_seen:
@@ -465,7 +497,7 @@ class ClusterStatus:
             await trio.sleep(LOOK_S)
 
     async def ask_others(self) -> None:
-        """Until cancelled."""
+        """Poll the peers for their local alerts and configuration differences, until cancelled."""
         while True:
             await trio.sleep(ASK_EVERY_S)
             peers = self._node.transport.peers
@@ -534,7 +566,7 @@ class ClusterStatus:
 
     @property
     def _command_to_add(self) -> str:
-        """Adds this member, or records its new address."""
+        """The command that adds this member to the cluster, or updates its address."""
         return f"{message_text.add(self._me.id, self._me.address)} 0"
 
     def _waiting_row(self) -> Advice | None:
@@ -561,7 +593,7 @@ class ClusterStatus:
                 f'each with raft-moved = ["{old}={me.address}", ...], which has a pair for each '
                 "that moved"
             )
-        # A leader's own address cannot be changed while others vote.
+        # The leader cannot change its own address while there are other voters.
         is_alone = member.configuration.voters == {me.id}
         hands_over = member.role == "leader" and not is_alone
         before = f"{message_text.RAFT} leadership_transfer; then " if hands_over else ""
@@ -632,13 +664,15 @@ class ClusterStatus:
         return Advice("warning", sentence, "give both the same configuration, then reload them")
 
     def _add_reserve_alert(self, rows: _AlertRows, now: float) -> None:
-        """The alert that the cluster depends on one voter; only the leader knows enough to raise
-        it."""
+        """Add an alert if the cluster depends on a single voter.
+
+        Only the leader can determine that.
+        """
         member = self._node.member
         voters = member.configuration.voters
         unreached = self.liveness.unreached()
         needed = irreplaceable_voters(voters, unreached)
-        # A cluster of two voters always depends on both; that is no news.
+        # A cluster with two voters always depends on both, so an alert would add nothing.
         if member.role != "leader" or len(voters) < 3 or not needed:
             self._reserve_missing_at = now
         elif now - self._reserve_missing_at > RESERVE_S:
@@ -651,7 +685,7 @@ class ClusterStatus:
         return (self._node.transport.peers | {self._me.id}) & self._node.member.configuration.voters
 
     def _leaderless_s(self) -> float:
-        """How long no leader may be known before that is an alert."""
+        """Return how long the cluster may be without a leader before an alert fires."""
         _, leader = self._told_leader
         needed = majority(len(self._node.member.configuration.voters))
         is_hopeless = leader and len(self._connected_voters()) < needed
@@ -686,7 +720,7 @@ class ClusterStatus:
             is_wan=self._is_wan,
         )
         if is_left_behind:
-            # The others may have made a new cluster: this one must not come to life beside it.
+            # The others may have formed a new cluster, so do not advise reviving this one.
             return row._replace(step=message_text.OTHER_CLUSTER)
         if untrusted and len(reached) + len(untrusted) >= needed:
             certificates = message_text.valid_certificates(" and ".join(untrusted))
@@ -698,7 +732,7 @@ class ClusterStatus:
 
 
 def _to_alert(row: Attention, wall: float) -> Alert:
-    """Cut to the limits of an `Alert`."""
+    """Convert an alert to its wire form, truncating its fields to the size limits."""
     return Alert(
         row.severity,
         row.kind[:300],

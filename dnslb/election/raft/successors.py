@@ -1,4 +1,4 @@
-"""Asks the other voters of a Raft cluster which DNS providers they reach, and hands over to one."""
+"""Asks the other Raft voters which DNS providers they can reach, and hands over to one of them."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _REQUEST = "request"
 
 
 class RaftSuccessors:
-    """Implements `dnslb.election.interfaces.Successors`."""
+    """Implements `dnslb.election.interfaces.Successors` for a Raft cluster."""
 
     def __init__(
         self, node: RaftNode, forwarding: LeaderForwarding, elector: RaftElector, probe: Probe
@@ -45,7 +45,7 @@ class RaftSuccessors:
                 reply = await self._forwarding.ask_member(peer, PROBE, parameters)
                 replies[peer] = msgspec.json.decode(reply, type=ProbeReply)
             except (CommandRefused, msgspec.MsgspecError) as error:
-                # Releases before 0.4.0 refuse the request, so they never qualify.
+                # Releases before 0.4.0 reject this request, so they are never chosen as successor.
                 log.debug("%s did not probe the providers: %s", peer, error)
 
         with trio.move_on_after(ROUND_S):
@@ -59,7 +59,7 @@ class RaftSuccessors:
         return successor
 
     async def answer(self, parameters: Mapping[str, str]) -> bytes:
-        """Reply to the leader's `ask`. Raises `CommandRefused` for a malformed request."""
+        """Serve the leader's probe request. Raises `CommandRefused` if it is malformed."""
         try:
             request = msgspec.json.decode(parameters.get(_REQUEST, ""), type=ProbeRequest)
         except msgspec.MsgspecError as error:

@@ -1,7 +1,7 @@
-"""Streams between members: dialling, greeting, bounded queues, one live stream per peer.
+"""The connections between Raft members: one per peer, with handshakes and bounded send queues.
 
-TLS is part of the streams that are passed in; `VerifyPeer` ties a certificate to the id in the
-greeting.
+The streams that are passed in already have TLS, if it is configured. `VerifyPeer` checks that a
+peer's certificate matches the id in its handshake.
 """
 
 from __future__ import annotations
@@ -57,25 +57,30 @@ from dnslb.net.tls import handshake_sentence, is_hang_up
 GREETING_S = 2.0
 CLOSE_S = 0.2
 LISTEN_FIRST_S = 0.3
-"""How long the member with the smaller id lets the other one dial first."""
+"""How long the member with the lower id waits, so that the other one connects first."""
 GREETINGS_MAX = 64
 GREETINGS_EACH_MAX = 8
 UNKNOWN_PEERS_MAX = 16
-"""Streams from ids that are not in our configuration. Before this member is added, that is all."""
+"""The limit on connections from peers outside our configuration.
+
+Until this member joins a cluster, that includes every peer.
+"""
 QUEUE_FRAMES_MAX = 4096
 QUEUE_BYTES_MAX = 16 * 1024 * 1024
 SILENCE_MS = 3000
 REDIAL = Backoff(first_s=0.05, max_s=1.0)
 FAREWELL_S = 0.5
-"""How long a removed member keeps its stream, so that it can be told about the removal."""
+"""How long a removed member stays connected, so that it can be notified of its removal."""
 
 Dial = Callable[[str], Awaitable[trio.abc.Stream]]
 VerifyPeer = Callable[[trio.abc.Stream, str], str | None]
 
 
 class TransportHandler(Protocol):
-    """Receives what happens on the streams. Its methods must not block; an exception ends the
-    transport."""
+    """The receiver of a `Transport`'s connection events and messages.
+
+    Its methods must not block. An exception in one stops the transport.
+    """
 
     def identity(self) -> Identity: ...
 
@@ -84,18 +89,18 @@ class TransportHandler(Protocol):
     def has_run(self, run: str) -> bool: ...
 
     def connected(self, peer: str, hello: Hello, run: str) -> None:
-        """``run``: of the process there, "" where its release knows none."""
+        """Called after a handshake; ``run`` is the peer's run id, or "" if its release has none."""
 
     def disconnected(self, peer: str) -> None: ...
 
     def receive(self, peer: str, message: Message) -> None: ...
 
     def refused(self, peer: str, failure: ConnectionFailure) -> None:
-        """There is no stream to or from this peer, or to what claimed to be it."""
+        """Called when a connection to or from ``peer``, or a process claiming that id, fails."""
 
 
 async def dial_tcp(address: str) -> trio.SocketStream:
-    """``host:port``; raises OSError."""
+    """Open a TCP connection to ``host:port``. Raises OSError on failure."""
     host, port = split_address(address)
     stream = await trio.open_tcp_stream(host, port)
     set_tcp_options(stream)
@@ -103,7 +108,7 @@ async def dial_tcp(address: str) -> trio.SocketStream:
 
 
 def set_tcp_options(stream: trio.abc.Stream) -> None:
-    """Sends small messages at once, and ends a stream whose other end is silent (tcp(7))."""
+    """Disable Nagle's algorithm, and enable TCP keepalive to detect a vanished peer (tcp(7))."""
     if isinstance(stream, trio.SSLStream):
         stream = stream.transport_stream
     if isinstance(stream, trio.SocketStream):
@@ -116,13 +121,12 @@ def set_tcp_options(stream: trio.abc.Stream) -> None:
 
 
 def accept_any_peer(_: trio.abc.Stream, __: str) -> str | None:
-    """`VerifyPeer` without TLS: for loopback, or at the operator's own risk."""
+    """A `VerifyPeer` that checks nothing, for use without TLS (on loopback, or by opt-in)."""
     return None
 
 
 class _PeerStream:
-    """The live stream of a peer, and what is queued for it. ``run``: of the process at the other
-    end."""
+    """The active connection to one peer, with its send queue and the peer's run id."""
 
     def __init__(self, run: str) -> None:
         self.run = run
@@ -155,9 +159,12 @@ class _PeerStream:
 
 
 class Transport:
-    """The newest stream to a peer wins, and nothing more is read from the older one. A full queue
-    ends its stream; Raft asks again for what was lost. The number of unfinished greetings is
-    limited, overall and per client, by certificate if there is one."""
+    """Maintains one connection to each peer, and passes their messages to a handler.
+
+    A new connection replaces the older one, from which nothing more is read. A full send queue
+    closes its connection; Raft resends what was lost. The number of unfinished handshakes is
+    limited in total and per client, identified by certificate if it has one.
+    """
 
     def __init__(
         self,
@@ -178,7 +185,7 @@ class Transport:
         self.runs = CopyDetector(handler, self)
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Keeps the streams open until cancelled."""
+        """Keep the connections open until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             nursery.start_soon(self.runs.run)
@@ -186,7 +193,7 @@ class Transport:
             await trio.sleep_forever()
 
     def set_peers(self, addresses: dict[str, str]) -> None:
-        """The members to keep a stream to: id → address. `run` must be running."""
+        """Set the peers to stay connected to, as addresses by id. `run` must have started."""
         assert self._nursery is not None
         for peer, (address, scope) in list(self._dialling.items()):
             if addresses.get(peer) != address:
@@ -204,18 +211,18 @@ class Transport:
                 self._nursery.start_soon(self._keep_dialling, peer, address, scope)
 
     def send(self, peer: str, message: Message) -> None:
-        """Queues a message; drops it if there is no stream or its queue is full."""
+        """Queue a message, or drop it if the peer is not connected or its queue is full."""
         live = self._streams.get(peer)
         if live is not None:
             live.put(frame(to_bytes(message)))
 
     @property
     def peers(self) -> frozenset[str]:
-        """The ids of all peers with a live stream."""
+        """The ids of all connected peers."""
         return frozenset(self._streams)
 
     def hang_up(self, peer: str) -> None:
-        """Ends the stream of a peer, if there is one."""
+        """Close the connection to ``peer``, if there is one."""
         live = self._streams.get(peer)
         if live is not None:
             live.end()
@@ -229,7 +236,7 @@ class Transport:
         return live is not None and not live.over.is_set()
 
     def challenge(self, peer: str) -> bool:
-        """See `handshake.PeerStreams`."""
+        """Ask the connected peer to create a new run id; return False if it cannot be asked."""
         live = self._streams.get(peer)
         if live is None or not live.run:
             return False
@@ -254,7 +261,7 @@ class Transport:
                 await trio.sleep(REDIAL.delay_s(attempt, self._rng.random()))
 
     async def _dial_once(self, peer: str, address: str) -> bool:
-        """Serves one stream until it ends; False if none came about."""
+        """Connect to a peer and serve the connection; return False if the setup failed."""
         greeted = await self._greet(peer, address, "member")
         if isinstance(greeted, ConnectionFailure):
             self.runs.cannot_ask(peer)
@@ -280,7 +287,7 @@ class Transport:
     async def _greet(
         self, peer: str, address: str, purpose: str
     ) -> tuple[trio.abc.Stream, FrameReader, Hello] | ConnectionFailure:
-        """A stream whose other end says that it is ``peer``, or why there is none."""
+        """Connect to ``address`` and exchange `Hello` messages with ``peer``, or return why not."""
         stream: trio.abc.Stream | None = None
         reader = FrameReader(HELLO_BYTES_MAX)
         where = f"{peer} at {address}"
@@ -332,8 +339,10 @@ class Transport:
         return failure
 
     async def probe(self, peer: str, address: str) -> Hello:
-        """The greeting of ``peer``. Raises `CommandRefused` if somebody else, a copy or nobody
-        answers."""
+        """Connect briefly to verify that ``peer`` is at ``address``, and return its `Hello`.
+
+        Raises `CommandRefused` if there is no response, or it comes from another member or a clone.
+        """
         greeted = await self._greet(peer, address, "probe")
         if isinstance(greeted, ConnectionFailure):
             raise CommandRefused(str(greeted))
@@ -354,8 +363,10 @@ class Transport:
     # ------------------------------------------------------------------------------ accepting
 
     async def accept(self, stream: trio.abc.Stream, begun: bytes = b"") -> None:
-        """Serves a stream that somebody else dialled, until it ends. ``begun``: its first bytes,
-        which the listener read to recognise the protocol."""
+        """Serve an incoming connection until it ends.
+
+        ``begun`` holds the first bytes, which the listener has already read to detect the protocol.
+        """
         set_tcp_options(stream)
         reader = FrameReader(HELLO_BYTES_MAX)
         hello: Hello | None = None
@@ -369,7 +380,7 @@ class Transport:
                 elif hello is not None:
                     run = await self.runs.meet(stream, reader, hello)
         except NO_MEMBER:
-            # Not logged: anybody can connect and could fill the log.
+            # Not logged, because anyone who can connect could flood the log.
             run = None
         finally:
             if run is None:
@@ -380,7 +391,7 @@ class Transport:
     async def _answer_greeting(
         self, stream: trio.abc.Stream, reader: FrameReader, begun: bytes
     ) -> Hello | None:
-        """The greeting of an accepted peer; None for one that was refused."""
+        """Read and answer the peer's `Hello`; return it, or None if the peer was rejected."""
         head = bytearray(begun)
         while len(head) < len(MAGIC):
             head += await read_some(stream)
@@ -412,7 +423,7 @@ class Transport:
     ) -> None:
         ours = self._handler.identity().cluster_id
         if ours and hello.cluster_id not in ("", ours):
-            # This member was added to another cluster since the greeting.
+            # This member joined a different cluster during the handshake.
             await _close(stream)
             return
         peer, live = hello.id, _PeerStream(run)
@@ -439,8 +450,7 @@ class Transport:
             await _close(stream)
 
     def _limit_unknown_peers(self) -> None:
-        """Ends the oldest streams from unknown ids: each can make us hold a whole message in
-        memory."""
+        """Close the oldest connections from non-members, since each can buffer a whole message."""
         known = self._handler.identity().configuration
         unknown = [peer for peer in self._streams if known.find(peer) is None]
         for peer in unknown[:-UNKNOWN_PEERS_MAX]:
@@ -454,7 +464,7 @@ class Transport:
     async def _read_messages(
         self, live: _PeerStream, stream: trio.abc.Stream, reader: FrameReader, peer: str
     ) -> None:
-        """Passes on messages until the stream ends, breaks, or is replaced by a newer one."""
+        """Deliver messages to the handler until the connection ends or is replaced."""
         try:
             while not live.over.is_set():
                 for data in reader.frames():
@@ -476,7 +486,7 @@ async def _read_greeting(stream: trio.abc.Stream, reader: FrameReader) -> Greeti
 
 
 def _why(error: BaseException) -> str:
-    """The reason in words for an operator. For a broken stream it is in the exception's cause."""
+    """Describe a connection error for the operator, using its cause if it wraps a TLS error."""
     if isinstance(error, OSError) and not isinstance(error, ssl.SSLError):
         return unreached_sentence(error)
     if isinstance(error.__cause__, ssl.SSLError):
