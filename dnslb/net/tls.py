@@ -205,8 +205,10 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
         except (ssl.SSLError, OSError) as error:
             with contextlib.suppress(OSError):
                 if (damage := find_damage(path.read_bytes())) is not None:
-                    raise TlsError(f"{path}: {damage}") from error
-            raise TlsError(f"{path}: not a usable PEM file ({what.lower()} expected)") from error
+                    raise TlsError(f"{path}: {damage}", file=path) from error
+            raise TlsError(
+                f"{path}: not a usable PEM file ({what.lower()} expected)", file=path
+            ) from error
     if files.crl is not None:
         # As curl, without partial chains: https://github.com/openssl/openssl/issues/5081
         context.verify_flags |= ssl.VerifyFlags.VERIFY_CRL_CHECK_LEAF
@@ -215,7 +217,7 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
     if files.cert is not None:
         _load_pair(context, files.cert, files.key or files.cert)
     elif files.key is not None:
-        raise TlsError(f"{files.key}: a key without a certificate file")
+        raise TlsError(f"{files.key}: a key without a certificate file", file=files.key)
     return context
 
 
@@ -225,15 +227,19 @@ def _load_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
 
     def refuse_to_ask() -> str:
         # Without this, OpenSSL would ask at the daemon's terminal, and wait.
-        raise TlsError(f"{key}: the key is encrypted; store it without a passphrase")
+        raise TlsError(f"{key}: the key is encrypted; store it without a passphrase", file=key)
 
     try:
         context.load_cert_chain(cert, key, password=refuse_to_ask)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
-            raise TlsError(f"{key}: the key does not belong to the certificate {cert}") from error
+            raise TlsError(
+                f"{key}: the key does not belong to the certificate {cert}", file=key
+            ) from error
         if error.reason in {"EE_KEY_TOO_SMALL", "CA_MD_TOO_WEAK", "CA_KEY_TOO_SMALL"}:
-            raise TlsError(f"{cert}: the certificate's key or signature is too weak") from error
+            raise TlsError(
+                f"{cert}: the certificate's key or signature is too weak", file=cert
+            ) from error
         raise TlsError(f"{cert} and {key}: damaged, or not a certificate and its key") from error
     except OSError as error:
         raise TlsError(f"{cert} or {key} cannot be read: {error.strerror}") from error
@@ -250,11 +256,13 @@ def _check_pem(path: Path, what: str) -> None:
         raise TlsError(f"{path} cannot be read: {error.strerror}") from error
     if content.startswith(_MARKED):
         # OpenSSL would skip the first certificate, and take the others; of UTF-16 it skips all.
-        raise TlsError(f"{path}: begins with a byte-order mark; save it as UTF-8 without one")
+        raise TlsError(
+            f"{path}: begins with a byte-order mark; save it as UTF-8 without one", file=path
+        )
     if b"-----BEGIN " not in content:
-        raise TlsError(f"{path}: not a PEM file")
+        raise TlsError(f"{path}: not a PEM file", file=path)
     if what.encode() + b"-----" not in content:
-        raise TlsError(f"{path}: contains no {what.lower()}")
+        raise TlsError(f"{path}: contains no {what.lower()}", file=path)
 
 
 _Signature = tuple[tuple[int, int, int] | None, ...]

@@ -19,7 +19,7 @@ from dnslb.config.config import (
 )
 from dnslb.config.errors import Problem
 from dnslb.config.flag_types import PATH, Flag
-from dnslb.errors import DnslbError
+from dnslb.errors import ConfigError, DnslbError
 
 LOOPBACK = "127.0.0.1"
 
@@ -30,14 +30,15 @@ def try_start(config: Config) -> Iterator[Problem]:
         try:
             work(config)
         except DnslbError as error:
-            yield Problem(f"-{_named_in(str(error), config) or flag.name}", str(error))
+            yield Problem(f"-{_flag_of_file(error, config) or flag.name}", str(error))
 
 
-def _named_in(sentence: str, config: Config) -> str | None:
-    """The flag whose file a sentence begins with, which may be another one than that of the
-    part."""
+def _flag_of_file(error: DnslbError, config: Config) -> str | None:
+    """Return the flag that names the faulty file, which may not be the flag of the trial."""
+    if not isinstance(error, ConfigError):
+        return None
     for flag in FLAGS:
-        if flag.kind is PATH and sentence.startswith(f"{config.by_flag.get(flag.name)}: "):
+        if flag.kind is PATH and error.file == str(config.by_flag.get(flag.name)):
             return flag.name
     return None
 
