@@ -12,6 +12,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import TypeVar
 
+from dnslb.api.legacy_text import change_event
 from dnslb.decide import phrases
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.event_log import Journal
@@ -295,7 +296,7 @@ class Controller:
         why = "another instance wrote this"
         changes = list(changes_between(self._store.checkpoint, stored, now.wall, why))
         for change in changes[:_CHANGES_LOGGED_MAX]:
-            self._journal.log("elsewhere", f"{change.key}: {change.reason}", now)
+            self._journal.log("elsewhere", change_event(change.key, change.reason), now)
         if (more := len(changes) - _CHANGES_LOGGED_MAX) > 0:
             text = f"{phrases.plural(more, 'more change')} by another instance"
             self._journal.log("elsewhere", text, now)
@@ -445,7 +446,9 @@ class Controller:
             self._relocation.record_reading(zone, now)
             self._store.decisions.note_proxied(zone.rrsets, zone.proxied)
             for change, plan_id, _ in self._writer.recognize(zone, now):
-                self._journal.log("applied", f"{change.key}: {change.reason}", now, plan=plan_id)
+                self._journal.log(
+                    "applied", change_event(change.key, change.reason), now, plan=plan_id
+                )
         self._evaluate_soon(names)
 
     def _on_write_ended(self, event: WriteEnded, now: Now) -> None:
@@ -469,7 +472,7 @@ class Controller:
             return
         self._journal.count("writes", plan.zone)
         for change in plan.changes:
-            self._journal.log("applied", f"{change.key}: {change.reason}", now, plan=plan.id)
+            self._journal.log("applied", change_event(change.key, change.reason), now, plan=plan.id)
         for notice in result.notices:
             self._journal.count("write_notices", plan.zone)
             self._journal.log("notice", f"zone {plan.zone}: {notice}", now, plan=plan.id)

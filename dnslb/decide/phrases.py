@@ -23,6 +23,8 @@ _NO_TCP = "TRUNCATED"
 _ADDRESSES_TOLD = 3
 DONE = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The past participle for each kind of override."""
+NO_MAJORITY = "more than half must agree, so nothing changes"
+"""Part of the description of an endpoint without a majority. The demo hides events that have it."""
 
 
 def verdict(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
@@ -38,7 +40,7 @@ def verdict(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
         return f"{text} ({message})" if message else text
     return (
         f"{seen.ups} up, {seen.downs} down, {seen.unknowns} without a vote of {total} agents: "
-        f"more than half must agree, so nothing changes"
+        f"{NO_MAJORITY}"
     )
 
 
@@ -129,16 +131,6 @@ WAY_TO_THE_STORE = (
 
 
 UNANSWERED = "done, but the answer to this write was lost"
-
-
-def change(added: Sequence[str], withdrawn: Sequence[str], why: str) -> str:
-    """Describe a change, e.g. ``adds 192.0.2.1, withdraws 192.0.2.2: REASON``."""
-    parts = []
-    if added:
-        parts.append(f"adds {listed(added)}")
-    if withdrawn:
-        parts.append(f"withdraws {listed(withdrawn)}")
-    return f"{', '.join(parts) or 'sets the TTL'}: {why}"
 
 
 def edited(there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False) -> str:

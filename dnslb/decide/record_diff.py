@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple
 
+from dnslb.api import legacy_text
 from dnslb.decide import phrases
 from dnslb.decide.balancer import Balancer
 from dnslb.decide.zones.zone import Zone
@@ -178,7 +179,7 @@ def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -
         after = RRset(d.key, d.asked_ttl, values)
     added = [v for v in values if v not in d.before]
     withdrawn = [v for v in d.before if v not in values]
-    text = phrases.change(added, withdrawn, _why_now(d, added, withdrawn))
+    text = legacy_text.change_reason(added, withdrawn, _why_now(d, added, withdrawn))
     return Change(d.key, d.existing, after, text, d.cause, empties_because)
 
 
