@@ -1,8 +1,7 @@
-"""What a member asks the others about themselves: the alerts about their own files, and in what
-their configuration differs from its own.
+"""Queries that a member sends to its peers for their local alerts and configuration details.
 
-For people only; nothing is decided by the answers. A release that does not know a question refuses
-it.
+The responses are only shown to the operator, and never affect a decision. A release that does not
+know a query rejects it.
 """
 
 from __future__ import annotations
@@ -21,18 +20,24 @@ from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 from dnslb.ports import Alerts
 
 ALERTS, CONFIGURATION = "own-alerts", "own-configuration"
-"""Paths of a `peers.ReadRequest`. Releases without them know no load balancer of that name, and
-refuse."""
+"""The paths of these queries in a `peers.ReadRequest`.
+
+Older releases read them as the name of an unknown load balancer, and reject them.
+"""
 PROBE = "own-probe"
-"""Likewise; `successors.py` asks and answers it."""
+"""The path of the provider probe query, which `successors.py` sends and serves."""
 QUESTIONS = frozenset((ALERTS, CONFIGURATION, PROBE))
 ASK_EVERY_S = 5.0
 SHOWN_MAX = 3
 
 Parts = Mapping[str, Mapping[str, str]]
-"""A digest of each item of a configuration, by subject: of 192.0.2.1 in www.example.org."""
+"""Digests of a configuration's items, by subject and item: for example, of the endpoint 192.0.2.1
+in the load balancer www.example.org.
+"""
 Ask = Callable[[str, str], Awaitable[bytes]]
-"""``(peer, path)``: what the peer answers. Raises `CommandRefused`."""
+"""A function that sends a query as ``(peer, path)`` and returns the response, or raises
+`CommandRefused`.
+"""
 
 _encode = msgspec.msgpack.Encoder().encode
 _alerts = msgspec.msgpack.Decoder(Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]).decode
@@ -40,8 +45,7 @@ _parts = msgspec.msgpack.Decoder(dict[str, dict[str, str]]).decode
 
 
 class OwnAlerts:
-    """Implements `dnslb.ports.Alerts`: passes them on to ``alerts``, and keeps them for the other
-    members."""
+    """A `dnslb.ports.Alerts` wrapper that keeps a copy of each alert for other members to query."""
 
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
@@ -69,27 +73,28 @@ class OwnAlerts:
 
 
 class Inquiries:
-    """``alerts``: of each connected member about itself. ``parts``: of our own configuration; takes
-    long if that is large."""
+    """Polls the other members for their local alerts and for configuration differences."""
 
     def __init__(self, me: str, ask: Ask) -> None:
         self._me = me
         self._ask = ask
         self._differences: dict[tuple[str, str, str], str] = {}
+        # The local alerts of each connected member.
         self.alerts: dict[str, tuple[Alert, ...]] = {}
+        # Computes the item digests of our own configuration; slow if that is large.
         self.parts: Callable[[], Parts] = dict
 
     def disconnected(self, peer: str) -> None:
         self.alerts.pop(peer, None)
 
     async def look(self, digests: Mapping[str, str], ours: str) -> None:
-        """Asks these members. ``digests``: of their configurations."""
+        """Query the peers in ``digests``, which maps each one to its configuration digest."""
         async with trio.open_nursery() as nursery:
             for peer, theirs in digests.items():
                 nursery.start_soon(self._look_at, peer, theirs, ours)
 
     async def _look_at(self, peer: str, theirs: str, ours: str) -> None:
-        # An answer that is no answer to the question says nothing.
+        # Ignore a rejected query or a malformed response; older releases produce both.
         with suppress(CommandRefused, msgspec.MsgspecError):
             self.alerts[peer] = _alerts(await self._ask(peer, ALERTS))
             if theirs == ours or (peer, theirs, ours) in self._differences:
@@ -100,11 +105,11 @@ class Inquiries:
             self._differences = {**known, (peer, theirs, ours): _told(parts, mine, peer, self._me)}
 
     def difference(self, peer: str, theirs: str, ours: str) -> str:
-        """In what the two configurations with these digests differ; "" if that is not known."""
+        """Describe how the configurations with these digests differ, or return "" if unknown."""
         return self._differences.get((peer, theirs, ours), "")
 
     async def answer(self, path: str, alerts: OwnAlerts) -> bytes:
-        """To another member's question."""
+        """Return the response to another member's query for our alerts or configuration."""
         if path == ALERTS:
             await trio.lowlevel.checkpoint()
             return alerts.to_bytes()
@@ -112,7 +117,7 @@ class Inquiries:
 
 
 def _told(theirs: Parts, ours: Parts, peer: str, me: str) -> str:
-    """``only m3 has 192.0.2.77 in www.example.org``."""
+    """Describe configuration differences, such as "only m3 has 192.0.2.77 in www.example.org"."""
     found = []
     for subject in sorted({*theirs, *ours}):
         there, here = theirs.get(subject), ours.get(subject)

@@ -1,7 +1,7 @@
-"""Messages between members beside Raft, and the health reports that they relay to each other.
+"""The messages between members that are not part of Raft, and the relay of health reports.
 
-Nothing in here decides who leads or what is in the log, and any of it may be lost. Ages travel,
-never instants (`safety.md` 5.6).
+None of these messages affects elections or the log, and any of them may be lost. They carry ages,
+never timestamps (`safety.md` 5.6).
 """
 
 from __future__ import annotations
@@ -32,8 +32,9 @@ MONITORS_MAX = 100_000
 REPORT_MESSAGES_MAX = 1000
 ALERTS_MAX = 50
 REACHABLE_PEERS_SINCE = 3
-"""The command version from which on members understand `ReachablePeers`. 0.1.0, which announces 2,
-ends a stream at an unknown message."""
+"""The first command version that supports `ReachablePeers`. 0.1.0 (version 2) closes the connection
+when it receives an unknown message.
+"""
 Name = Annotated[str, Meta(max_length=300)]
 Sentence = Annotated[str, Meta(max_length=4000)]
 MonitorId = Annotated[str, Meta(max_length=64)]
@@ -41,44 +42,44 @@ Age = Annotated[float, Meta(ge=0)]
 
 
 class _PeerMessage(Struct, frozen=True, tag=True, array_like=True, forbid_unknown_fields=True):
-    """The tags are part of the protocol: they stay when a class is renamed."""
+    """The base class of peer messages. Tags are part of the wire format, and must never change."""
 
 
 class SoftwareInfo(_PeerMessage, frozen=True, tag="facts"):
-    """``version``: of the program; ``digest``: of the settings that influence decisions."""
+    """The sender's dnslb version, and the digest of its settings that affect decisions."""
 
     version: Name
     digest: Name
 
 
 class MonitorIds(_PeerMessage, frozen=True, tag="monitors"):
-    """The ids of what was checked, in the order of the votes in the reports that follow."""
+    """The ids of the sender's health checks, in the order of the votes in later reports."""
 
     ids: Annotated[tuple[MonitorId, ...], Meta(max_length=MONITORS_MAX)]
 
 
 class RelayedReport(_PeerMessage, frozen=True, tag="report"):
-    """An agent's report, with one vote for each of the newest `MonitorIds`. ``age_s``: its age on
-    arrival plus the time since. ``told_age_s``: by the agent's own clock, uncorrected; None if it
-    sent no time."""
+    """An agent's health report, with one vote for each id in the latest `MonitorIds`."""
 
     agent: Name
     votes: Annotated[bytes, Meta(max_length=MONITORS_MAX)]
     age_s: Age
+    """The report's age when it reached the sender, plus the time since then."""
     told_age_s: float | None
+    """The age by the agent's own timestamp, uncorrected for skew; None if it sent no timestamp."""
     complete: bool
     messages: Annotated[dict[int, Sentence], Meta(max_length=REPORT_MESSAGES_MAX)]
 
 
 class RaftCommandRequest(_PeerMessage, frozen=True, tag="ask-raft"):
-    """A raftadmin command for the leader, as another member received it."""
+    """A raftadmin command that a member forwards to the leader."""
 
     ticket: int
     command: ClusterCommand
 
 
 class OperatorCommandRequest(_PeerMessage, frozen=True, tag="ask-command"):
-    """An operator's command for the leader."""
+    """An operator command that a member forwards to the leader."""
 
     ticket: int
     command: Command
@@ -86,7 +87,7 @@ class OperatorCommandRequest(_PeerMessage, frozen=True, tag="ask-command"):
 
 
 class ReadRequest(_PeerMessage, frozen=True, tag="ask-read"):
-    """A read of the control API that only the leader can answer well."""
+    """A control API query that a member forwards to the leader or to another member."""
 
     ticket: int
     path: Name
@@ -94,7 +95,7 @@ class ReadRequest(_PeerMessage, frozen=True, tag="ask-read"):
 
 
 class Alert(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """One of the leader's alerts; ``age_s``: for how long it has been true."""
+    """An alert as sent to other members; ``age_s`` is how long it has been active."""
 
     severity: Severity
     kind: Name
@@ -105,36 +106,37 @@ class Alert(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
 
 
 class LeaderAlerts(_PeerMessage, frozen=True, tag="needs"):
-    """All of the leader's alerts."""
+    """The leader's current alerts, sent so that the followers can show them too."""
 
     rows: Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]
 
 
 class MemberProgress(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """``age_s``: since the member last answered the leader, None if it never did. ``match``: the
-    last entry of the leader's log that it has."""
+    """The leader's report on one member's replication progress."""
 
     id: Name
     age_s: Age | None
+    """Seconds since the member last responded to the leader, or None if it never has."""
     match: Annotated[int, Meta(ge=0)]
+    """The highest log index known to be replicated on the member."""
     reached: bool | None
 
 
 class ClusterProgress(_PeerMessage, frozen=True, tag="standings"):
-    """The leader's view of the other members; ``last``: the end of its log."""
+    """The leader's report on all other members; ``last`` is the leader's last log index."""
 
     last: Annotated[int, Meta(ge=0)]
     rows: Annotated[tuple[MemberProgress, ...], Meta(max_length=MEMBERS_MAX)]
 
 
 class ReachablePeers(_PeerMessage, frozen=True, tag="reached"):
-    """The members that the sender hears. Sent only to peers from `REACHABLE_PEERS_SINCE` on."""
+    """The members that the sender is in contact with. Requires `REACHABLE_PEERS_SINCE`."""
 
     ids: Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
 
 
 class MemberRemoved(_PeerMessage, frozen=True, tag="departed"):
-    """The member ``id`` was removed: by whom, by which log entry, and how long ago."""
+    """A notice that member ``id`` was removed: by whom, at which log index, and how long ago."""
 
     id: Name
     by: Name
@@ -143,8 +145,10 @@ class MemberRemoved(_PeerMessage, frozen=True, tag="departed"):
 
 
 class LeaderReply(_PeerMessage, frozen=True, tag="answered"):
-    """The answer to the request with this ticket: one of ``raft``, ``command``, ``read`` and
-    ``refusal``. ``leaderless``: the receiver of the request does not lead, or no longer."""
+    """The response to a forwarded request.
+
+    Exactly one of ``raft``, ``command``, ``read`` and ``refusal`` is set.
+    """
 
     ticket: int
     raft: ClusterReply | None = None
@@ -152,6 +156,7 @@ class LeaderReply(_PeerMessage, frozen=True, tag="answered"):
     read: bytes | None = None
     refusal: Sentence | None = None
     leaderless: bool = False
+    """Whether the request was rejected because its receiver is not the leader."""
 
 
 LeaderRequest = RaftCommandRequest | OperatorCommandRequest | ReadRequest
@@ -172,7 +177,7 @@ _messages = msgspec.msgpack.Decoder(PeerMessage)
 
 
 def from_bytes(data: bytes) -> PeerMessage:
-    """Raises `InvalidValue`."""
+    """Decode and validate a peer message. Raises `InvalidValue` if it is malformed."""
     message: PeerMessage = decode(_messages, data, "this is nothing that members tell each other")
     ages: tuple[float, ...] = ()
     if isinstance(message, RelayedReport):
@@ -191,29 +196,34 @@ def from_bytes(data: bytes) -> PeerMessage:
 AGENTS_MAX = 256
 VIA = "member "
 GONE_S = 10.0
-"""After its stream has ended for this long, the checks of a member do not count any more. It may
-have died with what it checked. A restart is shorter."""
+"""A member's own health checks stop counting once it has been disconnected for this long, since it
+may have failed together with the endpoints that it checked. A restart takes less time.
+"""
 
 
 @dataclass(eq=False)
 class _PeerMonitors:
-    """``said``: the list that we sent to the peer last. ``ids``: the list that it sent us;
-    ``places``: the position in it of each monitor of ``placed``, our own list."""
+    """The lists of health checks exchanged with one peer, needed to decode relayed votes."""
 
     said: MonitorList | None = None
+    """The list that we last sent to the peer."""
     ids: tuple[str, ...] = ()
+    """The ids that the peer last sent to us."""
     places: tuple[int | None, ...] | None = None
+    """For each health check in ``placed``, its position in ``ids``, or None if absent."""
     placed: MonitorList | None = None
+    """The version of our own list for which ``places`` was computed."""
 
 
 @dataclass(eq=False)
 class ReportRelay:
-    """Relays reports between members, so that a new leader knows at once which endpoints live.
-    Implements `dnslb.ports.Source` for the reports of the others.
+    """Relays health reports between members, so that a new leader knows endpoint health at once.
 
-    Each member relays only reports that reached it directly. A monitor that the sender does not
-    have is unknown, not down. Lost reports are not repeated: the next one is on its way
-    (`safety.md` 4.2). ``send`` must not block; it may drop the message."""
+    Implements `dnslb.ports.Source` for the reports that other members relay. Each member relays
+    only the reports that it received directly. A health check that the sender does not have counts
+    as unknown, not down. Lost reports are not resent, because the next one follows soon
+    (`safety.md` 4.2). ``send`` must not block, and may drop the message.
+    """
 
     clock: Clock
     send: Callable[[str, PeerMessage], None]
@@ -228,7 +238,7 @@ class ReportRelay:
     # -------------------------------------------------------------------------------- sending
 
     def connected(self, peer: str) -> None:
-        """Sends a new peer the newest report of each agent."""
+        """Send the latest report of each agent to a newly connected peer."""
         self._peers[peer] = _PeerMonitors()
         self._gone_at.pop(peer, None)
         for report in self._newest.values():
@@ -240,8 +250,11 @@ class ReportRelay:
         self._filled.set()
 
     def hand_on(self, report: Report) -> None:
-        """Relays a report that reached this member to all others, unless it came from one of them,
-        or they can read it where we did."""
+        """Relay a report to all other members.
+
+        Reports that were relayed to us are skipped, as are those from a store that all members
+        read.
+        """
         if report.via.startswith(VIA) or report.stored:
             return
         if report.agent not in self._newest and len(self._newest) >= AGENTS_MAX:
@@ -292,8 +305,10 @@ class ReportRelay:
 
     @property
     def heard(self) -> tuple[Report, ...]:
-        """The newest relayed report of each agent, for when it begins to count: the next one may
-        take a while."""
+        """The latest relayed report of each agent.
+
+        Used when an agent starts to count, since its next report may take a while.
+        """
         return tuple(self._heard.values())
 
     def _read(
@@ -340,7 +355,7 @@ class ReportRelay:
                 await deliver(report)
 
     def _cut_off(self) -> None:
-        """Repeats the last report of each member that is gone, as what it is worth now."""
+        """Redeliver the last report of each long-disconnected member, marked as cut off."""
         now = self.clock.now().mono
         for peer in [peer for peer, at in self._gone_at.items() if at <= now]:
             del self._gone_at[peer]
