@@ -28,8 +28,10 @@ import msgspec
 import trio
 from msgspec import Meta, Struct
 
+from dnslb.api import legacy_text
+from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER, RefusalKind
 from dnslb.election.raft.log import Configuration, decode
-from dnslb.election.raft.message_text import OTHER_CLUSTER, PLACE, add, parted, replace
+from dnslb.election.raft.message_text import OTHER_CLUSTER, add, replace
 from dnslb.errors import InvalidValue
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -182,15 +184,28 @@ class ConnectionFailure:
     """Whether the other process is a clone of the peer (see `CopyDetector`)."""
     step: str = ""
     """The next step for the operator, or "" if unknown."""
+    kind: RefusalKind | Literal["tls"] = "other"
+    """``tls``: one of the two ends lacks TLS, or valid certificates."""
+    network_error: str = ""
+    """Why the peer could not be reached, without its name and address."""
 
     def __str__(self) -> str:
         return f"{self.sentence.removesuffix('.')}: {self.step}." if self.step else self.sentence
 
     @classmethod
-    def refusal(cls, text: str, address: str = PLACE, before: str = "", **more: bool) -> Self:
+    def refusal(
+        cls,
+        text: str,
+        address: str = ADDRESS_PLACEHOLDER,
+        before: str = "",
+        *,
+        removed: bool = False,
+    ) -> Self:
         """Build a failure from a `why_refused` text, filling in ``address`` in its next step."""
-        why, step = parted(text)
-        return cls(f"{before}{why}.", step=step.replace(PLACE, address), **more)
+        kind, why, step = legacy_text.parse_refusal(text)
+        step = OTHER_CLUSTER if kind == "other-cluster" else step
+        step = step.replace(ADDRESS_PLACEHOLDER, address)
+        return cls(f"{before}{why}.", removed=removed, step=step, kind=kind)
 
 
 @dataclass(frozen=True, slots=True)
@@ -213,34 +228,40 @@ class Identity:
 
 
 def why_refused(us: Identity, hello: Hello) -> str | None:
-    """Return why a peer's `Hello` is rejected, as "REASON: NEXT STEP.", or None to accept it.
+    """Return why a peer's `Hello` is rejected, as a `legacy_text.refusal`, or None to accept it."""
+    found = _refusal(us, hello)
+    return None if found is None else legacy_text.refusal(*found)
 
-    Both sides show the text, and split it with `message_text.parted`. A member is identified by its
-    id together with the incarnation of its directory (`safety.md` 5.2).
+
+def _refusal(us: Identity, hello: Hello) -> tuple[str, str] | None:
+    """Return the reason and the next step of a refusal, which both sides show.
+
+    A member is identified by its id together with the incarnation of its directory
+    (`safety.md` 5.2).
     """
     if hello.to != us.id:
-        return f"This is {us.id}, not {hello.to}: {_step_to_successor(us, hello)}."
+        return f"This is {us.id}, not {hello.to}", _step_to_successor(us, hello)
     if hello.purpose == "probe":
         return None
     if hello.id == us.id:
-        return f"Two instances are called {us.id}: give one of them another -instance-id."
+        return f"Two instances are called {us.id}", "give one of them another -instance-id"
     if us.cluster_id and hello.cluster_id and us.cluster_id != hello.cluster_id:
         return (
-            f"{hello.id} belongs to cluster {hello.cluster_id}, {us.id} to {us.cluster_id}: "
-            f"{OTHER_CLUSTER}."
+            f"{hello.id} belongs to cluster {hello.cluster_id}, {us.id} to {us.cluster_id}",
+            legacy_text.OTHER_CLUSTER_STEP,
         )
     member = us.configuration.find(hello.id)
     if member is not None and member.incarnation != hello.incarnation:
         return (
-            f"{hello.id} lost its directory, or another one runs under its name: "
-            f"{replace(hello.id, hello.id, member.address)}."
+            f"{hello.id} lost its directory, or another one runs under its name",
+            replace(hello.id, hello.id, member.address),
         )
     if is_removed(us, hello):
         words = us.removed_members.get(hello.id)
         how = f"was taken out of this cluster {words}" if words else "is no member any more"
-        return f"{hello.id} {how}: stop it and move its directory away, or {add(hello.id)}."
+        return f"{hello.id} {how}", f"stop it and move its directory away, or {add(hello.id)}"
     if member is None and us.cluster_id and (us.leads or not hello.cluster_id):
-        return f"{hello.id} is not a member of this cluster: stop it, or {add(hello.id)}."
+        return f"{hello.id} is not a member of this cluster", f"stop it, or {add(hello.id)}"
     return None
 
 

@@ -36,6 +36,7 @@ from dnslb.election.raft.peer_queries import PROBE, QUESTIONS, OwnAlerts, Parts
 from dnslb.election.raft.peers import (
     ClusterProgress,
     LeaderAlerts,
+    LeaderAlertsWithFacts,
     LeaderReply,
     MemberRemoved,
     MonitorIds,
@@ -328,7 +329,7 @@ class RaftElection:
                 self._check_agreement()
             case MonitorIds() | RelayedReport():
                 self.source.receive(peer, message)
-            case LeaderAlerts():
+            case LeaderAlerts() | LeaderAlertsWithFacts():
                 self.status.receive_alerts(peer, message)
             case MemberRemoved():
                 self._removals.receive(message)

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from dnslb.model.status import Severity
+from dnslb.api.legacy_text import ADDRESS_PLACEHOLDER
+from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 
-PLACE = "HOST:PORT"
 LISTED_MAX = 4
 RAFT = "dnslbctl raft"
 OTHER_CLUSTER = (
@@ -26,14 +26,15 @@ class Advice(NamedTuple):
     severity: Severity
     sentence: str
     step: str
+    facts: AlertFacts | None = NO_FACTS
 
 
-def add(member_id: str, address: str = PLACE) -> str:
+def add(member_id: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the command that adds a member as a voter."""
     return f"{RAFT} add_voter {member_id} {address}"
 
 
-def replace(old: str, new: str, address: str = PLACE) -> str:
+def replace(old: str, new: str, address: str = ADDRESS_PLACEHOLDER) -> str:
     """Return the commands that replace a member whose directory or id has changed."""
     return f"{RAFT} remove_server {old}; then {add(new, address)}"
 
@@ -62,20 +63,6 @@ def without_tls(member_id: str, address: str) -> str:
         f"see what listens at {address}; if it is {member_id}, it needs raft-ca, raft-crt and "
         "raft-key, as this member has them"
     )
-
-
-def about_tls(member_id: str, address: str) -> tuple[str, ...]:
-    """Return all the next steps that indicate a TLS or certificate mismatch with a member."""
-    return valid_certificates(member_id), with_tls(member_id), without_tls(member_id, address)
-
-
-def parted(refusal: str) -> tuple[str, str]:
-    """Split a handshake refusal into its reason and its next step, at the last ": ".
-
-    A next step in a refusal must therefore never contain ": ".
-    """
-    why, _, step = refusal.removesuffix(".").rpartition(": ")
-    return why or refusal, step if why else ""
 
 
 def look_at(member_id: str) -> str:
@@ -182,11 +169,6 @@ def no_steady_leader(elections: int, within_s: float, *, is_wan: bool) -> Advice
     )
 
 
-def is_replaced(step: str) -> bool:
-    """Return whether a next step advises replacing a member, by looking for remove_server."""
-    return f"{RAFT} remove_server" in step
-
-
 def _slower(is_wan: bool) -> str:
     if is_wan:
         return "find what slows them down, or let members run nearer to each other"
@@ -229,16 +211,18 @@ def began_without(me: str, address: str, there: str, cluster_id: str) -> Advice:
         f"{there} belongs to the cluster {cluster_id} already, and {me} has an empty directory: it "
         "waits to be added, and votes for nobody until then",
         f"at {there}: {replace(me, me, address)}",
+        AlertFacts(command=add(me, address)),
     )
 
 
 def not_begun(without_vote: Sequence[str]) -> Advice:
     """Return the alert for a bootstrap in which some initial members are not voters yet."""
-    names = " and ".join(without_vote)
+    names, command = " and ".join(without_vote), f"{RAFT} remove_server {without_vote[0]}"
     return Advice(
         "info",
         f"the cluster begins when {names} can vote, too, and nothing is written before",
-        f"start dnslb on {names}; to begin without: {RAFT} remove_server {without_vote[0]}",
+        f"start dnslb on {names}; to begin without: {command}",
+        AlertFacts(command=command),
     )
 
 

@@ -14,7 +14,7 @@ import msgspec
 import trio
 from msgspec import Meta
 
-from dnslb.election.raft.peers import ALERTS_MAX, Alert
+from dnslb.election.raft.peers import ALERT_FACTS, ALERTS_MAX, Alert
 from dnslb.errors import CommandRefused
 from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 from dnslb.ports import Alerts
@@ -26,7 +26,9 @@ Older releases read them as the name of an unknown load balancer, and reject the
 """
 PROBE = "own-probe"
 """The path of the provider probe query, which `successors.py` sends and serves."""
-QUESTIONS = frozenset((ALERTS, CONFIGURATION, PROBE))
+FEATURES = "own-features"
+"""The path of the query for the optional messages that a member understands."""
+QUESTIONS = frozenset((ALERTS, CONFIGURATION, PROBE, FEATURES))
 ASK_EVERY_S = 5.0
 SHOWN_MAX = 3
 
@@ -41,6 +43,7 @@ Ask = Callable[[str, str], Awaitable[bytes]]
 
 _encode = msgspec.msgpack.Encoder().encode
 _alerts = msgspec.msgpack.Decoder(Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]).decode
+_features = msgspec.msgpack.Decoder(frozenset[str]).decode
 _parts = msgspec.msgpack.Decoder(dict[str, dict[str, str]]).decode
 
 
@@ -81,17 +84,30 @@ class Inquiries:
         self._differences: dict[tuple[str, str, str], str] = {}
         # The local alerts of each connected member.
         self.alerts: dict[str, tuple[Alert, ...]] = {}
+        self._features: dict[str, frozenset[str]] = {}
         # Computes the item digests of our own configuration; slow if that is large.
         self.parts: Callable[[], Parts] = dict
 
     def disconnected(self, peer: str) -> None:
         self.alerts.pop(peer, None)
+        self._features.pop(peer, None)
+
+    def has_feature(self, peer: str, feature: str) -> bool:
+        """Return whether the peer has announced this feature since it connected."""
+        return feature in self._features.get(peer, ())
 
     async def look(self, digests: Mapping[str, str], ours: str) -> None:
         """Query the peers in ``digests``, which maps each one to its configuration digest."""
         async with trio.open_nursery() as nursery:
             for peer, theirs in digests.items():
                 nursery.start_soon(self._look_at, peer, theirs, ours)
+                if peer not in self._features:
+                    nursery.start_soon(self._ask_features, peer)
+
+    async def _ask_features(self, peer: str) -> None:
+        # A refusal is not remembered, because it may be a timeout.
+        with suppress(CommandRefused, msgspec.MsgspecError):
+            self._features[peer] = _features(await self._ask(peer, FEATURES))
 
     async def _look_at(self, peer: str, theirs: str, ours: str) -> None:
         # Ignore a rejected query or a malformed response; older releases produce both.
@@ -113,6 +129,9 @@ class Inquiries:
         if path == ALERTS:
             await trio.lowlevel.checkpoint()
             return alerts.to_bytes()
+        if path == FEATURES:
+            await trio.lowlevel.checkpoint()
+            return _encode([ALERT_FACTS])
         return _encode(await trio.to_thread.run_sync(self.parts))
 
 

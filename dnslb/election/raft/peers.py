@@ -35,6 +35,8 @@ REACHABLE_PEERS_SINCE = 3
 """The first command version that supports `ReachablePeers`. 0.1.0 (version 2) closes the connection
 when it receives an unknown message.
 """
+ALERT_FACTS = "alert-facts"
+"""The feature of members that understand `LeaderAlertsWithFacts`."""
 Name = Annotated[str, Meta(max_length=300)]
 Sentence = Annotated[str, Meta(max_length=4000)]
 MonitorId = Annotated[str, Meta(max_length=64)]
@@ -111,6 +113,26 @@ class LeaderAlerts(_PeerMessage, frozen=True, tag="needs"):
     rows: Annotated[tuple[Alert, ...], Meta(max_length=ALERTS_MAX)]
 
 
+class SharedFacts(Struct, frozen=True, omit_defaults=True):
+    """The wire form of an alert's `AlertFacts`. Later releases may add fields."""
+
+    held: Annotated[tuple[Sentence, ...], Meta(max_length=1000)] = ()
+    name: Sentence = ""
+    names: Annotated[tuple[Sentence, ...], Meta(max_length=1000)] = ()
+    server: Sentence = ""
+    command: Sentence = ""
+
+
+class LeaderAlertsWithFacts(_PeerMessage, frozen=True, tag="alerts"):
+    """All of the leader's alerts, each with its facts if they are known.
+
+    Replaces `LeaderAlerts` for peers that have announced the feature `ALERT_FACTS`. Releases up to
+    0.3.0 report an unknown message as a connection failure.
+    """
+
+    rows: Annotated[tuple[tuple[Alert, SharedFacts | None], ...], Meta(max_length=ALERTS_MAX)]
+
+
 class MemberProgress(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
     """The leader's report on one member's replication progress."""
 
@@ -165,6 +187,7 @@ PeerMessage = (
     | MonitorIds
     | RelayedReport
     | LeaderAlerts
+    | LeaderAlertsWithFacts
     | ClusterProgress
     | ReachablePeers
     | MemberRemoved
@@ -184,6 +207,8 @@ def from_bytes(data: bytes) -> PeerMessage:
         ages = (message.age_s, message.told_age_s or 0.0)
     elif isinstance(message, LeaderAlerts):
         ages = tuple(row.age_s for row in message.rows)
+    elif isinstance(message, LeaderAlertsWithFacts):
+        ages = tuple(row.age_s for row, _ in message.rows)
     elif isinstance(message, MemberRemoved):
         ages = (message.age_s,)
     elif isinstance(message, ClusterProgress):

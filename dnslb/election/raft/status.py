@@ -14,7 +14,7 @@ from itertools import combinations
 import trio
 
 from dnslb.election.interfaces import Note
-from dnslb.election.raft import message_text
+from dnslb.election.raft import message_text, shared_alerts
 from dnslb.election.raft.admin import MembershipChanges
 from dnslb.election.raft.bootstrap import FirstStart
 from dnslb.election.raft.forwarding import LeaderForwarding
@@ -25,11 +25,12 @@ from dnslb.election.raft.message_text import Advice
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.peer_queries import ASK_EVERY_S, Inquiries
 from dnslb.election.raft.peers import (
+    ALERT_FACTS,
     ALERTS_MAX,
     REACHABLE_PEERS_SINCE,
-    Alert,
     ClusterProgress,
     LeaderAlerts,
+    LeaderAlertsWithFacts,
     MemberProgress,
     PeerMessage,
     ReachablePeers,
@@ -39,7 +40,7 @@ from dnslb.election.raft.removals import RemovalNotices
 from dnslb.election.raft.sibling_directories import Neighbour
 from dnslb.model.cluster import ClusterView, MemberView, Role, Suffrage
 from dnslb.model.long_ttl import LONG_TTL
-from dnslb.model.status import DRIFT_RESTORED, Attention
+from dnslb.model.status import DRIFT_RESTORED, NO_FACTS, AlertFacts, Attention
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts
 
@@ -326,8 +327,9 @@ class ClusterStatus:
         self._send = forwarding.send
         self.liveness = PeerLiveness(node, clock, forwarding.send)
         self.inquiries = Inquiries(me.id, forwarding.ask_member)
-        self._leader_alerts: tuple[str, LeaderAlerts] = ("", LeaderAlerts(()))
-        self._sent_alerts: dict[str, tuple[Attention, ...]] = {}
+        self._leader_alerts: tuple[str, _AlertRows] = ("", {})
+        # By peer: the alerts sent last, and whether their facts were included.
+        self._sent_alerts: dict[str, tuple[tuple[Attention, ...], bool]] = {}
         # This member's own alerts, which the others also show while it is the leader.
         self.alerts: Sequence[Attention] = ()
         self._software: dict[str, SoftwareInfo] = {}
@@ -349,9 +351,9 @@ class ClusterStatus:
     def receive(self, peer: str, software: SoftwareInfo) -> None:
         self._software[peer] = software
 
-    def receive_alerts(self, peer: str, alerts: LeaderAlerts) -> None:
+    def receive_alerts(self, peer: str, alerts: LeaderAlerts | LeaderAlertsWithFacts) -> None:
         """Store the alerts of ``peer``, to be shown while it is the leader."""
-        self._leader_alerts = (peer, alerts)
+        self._leader_alerts = (peer, shared_alerts.from_message(alerts))
 
     def _send_alerts(self) -> None:
         """As the leader, send our root-cause alerts to the other members whenever they change."""
@@ -369,9 +371,10 @@ class ClusterStatus:
             peer: sent for peer, sent in self._sent_alerts.items() if peer in peers
         }
         for peer in peers:
-            if self._sent_alerts.get(peer) != rows:
-                self._sent_alerts[peer] = rows
-                self._send(peer, LeaderAlerts(tuple(_to_alert(row, wall) for row in rows)))
+            with_facts = self.inquiries.has_feature(peer, ALERT_FACTS)
+            if self._sent_alerts.get(peer) != (rows, with_facts):
+                self._sent_alerts[peer] = rows, with_facts
+                self._send(peer, shared_alerts.to_message(rows, wall, with_facts=with_facts))
 
     def refused(self, peer: str, failure: ConnectionFailure) -> None:
         """Record why a connection to or from a peer failed.
@@ -526,7 +529,7 @@ class ClusterStatus:
                 "stop it and move its directory away; or, at a member, to take it in again: "
                 f"{self._command_to_add}"
             )
-            rows[REMOVED, me.id] = Advice("warning", taken_out, step)
+            rows[REMOVED, me.id] = Advice("warning", taken_out, step, self._facts_to_add)
         elif member.leader is None and now - self._leader_lost_at > self._leaderless_s():
             rows[LEADERLESS, me.id] = self._no_leader()
         elif (first := self._first_start.advice()) is not None:
@@ -546,28 +549,33 @@ class ClusterStatus:
             )
         leader, theirs = self._leader_alerts
         if member.role != "leader" and leader == member.leader:
-            for alert in theirs.rows:
-                row = Advice(alert.severity, alert.sentence, alert.next)
-                rows.setdefault((alert.kind, alert.subject), row)
+            for key, row in theirs.items():
+                rows.setdefault(key, row)
         ours = member.configuration.find(me.id)
         if ours is not None and ours.address != me.address and objection is None:
             rows[ADDRESS, me.id] = Advice(
                 "warning",
                 f"-raft-address is {me.address}, the cluster knows {me.id} at {ours.address}",
                 self._step_to_new_address(ours.address),
+                NO_FACTS if member.leader is None else self._facts_to_add,
             )
         for kind in {*self._shown, *(kind for kind, _ in rows)}:
             current = {subject for row, subject in rows if row == kind}
             for subject in self._shown.get(kind, set()) - current:
                 alerts.clear(kind, subject)
             self._shown[kind] = current
-        for (kind, subject), (severity, sentence, step) in rows.items():
-            alerts.put(severity, kind, subject, sentence, step)
+        for (kind, subject), (severity, sentence, step, facts) in rows.items():
+            alerts.put(severity, kind, subject, sentence, step, facts)
 
     @property
     def _command_to_add(self) -> str:
         """The command that adds this member to the cluster, or updates its address."""
         return f"{message_text.add(self._me.id, self._me.address)} 0"
+
+    @property
+    def _facts_to_add(self) -> AlertFacts:
+        """The facts of an alert whose next step ends with `_command_to_add`."""
+        return AlertFacts(command=self._command_to_add)
 
     def _waiting_row(self) -> Advice | None:
         me, beside = self._me, self._beside
@@ -576,12 +584,12 @@ class ClusterStatus:
         sentence = f"{me.id} waits to be added to a cluster; it votes for nobody until then"
         step = f"at a member: {self._command_to_add}"
         if beside is None:
-            return Advice("info", sentence, step)
+            return Advice("info", sentence, step, self._facts_to_add)
         left = beside.left
         keep = f'if this is {left.id}, start it with instance-identifier = "{left.id}"'
         if not beside.founds:
             sentence = f"{sentence}. {left.directory} is that of {left.id}"
-            return Advice("info", sentence, f"{keep}; else {step}")
+            return Advice("info", sentence, f"{keep}; else {step}", self._facts_to_add)
         step = f"{keep}; if not, give {me.id} a -raft-dir of its own"
         return Advice("critical", beside.why_not_founded(me.id), step)
 
@@ -631,11 +639,10 @@ class ClusterStatus:
             heard_at = member.heard_at(one.id) if member.role == "leader" else now
             since = max(self._leader_since, -math.inf if heard_at is None else heard_at)
             if not failure.spoken and now - since > SILENT_S:
-                _, _, why = failure.sentence.removesuffix(".").partition("cannot be reached: ")
                 rows[SILENT, one.id] = message_text.silent(
                     one.id,
                     one.address,
-                    why or "no answer",
+                    failure.network_error or "no answer",
                     self._me.id,
                     heard_by=self.liveness.heard_by(one.id),
                     copy_runs=one.id in self._copies,
@@ -699,15 +706,14 @@ class ClusterStatus:
         voters, peers = self._node.member.configuration.voters, self._node.transport.peers
         reached = voters & {self._me.id, *self.liveness.heard()}
         missing, untrusted, replaced, is_left_behind = {}, [], [], False
-        addresses = {one.id: one.address for one in self._node.member.configuration.members}
         for one in sorted(voters - reached):
             how = "connected, and says nothing" if one in peers else "not connected"
             _, failure = self._refusals.get(one, (0.0, ConnectionFailure(f"{one} is {how}")))
             missing[one] = failure.sentence.removesuffix(".")
-            is_left_behind |= failure.step == message_text.OTHER_CLUSTER
-            if failure.step in message_text.about_tls(one, addresses[one]):
+            is_left_behind |= failure.kind == "other-cluster"
+            if failure.kind == "tls":
                 untrusted.append(one)
-            elif message_text.is_replaced(failure.step):
+            elif failure.kind == "replaced":
                 replaced.append(one)
         needed = majority(len(voters))
         row = message_text.no_leader(
@@ -729,15 +735,3 @@ class ClusterStatus:
         if ours is None or ours.address == self._me.address:
             return row
         return row._replace(step=f"{self._step_to_new_address(ours.address)}; else {row.step}")
-
-
-def _to_alert(row: Attention, wall: float) -> Alert:
-    """Convert an alert to its wire form, truncating its fields to the size limits."""
-    return Alert(
-        row.severity,
-        row.kind[:300],
-        row.subject[:300],
-        max(0.0, wall - row.since_wall),
-        row.sentence[:4000],
-        row.next[:4000],
-    )

@@ -17,6 +17,7 @@ from typing import Protocol
 
 import trio
 
+from dnslb.api import legacy_text
 from dnslb.election.raft.handshake import (
     BROKEN_STREAM,
     HELLO_BYTES_MAX,
@@ -322,13 +323,17 @@ class Transport:
             elif stream is None and isinstance(e, trio.BrokenResourceError):
                 step, why = without_tls(peer, address), "it ends connections that begin with TLS"
             failure = ConnectionFailure(
-                f"{where} cannot be reached: {why}.", spoken=False, step=step
+                f"{where} cannot be reached: {why}.",
+                spoken=False,
+                step=step,
+                kind="tls" if step else "other",
+                network_error=why,
             )
             error = e if isinstance(e, ssl.SSLError) else e.__cause__
             if isinstance(error, ssl.SSLError) and (stream or not is_hang_up(error)):
                 is_plain = error.reason == "WRONG_VERSION_NUMBER"
                 step = without_tls(peer, address) if is_plain else valid_certificates(peer)
-                failure = ConnectionFailure(f"{where}: {_why(e)}.", step=step)
+                failure = ConnectionFailure(f"{where}: {_why(e)}.", step=step, kind="tls")
         except ValueError as e:
             failure = ConnectionFailure(
                 f"{where} does not speak as a member: {e}", step=f"see what listens at {address}"
@@ -405,7 +410,7 @@ class Transport:
         unverified = self._verify_peer(stream, hello.id)
         refusal = why_refused(us, hello)
         if unverified is not None:
-            refusal = f"{unverified}: {certificate(hello.id)}."
+            refusal = legacy_text.refusal(unverified, certificate(hello.id))
         if refusal is not None:
             before = "" if refusal.startswith(hello.id) else f"{hello.id} is refused: "
             self._handler.refused(hello.id, ConnectionFailure.refusal(refusal, before=before))

@@ -14,6 +14,7 @@ from pathlib import Path
 import trio
 import trio.testing
 
+from dnslb.api import legacy_text
 from dnslb.election.interfaces import Surroundings
 from dnslb.election.raft.member import MemberOptions, RaftElection
 from dnslb.election.raft.status import MemberInfo
@@ -49,6 +50,7 @@ class RaftDaemon:
     events: list[tuple[str, str]] = field(default_factory=list)
     rows: dict[tuple[str, str], str] = field(default_factory=dict)
     severities: dict[tuple[str, str], str] = field(default_factory=dict)
+    facts: dict[tuple[str, str], AlertFacts | None] = field(default_factory=dict)
     steps: dict[tuple[str, str], str] = field(default_factory=dict)
     voters: list[tuple[str, ...]] = field(default_factory=list)
     agreed: list[str] = field(default_factory=list)
@@ -107,9 +109,13 @@ class RaftDaemon:
         next_step: str,
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
+        if facts is not None and kind in legacy_text.JOINING:
+            parsed = legacy_text.about(kind, subject, sentence, next_step, ())
+            assert parsed.get("command", "") == facts.command, "older consoles parse the step"
         self.rows[kind, subject] = sentence
         self.severities[kind, subject] = severity
         self.steps[kind, subject] = next_step
+        self.facts[kind, subject] = facts
 
     def clear(self, kind: str, subject: str | None = None) -> None:
         self.rows = {

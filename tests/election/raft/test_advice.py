@@ -88,25 +88,6 @@ def test_what_was_found_at_an_address_comes_first() -> None:
     assert row.step.startswith(f"{found}; else start b, or repair")
 
 
-@pytest.mark.parametrize(
-    ("refusal", "parts"),
-    [
-        (
-            "This is d, not c: check the address of c.",
-            ("This is d, not c", "check the address of c"),
-        ),
-        (
-            "c is no member any more (by x at 05:13:21Z): stop it.",
-            ("c is no member any more (by x at 05:13:21Z)", "stop it"),
-        ),
-        ("the certificate is for 'c'", ("the certificate is for 'c'", "")),
-    ],
-)
-def test_a_refusal_is_parted_into_cause_and_step(refusal: str, parts: tuple[str, str]) -> None:
-    """Members of older releases send it in one piece, too."""
-    assert message_text.parted(refusal) == parts
-
-
 @pytest.mark.parametrize("late_s", [0.15, 0.25])
 async def test_a_leader_that_hears_the_others_too_late_cannot_write(
     autojump_clock: Clock, tmp_path: Path, late_s: float

@@ -51,6 +51,7 @@ from dnslb.election.raft.peers import (
     Alert,
     ClusterProgress,
     LeaderAlerts,
+    LeaderAlertsWithFacts,
     LeaderReply,
     MemberProgress,
     MemberRemoved,
@@ -61,6 +62,7 @@ from dnslb.election.raft.peers import (
     ReachablePeers,
     ReadRequest,
     RelayedReport,
+    SharedFacts,
     SoftwareInfo as PeerFacts,
 )
 from dnslb.election.raft.sqlite_store import DATABASE_NAME, SqliteStore
@@ -129,6 +131,13 @@ BESIDE_RAFT: list[tuple[PeerMessage, bytes]] = [
     (
         ClusterProgress(9, (MemberProgress("b", 1.5, 8, True),)),
         b"\x93\xa9standings\t\x91\x94\xa1b\xcb?\xf8\x00\x00\x00\x00\x00\x00\x08\xc3",
+    ),
+    (
+        LeaderAlertsWithFacts(((Alert("info", "k", "s", 0.0, "t", "n"), SharedFacts(("h",))),)),
+        (
+            b"\x92\xa6alerts\x91\x92\x96\xa4info\xa1k\xa1s\xcb\x00\x00\x00\x00\x00\x00\x00"
+            b"\x00\xa1t\xa1n\x81\xa4held\x91\xa1h"
+        ),
     ),
     (ReachablePeers(("b",)), b"\x92\xa7reached\x91\xa1b"),
     (

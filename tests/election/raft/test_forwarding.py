@@ -10,11 +10,12 @@ import trio.lowlevel
 import trio.testing
 
 from dnslb.election.raft import forwarding
+from dnslb.election.raft.peer_queries import ASK_EVERY_S
 from dnslb.election.raft.peers import LeaderReply
 from dnslb.errors import CommandRefused, NoLeader, NotLeader
 from dnslb.model.cluster import ClusterCommand, ClusterReply
 from dnslb.model.operator_commands import Command
-from dnslb.model.status import Attention
+from dnslb.model.status import AlertFacts, Attention
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
 Clock = trio.testing.MockClock
@@ -86,6 +87,25 @@ async def test_what_the_leader_needs_a_person_for_is_shown_by_all(
         await trio.sleep(2.5)
         follower = next(h for h in made.daemons.values() if h.member.view().role != "leader")
         assert ("held", "h1") not in follower.rows
+
+
+async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
+    autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with raft_cluster(tmp_path, "b", "c") as (made, a):
+        new, old = made.daemons["b"], made.daemons["c"]
+        await trio.sleep(0.5)
+
+        async def refuse(path: str, alerts: object) -> bytes:
+            raise CommandRefused(f"unknown question {path}")
+
+        monkeypatch.setattr(old.member.status.inquiries, "answer", refuse)
+        a.member.status.inquiries.disconnected("c")
+        facts = AlertFacts(("h1", "h2"), "a.example", ("b.example",), "192.0.2.53:53", "a command")
+        a.member.tell_needs((Attention.new("critical", "outage", "x", "text", "step", facts),))
+        await trio.sleep(ASK_EVERY_S + 2.5)
+        assert new.rows == old.rows == {("outage", "x"): "text"}
+        assert (new.facts["outage", "x"], old.facts["outage", "x"]) == (facts, None)
 
 
 async def test_only_the_one_who_was_asked_answers_and_only_as_the_leader(

@@ -1,0 +1,58 @@
+"""Converts the leader's alerts to and from the messages that carry them to the other members."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from dnslb.election.raft.message_text import Advice
+from dnslb.election.raft.peers import Alert, LeaderAlerts, LeaderAlertsWithFacts, SharedFacts
+from dnslb.model.status import AlertFacts, Attention
+
+
+def to_message(
+    alerts: Sequence[Attention], wall: float, *, with_facts: bool
+) -> LeaderAlerts | LeaderAlertsWithFacts:
+    """Return the message for a peer; ``with_facts`` only if it has announced `ALERT_FACTS`."""
+    if not with_facts:
+        return LeaderAlerts(tuple(_to_alert(one, wall) for one in alerts))
+    return LeaderAlertsWithFacts(
+        tuple((_to_alert(one, wall), _to_shared(one.facts)) for one in alerts)
+    )
+
+
+def from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> dict[tuple[str, str], Advice]:
+    """Return the alerts by kind and subject."""
+    rows: Sequence[tuple[Alert, SharedFacts | None]] = (
+        [(alert, None) for alert in message.rows]
+        if isinstance(message, LeaderAlerts)
+        else message.rows
+    )
+    found: dict[tuple[str, str], Advice] = {}
+    for alert, facts in rows:
+        advice = Advice(alert.severity, alert.sentence, alert.next, _from_shared(facts))
+        found.setdefault((alert.kind, alert.subject), advice)
+    return found
+
+
+def _to_alert(row: Attention, wall: float) -> Alert:
+    """Cut to the limits of an `Alert`."""
+    return Alert(
+        row.severity,
+        row.kind[:300],
+        row.subject[:300],
+        max(0.0, wall - row.since_wall),
+        row.sentence[:4000],
+        row.next[:4000],
+    )
+
+
+def _to_shared(facts: AlertFacts | None) -> SharedFacts | None:
+    if facts is None:
+        return None
+    return SharedFacts(facts.held, facts.name, facts.names, facts.server, facts.command)
+
+
+def _from_shared(facts: SharedFacts | None) -> AlertFacts | None:
+    if facts is None:
+        return None
+    return AlertFacts(facts.held, facts.name, facts.names, facts.server, facts.command)
