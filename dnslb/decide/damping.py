@@ -195,7 +195,7 @@ class FlapDamper:
             return Flaps(count, returned_age_s, changed_age_s)
         if deaths == 1 and returned is None:
             return None
-        return Flaps(-deaths, returned_age_s, max(0.0, mono - self.deaths_mono[-1]))
+        return Flaps(0, returned_age_s, max(0.0, mono - self.deaths_mono[-1]), failures=deaths)
 
     def restore(self, flaps: Flaps, older_s: float, mono: float) -> None:
         """Merge in flap history that was stored ``older_s`` seconds ago.
@@ -203,11 +203,11 @@ class FlapDamper:
         Stored counts are used only where they are at least as high as this process's own.
         """
         changed_mono = mono - flaps.changed_age_s - older_s
-        unseen = min(abs(flaps.count), _DEATHS_MAX) - self.death_count(mono - older_s)
+        unseen = min(flaps.count or flaps.failures, _DEATHS_MAX) - self.death_count(mono - older_s)
         if unseen > 0:
             deaths_mono = sorted((*self.deaths_mono, *[changed_mono] * unseen))
             self.deaths_mono = tuple(deaths_mono[-_DEATHS_MAX:])
-        remembered = FlapDamper(flaps=max(0, flaps.count), flaps_changed_mono=changed_mono)
+        remembered = FlapDamper(flaps=flaps.count, flaps_changed_mono=changed_mono)
         if remembered.flap_count(mono) >= self.flap_count(mono):
             self.flaps, self.flaps_changed_mono = remembered.flaps, changed_mono
             if flaps.returned_age_s is None and changed_mono > (self.returned_mono or math.inf):

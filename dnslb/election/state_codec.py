@@ -14,15 +14,23 @@ from itertools import starmap
 
 import msgspec
 
+from dnslb.compat.stored_state import (
+    StoredFlaps,
+    decode_flaps,
+    decode_places,
+    decode_ways,
+    encode_flaps,
+    encode_places,
+    encode_ways,
+    is_way,
+)
 from dnslb.errors import StoreError
-from dnslb.model.auto_checks import Known, Way
 from dnslb.model.discovery import Target
 from dnslb.model.incident import Incident
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Checkpoint,
-    Flaps,
     GuardMemory,
     Held,
     Member,
@@ -118,7 +126,7 @@ class _Content(msgspec.Struct, forbid_unknown_fields=True):
     """A pre-encoded array of `_OwnedRow`: by far the largest part, and one that rarely changes."""
     window: _Window | None
     held: list[tuple[str, str, Held]]
-    flaps: list[tuple[str, str, Flaps]]
+    flaps: list[tuple[str, str, StoredFlaps]]
     episodes: int
     precedent: Precedent = msgspec.field(default_factory=Precedent)
     additions: _Additions | msgspec.UnsetType = msgspec.UNSET
@@ -192,10 +200,14 @@ def split(saved: Saved) -> tuple[Saved, Saved]:
     guard = checkpoint.guard
     more = GuardMemory(lost=guard.lost, kept_out=guard.kept_out)
     rest = Checkpoint(
-        guard=more, places=checkpoint.places, found=checkpoint.found, ways=checkpoint.ways
+        guard=more,
+        places=checkpoint.places,
+        found=checkpoint.found,
+        ways=checkpoint.ways,
+        naming=checkpoint.naming,
     )
     known = replace(guard, lost={}, kept_out=frozenset())
-    plain = replace(checkpoint, guard=known, places={}, found={}, ways={})
+    plain = replace(checkpoint, guard=known, places={}, found={}, ways={}, naming={})
     return (
         replace(saved, state=StoredState(saved.state.operator, plain), runs=()),
         Saved(StoredState(checkpoint=rest, incidents=saved.state.incidents), runs=saved.runs),
@@ -205,7 +217,14 @@ def split(saved: Saved) -> tuple[Saved, Saved]:
 def join(plain: Saved, rest: Saved) -> Saved:
     checkpoint, more = plain.state.checkpoint, rest.state.checkpoint
     guard = replace(checkpoint.guard, lost=more.guard.lost, kept_out=more.guard.kept_out)
-    whole = replace(checkpoint, guard=guard, places=more.places, found=more.found, ways=more.ways)
+    whole = replace(
+        checkpoint,
+        guard=guard,
+        places=more.places,
+        found=more.found,
+        ways=more.ways,
+        naming=more.naming,
+    )
     state = StoredState(plain.state.operator, whole, rest.state.incidents)
     return replace(plain, state=state, runs=rest.runs)
 
@@ -220,11 +239,11 @@ def _to_content(saved: Saved) -> _Content:
     window = guard.window
     additions = _Additions(
         lost=[(*member, age_s) for member, age_s in guard.lost.items()],
-        places=dict(checkpoint.places),
+        places=encode_places(checkpoint.places, checkpoint.naming),
         runs=list(saved.runs),
         incidents=list(saved.state.incidents),
         kept_out=sorted(guard.kept_out),
-        found={**checkpoint.found, **{p: t for p, t in to_found(checkpoint.ways).items() if t}},
+        found={**checkpoint.found, **{p: t for p, t in encode_ways(checkpoint.ways).items() if t}},
     )
     return _Content(
         epoch=saved.epoch,
@@ -241,57 +260,11 @@ def _to_content(saved: Saved) -> _Content:
         if window is None
         else _Window(window.age_s, dict(window.base), sorted(window.withdrawn)),
         held=[(*key, held) for key, held in guard.held.items()],
-        flaps=[(*member, flaps) for member, flaps in guard.flaps.items()],
+        flaps=[(*member, encode_flaps(flaps)) for member, flaps in guard.flaps.items()],
         episodes=guard.episodes,
         precedent=checkpoint.precedent,
         additions=msgspec.UNSET if additions == _Additions() else additions,
     )
-
-
-_VISIT = "visit://"
-"""The key prefix under which auto-detected checks are stored among the discovered endpoints.
-
-Older releases read these entries as unknown discovery sources, and discard them.
-"""
-
-
-def to_found(ways: Mapping[str, Known | None]) -> dict[str, tuple[Target, ...] | None]:
-    """Encode auto-detected checks as discovered endpoints, which older releases can read.
-
-    The first row holds the check, with its HTTP status in ``priority``. The other rows are the
-    addresses that have passed it.
-    """
-    return {
-        _VISIT + name: None
-        if known is None
-        else (
-            Target(
-                "",
-                known.way.port,
-                known.way.protocol,
-                name=known.way.leads_to,
-                priority=known.way.status,
-            ),
-            *(Target(address) for address in known.lived),
-        )
-        for name, known in ways.items()
-    }
-
-
-def to_ways(found: Mapping[str, tuple[Target, ...] | None]) -> dict[str, Known | None]:
-    """Decode the auto-detected checks that `to_found` encoded, ignoring all other entries."""
-    ways: dict[str, Known | None] = {}
-    for place, rows in found.items():
-        if not place.startswith(_VISIT):
-            continue
-        name = place.removeprefix(_VISIT)
-        if not rows:
-            ways[name] = None
-            continue
-        (_, port, protocol, _, leads_to, _, status, _), *lived = rows
-        way = Way(protocol or "https", port, status, leads_to)
-        ways[name] = Known(way, tuple(one.host for one in lived))
-    return ways
 
 
 @lru_cache(_ROWS_KEPT_MAX)
@@ -310,7 +283,7 @@ def _from_content(content: _Content, owned: Mapping[RRsetKey, Owned]) -> Saved:
         if window is None
         else Window(window.age_s, window.base, frozenset(window.withdrawn)),
         held={RRsetKey(name, rtype): held for name, rtype, held in content.held},
-        flaps={(lb, address): flaps for lb, address, flaps in content.flaps},
+        flaps={(lb, address): decode_flaps(flaps) for lb, address, flaps in content.flaps},
         episodes=content.episodes,
         lost={(lb, address): age_s for lb, address, age_s in additions.lost},
         kept_out=frozenset(additions.kept_out),
@@ -322,9 +295,11 @@ def _from_content(content: _Content, owned: Mapping[RRsetKey, Owned]) -> Saved:
         dropped=content.dropped,
         deletions=content.deletions,
     )
-    found = {p: there for p, there in additions.found.items() if not p.startswith(_VISIT)}
-    ways = {name: known for name, known in to_ways(additions.found).items() if known}
-    checkpoint = Checkpoint(owned, guard, content.precedent, additions.places, found, ways)
+    found = {p: there for p, there in additions.found.items() if not is_way(p)}
+    ways = {name: known for name, known in decode_ways(additions.found).items() if known}
+    places, holders = decode_places(additions.places)
+    naming = {zone: holder for zone, holder in holders.items() if holder is not None}
+    checkpoint = Checkpoint(owned, guard, content.precedent, places, found, ways, naming)
     return Saved(
         state=StoredState(operator, checkpoint, tuple(additions.incidents)),
         epoch=content.epoch,

@@ -152,10 +152,10 @@ class Settings:
         lb = self.by_name.get(member[0])
         return "" if lb is None else lb.sites.get(member[1], "")
 
-    def named_by(self, places: Mapping[str, str]) -> Settings:
-        """With the names that follow from the stored `Checkpoint.places`."""
+    def named_by(self, before: Naming, places: Mapping[str, str]) -> Settings:
+        """Return these settings with the names that follow from the stored naming and places."""
         has_tables = any(one.name for one in self.providers)
-        naming = naming_for(self._keepers, places) if has_tables else {}
+        naming = naming_for(self._keepers, before, places) if has_tables else {}
         if naming == self.naming:
             return self
         named = replace(self, loadbalancers=(), naming=naming)

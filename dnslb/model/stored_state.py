@@ -16,6 +16,7 @@ from dnslb.model.discovery import Found, Target
 from dnslb.model.incident import Incident
 from dnslb.model.operator_commands import OperatorChange, OperatorState
 from dnslb.model.records import RRsetKey
+from dnslb.model.zone_holder import Holder, Naming
 
 EARLIER_MAX = 4
 """How many older intentions of one RRset are kept beside the newest."""
@@ -75,13 +76,16 @@ class Held:
 
 @dataclass(frozen=True, slots=True)
 class Flaps:
-    """``count``: flaps that still weigh. Where there are none, the number of deaths within the hour
-    as a negative number: releases that know only flaps read that as none. Ages in seconds: of the
-    last return, and of the last halving, flap or death."""
+    """What flap damping remembers of one address."""
 
     count: int
+    """The flaps that still lengthen the wait."""
     returned_age_s: float | None
+    """Seconds since the last recovery."""
     changed_age_s: float
+    """Seconds since the last halving, flap or failure."""
+    failures: int = 0
+    """The failures within the last hour. Set only while ``count`` is 0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +116,7 @@ class Precedent:
 class Checkpoint:
     """``places``: for each zone, a digest of the place (provider, server, owner id) where the
     RRsets in ``owned`` are ours. Empty if an older release stored it; then they are ours where DNS
-    is written now. It also says who has the plain names (`dnslb.model.zone_holder`). ``found``:
+    is written now. ``found``:
     endpoints that the configuration does not list. ``ways``: what was learned of names with plain
     addresses."""
 
@@ -122,6 +126,8 @@ class Checkpoint:
     places: Mapping[str, str] = field(default_factory=dict)
     found: Found = field(default_factory=dict)
     ways: Ways = field(default_factory=dict)
+    naming: Naming = field(default_factory=dict)
+    """Which provider has the plain names of each zone."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +138,8 @@ class RecordDecisions:
     owned: Mapping[RRsetKey, Owned | None]
     guard: GuardMemory
     places: Mapping[str, str] = field(default_factory=dict)
+    naming: Mapping[str, Holder | None] = field(default_factory=dict)
+    """The holders that changed; None removes one."""
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
         kept = dict(checkpoint.owned)
@@ -143,7 +151,10 @@ class RecordDecisions:
         places = checkpoint.places
         if self.places:
             places = {z: place for z, place in {**places, **self.places}.items() if place}
-        return replace(checkpoint, owned=kept, guard=self.guard, places=places)
+        naming = checkpoint.naming
+        if self.naming:
+            naming = {z: one for z, one in {**naming, **self.naming}.items() if one is not None}
+        return replace(checkpoint, owned=kept, guard=self.guard, places=places, naming=naming)
 
 
 @dataclass(frozen=True, slots=True)

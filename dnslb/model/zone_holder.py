@@ -14,10 +14,6 @@ from dnslb.model.names import of_closest_zone, provider_in
 
 PLACE_OF_ALL = ""
 """In `Checkpoint.places`: stands for all zones that are not named there."""
-_KEY = "@"
-"""Begins the keys of `Checkpoint.places` that say who has the plain names. Older releases read them
-as zones in which nothing is ours."""
-_SHARED = "+"
 
 
 class Holder(NamedTuple):
@@ -40,29 +36,11 @@ class Keeper(Protocol):
     def place(self) -> str: ...
 
 
-def to_places(naming: Naming) -> dict[str, str]:
-    """As it is stored."""
-    return {_KEY + zone: one.provider + _SHARED * one.is_final for zone, one in naming.items()}
-
-
-def stored_naming(places: Mapping[str, str]) -> dict[str, Holder]:
-    """What `to_places` put there."""
-    return {
-        key.removeprefix(_KEY): Holder(text.removesuffix(_SHARED), text.endswith(_SHARED))
-        for key, text in places.items()
-        if key.startswith(_KEY)
-    }
-
-
-def with_naming(places: Mapping[str, str], naming: Naming) -> dict[str, str]:
-    """``places`` with this naming instead of the one that it has."""
-    return {k: place for k, place in places.items() if not k.startswith(_KEY)} | to_places(naming)
-
-
-def naming_for(keepers: Mapping[str, Sequence[Keeper]], places: Mapping[str, str]) -> Naming:
-    """``keepers``: the configured providers of each zone. ``places``: as they are stored."""
-    before = stored_naming(places)
-    written = (zone for zone in places if not zone.startswith(_KEY) and not provider_in(zone))
+def naming_for(
+    keepers: Mapping[str, Sequence[Keeper]], before: Naming, places: Mapping[str, str]
+) -> Naming:
+    """Return the holder of each zone, given its configured providers and the stored state."""
+    written = (zone for zone in places if not provider_in(zone))
     naming: dict[str, Holder] = {}
     for zone in sorted({*keepers, *before, *written}, key=lambda zone: (len(zone), zone)):
         place = places.get(zone) or places.get(PLACE_OF_ALL)

@@ -45,7 +45,7 @@ from dnslb.model.stored_state import (
     StateChange,
     StoredState,
 )
-from dnslb.model.zone_holder import PLACE_OF_ALL, stored_naming, with_naming
+from dnslb.model.zone_holder import PLACE_OF_ALL, Holder
 
 _RETRY_S = 1.0
 _RETRY_S_MAX = 60.0
@@ -85,6 +85,8 @@ class Decisions:
         # The location of each zone's owned records; the key `PLACE_OF_ALL` has the default.
         self._places: dict[str, str] = {}
         self._places_changed: dict[str, str] = {}
+        self._naming: dict[str, Holder] = {}
+        self._naming_changed: dict[str, Holder | None] = {}
         # By zone, the RRsets that were owned at a different location.
         self._aside: dict[str, dict[RRsetKey, Owned]] = {}
         self._guard_version = self.guard.version
@@ -115,17 +117,19 @@ class Decisions:
 
     def load(self, checkpoint: Checkpoint, guard_age_s: float, now: Now, *, leads: bool) -> None:
         """Replace all decisions with those in a stored checkpoint."""
-        if checkpoint.places != self._places:
-            self._settings = self._settings.named_by(checkpoint.places)
+        if checkpoint.places != self._places or checkpoint.naming != self._naming:
+            self._settings = self._settings.named_by(checkpoint.naming, checkpoint.places)
         self.loads += 1
         self.emptied.update(key.name for key in self._owned.keys() - checkpoint.owned.keys())
         self._owned = dict(checkpoint.owned)
         self._proxied = {key.name for key, one in self._owned.items() if one.proxied is True}
         self._places = dict(checkpoint.places)
+        self._naming = dict(checkpoint.naming)
         self._aside = {}
         self.guard.restore(checkpoint.guard, guard_age_s, now)
         self._changed.clear()
         self._places_changed.clear()
+        self._naming_changed.clear()
         self._guard_version = self.guard.version
         self.committed = self.version
         self._set_aside(leads)
@@ -135,7 +139,7 @@ class Decisions:
         if settings is self._configured:
             return
         self._configured = settings
-        before, self._settings = self._settings, settings.named_by(self._places)
+        before, self._settings = self._settings, settings.named_by(self._naming, self._places)
         if settings.providers == before.providers:
             return
         for entries in self._aside.values():
@@ -160,13 +164,14 @@ class Decisions:
         if not (leads or self._settings.dry_run):
             return
         naming = self._settings.naming
-        if not usual or not (self._owned or self._places or naming):
+        if not usual or not (self._owned or self._places or self._naming or naming):
             return
-        if self._places == {PLACE_OF_ALL: usual} and not self._settings.are_zones_shared_out:
+        is_all_usual = self._places == {PLACE_OF_ALL: usual} and not self._naming
+        if is_all_usual and not self._settings.are_zones_shared_out:
             return
         before = self._places.get(PLACE_OF_ALL, "")
-        places = with_naming({PLACE_OF_ALL: usual}, naming)
-        ended = {} if naming else stored_naming(self._places)
+        places = {PLACE_OF_ALL: usual}
+        ended = {} if naming else self._naming
         for key, owned in list(self._owned.items()):
             here = self._place_of(owned.zone)
             # Older releases stored no locations, so assume the current one.
@@ -184,14 +189,17 @@ class Decisions:
             if place != here:
                 self._aside.setdefault(owned.zone, {})[key] = self._owned.pop(key)
                 self.names_revision += 1
-        self._note_places(places)
+        self._note_places(places, dict(naming))
 
-    def _note_places(self, places: dict[str, str]) -> None:
+    def _note_places(self, places: dict[str, str], naming: dict[str, Holder]) -> None:
         changed = dict.fromkeys(self._places.keys() - places.keys(), "")
         changed |= {zone: p for zone, p in places.items() if self._places.get(zone) != p}
-        if changed:
-            self._places = places
+        holders: dict[str, Holder | None] = dict.fromkeys(self._naming.keys() - naming.keys())
+        holders |= {zone: one for zone, one in naming.items() if self._naming.get(zone) != one}
+        if changed or holders:
+            self._places, self._naming = places, naming
             self._places_changed |= changed
+            self._naming_changed |= holders
             self.version += 1
 
     def _note_present_place(self, zone: str) -> None:
@@ -206,11 +214,13 @@ class Decisions:
         self._places_changed[zone] = place
         self.version += 1
 
-    def compare_places(self, stored: Mapping[str, str]) -> None:
+    def compare_places(self, stored: Checkpoint) -> None:
         """Queue locations that the store lacks for the next commit; older members drop them."""
-        if stored != self._places:
-            missing = {zone: p for zone, p in self._places.items() if stored.get(zone) != p}
+        if stored.places != self._places:
+            missing = {zone: p for zone, p in self._places.items() if stored.places.get(zone) != p}
             self._places_changed = {**missing, **self._places_changed}
+        holders = {z: one for z, one in self._naming.items() if stored.naming.get(z) != one}
+        self._naming_changed = {**holders, **self._naming_changed}
 
     @property
     def in_doubt(self) -> AbstractSet[str]:
@@ -247,8 +257,8 @@ class Decisions:
         else:
             self._owned[key] = owned
         self._changed[key] = owned
-        if (usual := self._usual_place) and not self._places:
-            self._note_places({PLACE_OF_ALL: usual})
+        if (usual := self._usual_place) and not (self._places or self._naming):
+            self._note_places({PLACE_OF_ALL: usual}, {})
         if (
             owned is not None
             and owned.zone not in self._aside
@@ -280,9 +290,12 @@ class Decisions:
     def to_record(self, flaps: Mapping[Member, Flaps], now: Now) -> RecordDecisions:
         """Return all changes since the last call as one store update; call `retry` if it fails."""
         guard = self.guard.to_memory(flaps, now)
-        record = RecordDecisions(dict(self._changed), guard, dict(self._places_changed))
+        record = RecordDecisions(
+            dict(self._changed), guard, dict(self._places_changed), dict(self._naming_changed)
+        )
         self._changed.clear()
         self._places_changed.clear()
+        self._naming_changed.clear()
         return record
 
     def retry(self, record: RecordDecisions) -> None:
@@ -290,6 +303,7 @@ class Decisions:
         for key, owned in record.owned.items():
             self._changed.setdefault(key, owned)
         self._places_changed = {**record.places, **self._places_changed}
+        self._naming_changed = {**record.naming, **self._naming_changed}
 
 
 class CommandResult(NamedTuple):
@@ -588,7 +602,7 @@ class Store:
         self._backoff.end()
         if self._record is not None and self._record.ticket == ticket:
             self.decisions.committed = self._record.version
-            self.decisions.compare_places(state.checkpoint.places)
+            self.decisions.compare_places(state.checkpoint)
             self._composed_mono = self._record.composed_mono
             self._took_s = now.mono - self._record.composed_mono
             self._record = None

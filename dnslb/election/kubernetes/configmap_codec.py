@@ -152,6 +152,7 @@ def _in_whole_seconds(saved: Saved, *, with_flaps: bool = True) -> Saved:
             one.count,
             None if one.returned_age_s is None else round(one.returned_age_s),
             round(one.changed_age_s),
+            one.failures,
         )
         for member, one in guard.flaps.items()
         if with_flaps

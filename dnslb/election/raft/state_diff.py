@@ -16,10 +16,16 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace as with_
 
+from dnslb.compat.stored_state import (
+    StoredFlaps,
+    decode_flaps,
+    decode_places,
+    encode_flaps,
+    encode_places,
+)
 from dnslb.model.records import RRsetKey
 from dnslb.model.stored_state import (
     Checkpoint,
-    Flaps,
     GuardMemory,
     Held,
     Member,
@@ -60,7 +66,7 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
     withdrawn: dict[Member, None] = {}
     held: dict[RRsetKey, Held | None] = {}
     flaps: dict[Member, tuple[int, float | None, float] | None] = {}
-    """The changed flap histories, as tuples in the field order of `Flaps`."""
+    """The changed flap histories, as tuples in the field order of `StoredFlaps`."""
     lost: dict[Member, float | None] = {}
     owned: dict[RRsetKey, Owned | None] = {}
     places: dict[str, str] = {}
@@ -75,7 +81,9 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         }
         flaps = {
             member: one
-            and Flaps(one[0], None if one[1] is None else one[1] - past_s, one[2] - past_s)
+            and decode_flaps(
+                StoredFlaps(one[0], None if one[1] is None else one[1] - past_s, one[2] - past_s)
+            )
             for member, one in self.flaps.items()
         }
         kept_out = old.kept_out.difference(self.kept_out).union(
@@ -90,7 +98,7 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
             _merged(old.lost, lost),
             kept_out,
         )
-        return RecordDecisions(self.owned, guard, self.places).apply(checkpoint)
+        return RecordDecisions(self.owned, guard, *decode_places(self.places)).apply(checkpoint)
 
     def _window(self, old: Window | None) -> Window | None:
         if self.window_age_s is None:
@@ -154,10 +162,11 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
         },
         _removed(old.flaps, new.flaps)
         | {
-            member: (one.count, one.returned_age_s, one.changed_age_s)
+            member: (encode_flaps(one).count, one.returned_age_s, one.changed_age_s)
             for member, one in new.flaps.items()
             if (known_flaps := old.flaps.get(member)) is None
             or known_flaps.count != one.count
+            or known_flaps.failures != one.failures
             or not _is_older(known_flaps.changed_age_s, one.changed_age_s, past_s)
             or not _is_older(known_flaps.returned_age_s, one.returned_age_s, past_s)
         },
@@ -168,7 +177,7 @@ def diff_decisions(record: RecordDecisions, old: GuardMemory, *, since_wall: flo
             if not _is_older(old.lost.get(member), age_s, past_s)
         },
         dict(record.owned),
-        _in_safe_place_order(record.places),
+        _in_safe_place_order(encode_places(record.places, record.naming)),
         dict.fromkeys(old.kept_out - new.kept_out, False)
         | dict.fromkeys(new.kept_out - old.kept_out, True),
     )

@@ -14,6 +14,15 @@ from itertools import islice
 import msgspec
 import trio
 
+from dnslb.compat.stored_state import (
+    StoredDecisions,
+    decode_decisions,
+    decode_ways,
+    encode_decisions,
+    encode_guard,
+    encode_ways,
+    is_way,
+)
 from dnslb.election import state_codec
 from dnslb.election.raft.core import ProposalResult
 from dnslb.election.raft.log import COMMAND_BYTES_MAX
@@ -79,12 +88,13 @@ class CommandPart(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_f
 
 ReplicatedChange = StateChange | RecordMarkers | DecisionStep | CommandPart
 
-_KINDS: dict[str, type[ReplicatedChange]] = {
+_Encoded = ReplicatedChange | StoredDecisions
+_KINDS: dict[str, type[_Encoded]] = {
     "approve": Approve,
     "clear-overrides": ClearOverrides,
     "clear-pauses": ClearPauses,
     "decided": DecisionStep,
-    "decisions": RecordDecisions,
+    "decisions": StoredDecisions,
     "deletion": RequestDeletion,
     "drop": Drop,
     "incidents": RecordIncidents,
@@ -142,23 +152,26 @@ _command = msgspec.msgpack.Decoder(_Command).decode
 _snapshot = msgspec.msgpack.Decoder(_Snapshot).decode
 
 
-def _to_known_kinds(changes: tuple[ReplicatedChange, ...]) -> tuple[ReplicatedChange, ...]:
-    return tuple(
-        RecordFound(state_codec.to_found(one.ways)) if isinstance(one, RecordWays) else one
-        for one in changes
-    )
+def _encode_change(change: ReplicatedChange) -> _Encoded:
+    """Return a change in the form that all releases with its kind of command read."""
+    match change:
+        case RecordWays():
+            return RecordFound(encode_ways(change.ways))
+        case RecordDecisions():
+            return encode_decisions(change)
+    return change
 
 
-def _from_known_kinds(change: ReplicatedChange) -> tuple[ReplicatedChange, ...]:
-    """Reverse `_to_known_kinds`: separate auto-detected checks from discovered endpoints.
-
-    One command from an older leader may remove entries of both kinds.
-    """
-    if not isinstance(change, RecordFound) or not (ways := state_codec.to_ways(change.found)):
-        return (change,)
-    gone = state_codec.to_found(ways)
-    found = {place: there for place, there in change.found.items() if place not in gone}
-    return (*([RecordFound(found)] if found else []), RecordWays(ways))
+def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
+    """Undo `_encode_change`."""
+    match change:
+        case RecordFound() if ways := decode_ways(change.found):
+            # A leader of an older release may forget both kinds of entry in one command.
+            found = {place: there for place, there in change.found.items() if not is_way(place)}
+            return (*([RecordFound(found)] if found else []), RecordWays(ways))
+        case StoredDecisions():
+            return (decode_decisions(change),)
+    return (change,)
 
 
 def version_needed(changes: tuple[ReplicatedChange, ...]) -> int:
@@ -167,12 +180,12 @@ def version_needed(changes: tuple[ReplicatedChange, ...]) -> int:
 
 
 def _since(change: ReplicatedChange) -> int:
-    if isinstance(change, RecordDecisions) and (
-        change.places or change.guard.lost or change.guard.kept_out
-    ):
-        return DELTA_SINCE
-    (sent,) = _to_known_kinds((change,))
-    return _SINCE.get(_NAMES[type(sent)], 1)
+    if isinstance(change, RecordDecisions):
+        has_new_fields = (
+            change.places or change.naming or change.guard.lost or change.guard.kept_out
+        )
+        return DELTA_SINCE if has_new_fields else 1
+    return _SINCE.get(_NAMES[type(_encode_change(change))], 1)
 
 
 def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[ReplicatedChange, ...]:
@@ -181,7 +194,7 @@ def without_new_fields(changes: tuple[ReplicatedChange, ...]) -> tuple[Replicate
     This lets the cluster keep recording decisions during a rolling upgrade.
     """
     return tuple(
-        replace(one, places={}, guard=replace(one.guard, lost={}, kept_out=frozenset()))
+        replace(one, places={}, naming={}, guard=replace(one.guard, lost={}, kept_out=frozenset()))
         if isinstance(one, RecordDecisions)
         else one
         for one in changes
@@ -224,7 +237,8 @@ _ROOM = COMMAND_BYTES_MAX // 4
 
 
 def _is_short(value: RecordDecisions | GuardMemory, leaves: int = 1024) -> bool:
-    return len(_encode(value)) <= COMMAND_BYTES_MAX - leaves
+    encoded = encode_guard(value) if isinstance(value, GuardMemory) else encode_decisions(value)
+    return len(_encode(encoded)) <= COMMAND_BYTES_MAX - leaves
 
 
 def to_bytes(changes: tuple[ReplicatedChange, ...], *, by: str, wall: float) -> bytes:
@@ -233,7 +247,7 @@ def to_bytes(changes: tuple[ReplicatedChange, ...], *, by: str, wall: float) -> 
     Raises `StoreError` if the command would not decode to the same changes.
     """
     try:
-        sent = _to_known_kinds(changes)
+        sent = map(_encode_change, changes)
         listed = [(_NAMES[type(one)], msgspec.Raw(_encode(one))) for one in sent]
         data = _encode(_Command(by, wall, listed))
         if from_bytes(data)[2] != changes:
@@ -257,7 +271,7 @@ def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
     try:
         command = _command(data)
         sent = [_decoders[name](bytes(raw)) for name, raw in command.changes]
-        changes = tuple(one for change in sent for one in _from_known_kinds(change))
+        changes = tuple(one for change in sent for one in _decode_change(change))
     except (msgspec.MsgspecError, ValueError, KeyError, RecursionError) as e:
         raise InvalidValue(f"this is no command of version {COMMAND_VERSION}: {e}") from e
     return command.by, command.wall, changes

@@ -1,0 +1,151 @@
+"""Parts of a checkpoint that are stored in fields which older releases already had.
+
+Those releases reject unknown fields or drop them, but keep these values and do no harm with them.
+That is what lets a cluster run mixed releases and roll back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from dnslb.model.auto_checks import Known, Way
+from dnslb.model.discovery import Target
+from dnslb.model.records import RRsetKey
+from dnslb.model.stored_state import (
+    Flaps,
+    GuardMemory,
+    Held,
+    Member,
+    Owned,
+    RecordDecisions,
+    Window,
+)
+from dnslb.model.zone_holder import Holder
+
+
+@dataclass(frozen=True, slots=True)
+class StoredFlaps:
+    """`Flaps` as stored. A negative ``count`` is the number of failures; releases that know only
+    flaps read it as no flaps."""
+
+    count: int
+    returned_age_s: float | None
+    changed_age_s: float
+
+
+def encode_flaps(flaps: Flaps) -> StoredFlaps:
+    return StoredFlaps(flaps.count or -flaps.failures, flaps.returned_age_s, flaps.changed_age_s)
+
+
+def decode_flaps(stored: StoredFlaps) -> Flaps:
+    count = stored.count
+    return Flaps(max(count, 0), stored.returned_age_s, stored.changed_age_s, max(-count, 0))
+
+
+_HOLDER = "@"
+"""Begins the key of a `Holder` among the places. Older releases read it as a zone in which nothing
+is ours."""
+_FINAL = "+"
+
+
+def encode_places(places: Mapping[str, str], naming: Mapping[str, Holder | None]) -> dict[str, str]:
+    """Return the places with the holders among them. A removed holder (None) becomes ""."""
+    holders = {
+        _HOLDER + zone: "" if one is None else one.provider + _FINAL * one.is_final
+        for zone, one in naming.items()
+    }
+    return {**places, **holders}
+
+
+def decode_places(stored: Mapping[str, str]) -> tuple[dict[str, str], dict[str, Holder | None]]:
+    """Return the places and the holders; the inverse of `encode_places`."""
+    places: dict[str, str] = {}
+    naming: dict[str, Holder | None] = {}
+    for key, text in stored.items():
+        if key.startswith(_HOLDER):
+            holder = Holder(text.removesuffix(_FINAL), text.endswith(_FINAL)) if text else None
+            naming[key.removeprefix(_HOLDER)] = holder
+        else:
+            places[key] = text
+    return places, naming
+
+
+@dataclass(frozen=True, slots=True)
+class StoredGuard:
+    """`GuardMemory` in a Raft command."""
+
+    window: Window | None = None
+    held: Mapping[RRsetKey, Held] = field(default_factory=dict)
+    flaps: Mapping[Member, StoredFlaps] = field(default_factory=dict)
+    episodes: int = 0
+    lost: Mapping[Member, float] = field(default_factory=dict)
+    kept_out: frozenset[Member] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class StoredDecisions:
+    """`RecordDecisions` as a Raft command."""
+
+    owned: Mapping[RRsetKey, Owned | None]
+    guard: StoredGuard
+    places: Mapping[str, str] = field(default_factory=dict)
+
+
+def encode_guard(guard: GuardMemory) -> StoredGuard:
+    flaps = {member: encode_flaps(one) for member, one in guard.flaps.items()}
+    return StoredGuard(guard.window, guard.held, flaps, guard.episodes, guard.lost, guard.kept_out)
+
+
+def encode_decisions(record: RecordDecisions) -> StoredDecisions:
+    places = encode_places(record.places, record.naming)
+    return StoredDecisions(record.owned, encode_guard(record.guard), places)
+
+
+def decode_decisions(stored: StoredDecisions) -> RecordDecisions:
+    guard = stored.guard
+    flaps = {member: decode_flaps(one) for member, one in guard.flaps.items()}
+    memory = GuardMemory(
+        guard.window, guard.held, flaps, guard.episodes, guard.lost, guard.kept_out
+    )
+    return RecordDecisions(stored.owned, memory, *decode_places(stored.places))
+
+
+_WAY = "visit://"
+"""Begins the discovery source under which an auto-detected check is stored. Releases without such
+checks read it, and forget sources that they do not have."""
+_Found = Mapping[str, tuple[Target, ...] | None]
+
+
+def encode_ways(ways: Mapping[str, Known | None]) -> dict[str, tuple[Target, ...] | None]:
+    """Return auto-detected checks as discovered endpoints.
+
+    The first target is the check, with the HTTP status code as its priority. The others are the
+    addresses that have passed it.
+    """
+    return {_WAY + name: None if one is None else _to_targets(one) for name, one in ways.items()}
+
+
+def _to_targets(known: Known) -> tuple[Target, ...]:
+    way = known.way
+    first = Target("", way.port, way.protocol, name=way.leads_to, priority=way.status)
+    return (first, *map(Target, known.lived))
+
+
+def decode_ways(found: _Found) -> dict[str, Known | None]:
+    """Return the auto-detected checks that `encode_ways` put among the discovered endpoints."""
+    ways: dict[str, Known | None] = {}
+    for source, targets in found.items():
+        if is_way(source):
+            ways[source.removeprefix(_WAY)] = _to_known(*targets) if targets else None
+    return ways
+
+
+def _to_known(first: Target, *lived: Target) -> Known:
+    way = Way(first.protocol or "https", first.port, first.priority, first.name)
+    return Known(way, tuple(one.host for one in lived))
+
+
+def is_way(source: str) -> bool:
+    """Return whether a stored discovery source stands for an auto-detected check."""
+    return source.startswith(_WAY)

@@ -1,0 +1,70 @@
+"""Model fields that are stored inside fields of older releases. The spellings here are formats."""
+
+from __future__ import annotations
+
+import json
+
+import msgspec
+
+from dnslb.election import state_codec
+from dnslb.election.raft.state_machine import DELTA_SINCE, DecisionMachine, to_bytes, version_needed
+from dnslb.model.auto_checks import Known, Way
+from dnslb.model.stored_state import Flaps, GuardMemory, RecordDecisions, RecordWays, StoredState
+from dnslb.model.zone_holder import Holder
+
+MEMBER = ("www.example.org", "192.0.2.1")
+RECORD = RecordDecisions(
+    {},
+    GuardMemory(flaps={MEMBER: Flaps(0, None, 5.0, failures=3)}),
+    {"": "p1"},
+    {"": Holder("in"), "example.org": Holder("out", is_final=True)},
+)
+STORED_FLAPS = {"count": -3, "returned_age_s": None, "changed_age_s": 5.0}
+STORED_PLACES = {"": "p1", "@": "in", "@example.org": "out+"}
+WAYS = RecordWays({"www.example.org": Known(Way("https", 443, 404, "https://a"), ("192.0.2.1",))})
+
+
+def test_state_file_keeps_the_spelling_of_older_releases() -> None:
+    saved = state_codec.Saved(StoredState().apply(RECORD).apply(WAYS))
+    data = state_codec.to_bytes(saved)
+    content = json.loads(data)["content"]
+    assert content["flaps"] == [[*MEMBER, STORED_FLAPS]]
+    assert content["additions"]["places"] == STORED_PLACES
+    assert content["additions"]["found"] == {
+        "visit://www.example.org": [
+            ["", 443, "https", "", "https://a", "", 404, ""],
+            ["192.0.2.1", 0, None, "", "", "", 0, ""],
+        ]
+    }
+    assert state_codec.from_bytes(data, "it") == saved
+
+
+def test_format_1_part_of_a_split_state_has_no_holders() -> None:
+    saved = state_codec.Saved(StoredState().apply(RECORD))
+    plain, rest = state_codec.split(saved)
+    assert json.loads(state_codec.to_bytes(plain))["format"] == 1
+    assert state_codec.join(plain, rest) == saved
+
+
+def test_raft_command_keeps_the_spelling_of_older_releases() -> None:
+    _, _, [(kind, sent)] = msgspec.msgpack.decode(to_bytes((RECORD,), by="a", wall=1.0))
+    assert (kind, [*sent]) == ("decisions", ["owned", "guard", "places"])
+    assert [*sent["guard"]] == ["window", "held", "flaps", "episodes", "lost", "kept_out"]
+    assert (sent["guard"]["flaps"], sent["places"]) == ({MEMBER: STORED_FLAPS}, STORED_PLACES)
+
+
+def test_holders_alone_need_the_command_version_of_places() -> None:
+    record = RecordDecisions({}, GuardMemory(), naming=RECORD.naming)
+    assert version_needed((record,)) == DELTA_SINCE
+
+
+def test_raft_steps_carry_a_new_failure_count_and_a_removed_holder() -> None:
+    guard = GuardMemory(flaps={MEMBER: Flaps(0, None, 5.0, failures=4)})
+    machine = DecisionMachine()
+    for record in (RECORD, RecordDecisions({}, guard, naming={"example.org": None})):
+        step = machine.by_changes(record)
+        machine.apply(1, to_bytes((step,), by="a", wall=1.0))
+    assert (step.flaps, step.places) == ({MEMBER: (-4, None, 5.0)}, {"@example.org": ""})
+    checkpoint = machine.state.checkpoint
+    assert (checkpoint.guard, checkpoint.places) == (guard, {"": "p1"})
+    assert checkpoint.naming == {"": Holder("in")}
