@@ -186,6 +186,8 @@ class _Shown(NamedTuple):
     awaits_approval: bool
     lives_otherwise: bool
     """Whether the address is healthy at one of several priorities, even if an endpoint is down."""
+    standby_priority: int | None
+    """The address's priority if it is healthy but a better priority is preferred; else None."""
 
 
 _to_shown = lru_cache(maxsize=64)(_Shown)
@@ -711,8 +713,9 @@ class Balancer:
         endpoints, indexes, since = self.lb.endpoints, self.indexes, self._since_wall
         plain, unseen = frozenset(self.lb.visits.checks), self.lb.visits.unseen
         rows = self._rows
+        desired = frozenset(self.desired.addresses)
         shown = {
-            c.address: self._shown(a, c, now)
+            c.address: self._shown(a, c, desired, now)
             for a, c in zip(self._addresses, candidates, strict=True)
         }
 
@@ -737,6 +740,8 @@ class Balancer:
                     text = f"{phrases.AWAITS_APPROVAL}; {text}"
                 elif verdict.state == "down" and one.lives_otherwise and not override:
                     text = f"the address lives by its other checks; {text}"
+                elif verdict.state == "up" and one.standby_priority is not None:
+                    text = f"standby (priority {one.standby_priority}); {text}"
                 views.append(
                     EndpointView(
                         endpoint,
@@ -757,7 +762,9 @@ class Balancer:
 
         return draw
 
-    def _shown(self, one: _Address, candidate: Candidate, now: Now) -> _Shown:
+    def _shown(
+        self, one: _Address, candidate: Candidate, desired: frozenset[str], now: Now
+    ) -> _Shown:
         damper = one.damper
         waiting_s = damper.waiting_s(self.lb.policy, now.mono)
         return _to_shown(
@@ -768,6 +775,7 @@ class Balancer:
             None if waiting_s is None else damper.since_wall + waiting_s,
             one.address in self.awaiting,
             bool(one.roles) and candidate.lives and damper.state == "up",
+            candidate.priority if candidate.lives and one.address not in desired else None,
         )
 
 

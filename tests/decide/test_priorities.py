@@ -131,3 +131,20 @@ def test_where_all_are_expected_the_others_stay_a_while_after_an_outage() -> Non
     world.vote_all({A: "down", B: "up", C: "down"})
     world.wait(4)
     assert world.dns(DB) == (A, B)
+
+
+def test_healthy_standby_gives_its_priority_as_the_reason_until_it_takes_over() -> None:
+    world = World(settings(balancer(DB, A, endpoint(f"http://{B}:80/", B, priority=1)))).start()
+
+    def reasons() -> list[str]:
+        return [one.sentence for one in world.status.loadbalancers[DB].endpoints]
+
+    world.vote_all("up")
+    world.wait(5)
+    active, standby = reasons()
+    assert "standby" not in active
+    assert standby == f"standby (priority 1); {active}"
+    world.vote_all({A: "down", B: "up"})
+    world.wait(5)
+    assert world.dns(DB) == (B,)
+    assert reasons()[1] == active
