@@ -307,6 +307,8 @@ class Change(TypedDict):
     """From the first failed check until the address left DNS; null if this is no failover."""
     cached_until: NotRequired[str | None]
     """Until when resolvers may return ``before``; null if it is not applied."""
+    serial_only: NotRequired[bool]
+    """Present and true if the record is rewritten unchanged to increment the zone's serial."""
 
 
 class Availability(TypedDict):

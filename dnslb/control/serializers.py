@@ -305,7 +305,7 @@ def is_shown(change: ChangeView, now: Now) -> bool:
 
 
 def change_message(change: ChangeView) -> messages.Change:
-    return {
+    message: messages.Change = {
         "id": change.id,
         "zone": change.zone,
         "name": change.key.name,
@@ -326,6 +326,9 @@ def change_message(change: ChangeView) -> messages.Change:
         "failover_seconds": None if change.failover_s is None else round(change.failover_s, 3),
         "cached_until": time_or_none(change.cached_until_wall),
     }
+    if change.is_serial_increment:
+        message["serial_only"] = True
+    return message
 
 
 def availability_message(row: Availability) -> messages.Availability:

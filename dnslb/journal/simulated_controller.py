@@ -99,6 +99,7 @@ class Simulation:
         self._zones = {name: zone for name, zone in start.zones.items() if zone is not None}
         self._known_zones = {zone: zone for zone in self._zones.values()}
         self._records = dict(_records(start))
+        self._stale_serials: set[str] = set()
         self.begin(start.now)
 
     def begin(self, now: Now) -> None:
@@ -206,7 +207,8 @@ class Simulation:
             case ReadZone(zone, names):
                 keys = [RRsetKey(name, rtype) for name in sorted(names) for rtype in ("A", "AAAA")]
                 read = {key: self._records[key] for key in keys if key in self._records}
-                yield ZoneRead(ReadOutcome(zone, ZoneReading(zone, names, read)))
+                reading = ZoneReading(zone, names, read, serial_fell=zone in self._stale_serials)
+                yield ZoneRead(ReadOutcome(zone, reading))
             case Commit(ticket, changes):
                 for change in changes:
                     self._state = self._state.apply(change)
@@ -222,10 +224,14 @@ class Simulation:
         return known or name.partition(".")[2] or name
 
     def edit(self, restored: ChangeView) -> None:
-        """Somebody else changes what ``restored`` put right, and it is seen at once."""
-        # The journal has no foreign TTL. If only that was changed, any other one stands for it.
-        ttl = restored.ttl + (set(restored.before) == set(restored.after))
-        self._set_record(restored.key, RRset(restored.key, ttl, restored.before))
+        """Repeat the external edit that ``restored`` reverted, and have it detected at once."""
+        if restored.is_serial_increment:
+            self._stale_serials.add(restored.zone)
+        else:
+            # Older journals lack the previous TTL. If only that was edited, any other will do.
+            is_ttl_edit = set(restored.before) == set(restored.after)
+            ttl = restored.ttl_before or restored.ttl + is_ttl_edit
+            self._set_record(restored.key, RRset(restored.key, ttl, restored.before))
         self.retry(restored.zone)
 
     def retry(self, zone: str) -> None:
@@ -235,6 +241,7 @@ class Simulation:
     def _write(self, plan: Plan) -> WriteEnded:
         failure, made_wall = self._failed.answer(plan, self.now.wall)
         if made_wall is not None:
+            self._stale_serials.discard(plan.zone)
             for change in plan.changes:
                 self.made.append(Made(made_wall, change))
                 self._set_record(change.key, change.after)

@@ -348,6 +348,11 @@ class ChangeView:
         return self.published_wall or self.applied_wall or self.created_wall
 
     @property
+    def is_serial_increment(self) -> bool:
+        """Whether the RRset is rewritten unchanged, only to increment the zone's serial."""
+        return self.cause == "drift" and (self.before, self.ttl_before) == (self.after, self.ttl)
+
+    @property
     def is_elsewhere(self) -> bool:
         """Whether another instance wrote it, and only the stored state tells of it."""
         return self.state == "applied" and self.plan_id is None

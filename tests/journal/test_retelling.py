@@ -90,6 +90,21 @@ def test_an_edit_by_hand_is_made_in_the_retelling_too(tmp_path, drift) -> None:
     assert [row.later_s is None for row in restored] == [drift == "report"] * len(edits)
 
 
+def test_serial_increment_is_replayed_as_such_and_not_as_a_ttl_edit(tmp_path) -> None:
+    name = NAMES[0]
+    world = World(settings(balancer(name, *HOSTS[name])))
+    record(world, tmp_path, "0").start()
+    world.vote_all("up")
+    world.wait(30)
+    world.serial_fell = True
+    world.wait(400)
+    (real,) = world.applied[-1].changes
+    assert real.renews
+    past = Past(tmp_path)
+    _, replayed = retell(past, world.settings, past.begins()).made
+    assert replayed.change == real
+
+
 def change(wall: float, before: str, after: str) -> ChangeView:
     """Addresses as letters."""
     return ChangeView(
