@@ -137,7 +137,7 @@ def test_healthy_standby_gives_its_priority_as_the_reason_until_it_takes_over() 
     world = World(settings(balancer(DB, A, endpoint(f"http://{B}:80/", B, priority=1)))).start()
 
     def reasons() -> list[str]:
-        return [one.sentence for one in world.status.loadbalancers[DB].endpoints]
+        return [one.reason for one in world.status.loadbalancers[DB].endpoints]
 
     world.vote_all("up")
     world.wait(5)
