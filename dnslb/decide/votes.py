@@ -1,7 +1,7 @@
-"""Counts the votes of the agents: which reports are fresh, and what the majority says.
+"""Counts the agents' votes: which reports are fresh, and what the majority is for each monitor.
 
-More than half of all configured agents must agree. A silent agent has no vote; it never means
-"down" (`safety.md` 4.1, 4.2).
+More than half of all configured agents must agree. An agent that is not reporting has no vote; it
+never counts as "down" (`safety.md` 4.1, 4.2).
 """
 
 from __future__ import annotations
@@ -23,15 +23,18 @@ from dnslb.model.reason import Reason
 from dnslb.model.status import AgentView
 
 SKEW_S_MAX = 10.0
+"""An agent whose clock differs from ours by more than this has no vote."""
 _SKEW_SAMPLES = 32
 _ON_THE_WAY_S = 1.0
+"""The time allowed for a report to travel from its agent."""
 
 
 def fresh_until(report: Report, skew_s: float | None, age_s_max: float) -> float:
-    """The monotonic instant at which ``report`` stops counting.
+    """Return the monotonic time at which a report expires.
 
-    It is bounded by its arrival, unless it was found in a store, and by the sender's ``Time``,
-    corrected by the clock skew, if there is one. Once its agent is cut off, it does not count.
+    Its age counts from its arrival (unless it was read from a store) and from the sender's
+    timestamp, corrected for clock skew; the earlier expiry applies. A report from a disconnected
+    agent has already expired.
     """
     if report.cut_off:
         return float("-inf")
@@ -48,8 +51,7 @@ def fresh_until(report: Report, skew_s: float | None, age_s_max: float) -> float
 
 
 def _seen_mono(report: Report, skew_s: float | None) -> float:
-    """When the agent saw this, on our monotonic clock. A report from a store is as old as its
-    ``Time`` says."""
+    """Return when a report was made, on our monotonic clock; a stored one goes by its timestamp."""
     if not report.stored or report.sent_wall is None:
         return report.seen_mono
     age_s = report.arrived_wall - report.sent_wall - (skew_s or 0.0)
@@ -57,8 +59,10 @@ def _seen_mono(report: Report, skew_s: float | None) -> float:
 
 
 def _follows(report: Report, kept: Report | None) -> bool:
-    """Whether a report from a store is at least as new as ``kept``, by their ``Time``. That has
-    whole seconds, so by our clock the newer one can look older."""
+    """Return whether a stored report is at least as new as ``kept``, by their timestamps.
+
+    Timestamps have whole seconds, so on our clock the newer report can appear older.
+    """
     return (
         report.stored
         and kept is not None
@@ -71,24 +75,31 @@ def _follows(report: Report, kept: Report | None) -> bool:
 
 @dataclass(slots=True)
 class _Agent:
-    """``proven``: its votes before those that are in doubt until ``doubted_until_mono``.
-    ``is_unsure``: the last check of each anchor that it sees has failed, or has no answer yet.
-    ``is_back``: it saw no anchor when these began."""
+    """The latest report of one agent, and the state that decides whether its votes count."""
 
     report: Report | None = None
     seen_mono: float = float("-inf")
     until_mono: float = float("-inf")
+    """When the report expires."""
     complete_mono: float = float("-inf")
+    """When the agent last reported a full round of checks."""
     skews: deque[float] = field(default_factory=lambda: deque(maxlen=_SKEW_SAMPLES))
     fresh: bool = False
+    """Whether the agent's votes count."""
     suspect: bool = False
     sees_nothing: bool = False
+    """Whether it reports every endpoint down while another agent reports some up."""
     blind: bool = False
+    """Whether it reaches none of the anchors, and so has no vote."""
     votes: bytes = b""
+    """Its votes, in the order of ``votes_list``."""
     votes_list: MonitorList | None = None
     is_unsure: bool = False
+    """Whether the latest check of every reachable anchor failed or is still pending."""
     is_back: bool = False
+    """Whether it reached no anchor when the current unconfirmed period began."""
     proven: bytes = b""
+    """Its votes from before the failures that are unconfirmed until ``doubted_until_mono``."""
     doubted_until_mono: float = float("-inf")
     failures: FirstFailures = field(default_factory=FirstFailures)
 
@@ -97,15 +108,18 @@ class _Agent:
         return min(self.skews) if self.skews else None
 
     def note_skew(self, sample_s: float) -> None:
-        """A report can be late for many reasons. If it arrives before it was sent, the sender's
-        clock is ahead; when that is corrected, the older samples are void."""
+        """Add a sample of the agent's clock skew; the smallest is used, as delays only add to it.
+
+        A negative sample means that the sender's clock is ahead. Once that is corrected, the older
+        samples are discarded.
+        """
         if sample_s >= -SKEW_S_MAX and self.skews and min(self.skews) < -SKEW_S_MAX:
             self.skews.clear()
         self.skews.append(sample_s)
 
 
 _VARYING = re.compile(r"\d{4,}")
-"""Errors of the Go program name the port from which it asked. That is another one each time."""
+"""Matches the source port in the Go agent's errors, which differs on every check."""
 
 
 def _without_ports(reason: Reason) -> Reason:
@@ -113,11 +127,11 @@ def _without_ports(reason: Reason) -> Reason:
 
 
 class VoteDetails(NamedTuple):
-    """Who voted what, for the sentences. ``fresh``: of each fresh agent its votes in the order of
-    ``monitors``, and its report."""
+    """The individual agents' votes and messages, used to explain health states."""
 
     monitors: MonitorList
     fresh: tuple[tuple[bytes, Report], ...]
+    """For each fresh agent, its votes in the order of ``monitors``, and its report."""
 
     def failures(self, index: int) -> list[Reason | None]:
         """Return the failure seen by each agent that has tried this monitor; None if it is up."""
@@ -137,7 +151,12 @@ class VoteDetails(NamedTuple):
 
 
 class Agents:
-    """The newest report of each configured agent and what it is worth at an instant."""
+    """Keeps the latest report of each configured agent, and decides whose votes count.
+
+    An agent's votes count while its report is fresh and it reaches at least one anchor, if anchors
+    are configured. With anchors, a new "down" vote may also count as unknown until the anchors have
+    been checked again, in case the agent is losing its own network.
+    """
 
     def __init__(self) -> None:
         self._agents: dict[str, _Agent] = {}
@@ -151,7 +170,7 @@ class Agents:
         self._reworded: set[Monitor] = set()
 
     def configure(self, settings: Settings) -> None:
-        """Forgets agents that left the configuration, and maps votes to the new monitor list."""
+        """Use new settings: forget removed agents, and map votes to the new monitor list."""
         has_anchors = bool(settings.anchors)
         self._agents = {
             name: self._agents.get(name) or _Agent(blind=has_anchors) for name in settings.agents
@@ -177,12 +196,12 @@ class Agents:
                 self._look_at_anchors(agent)
 
     def add_report(self, report: Report) -> bool:
-        """Keeps the report if its agent is configured and no newer one is known; says whether."""
+        """Keep a report unless it is outdated or from an unknown agent; return True if kept."""
         agent = self._agents.get(report.agent)
         if agent is None:
             return False
         seen_mono = _seen_mono(report, agent.skew_s)
-        # Once the agent is heard again, it first repeats its newest report.
+        # After reconnecting, an agent first repeats its latest report.
         is_back = agent.report is not None and agent.report.cut_off
         if seen_mono < agent.seen_mono and not is_back and not _follows(report, agent.report):
             return False
@@ -203,10 +222,11 @@ class Agents:
         return True
 
     def _note_reworded(self, before: Report | None, report: Report) -> None:
+        """Record the monitors that are still down, but with a different failure reason."""
         if before is None or before.reasons == report.reasons:
             return
         if before.monitors is not report.monitors:
-            return  # The votes against the new list are counted anew.
+            return  # A new monitor list causes a full recount anyway.
         for index, reason in report.reasons.items():
             earlier = before.reasons.get(index)
             if earlier == reason or not report.votes[index] == before.votes[index] == DOWN:
@@ -215,19 +235,20 @@ class Agents:
                 self._reworded.add(report.monitors.monitors[index])
 
     def first_failure_mono(self, monitor: Monitor) -> float | None:
-        """Return the first failed check of a monitor that a majority of the agents sees fail."""
+        """Return when a monitor first failed, or None unless most agents report it failing."""
         fresh = (agent.failures for agent in self._agents.values() if agent.fresh)
         return first_failure(fresh, monitor, len(self._agents) // 2 + 1)
 
     def pop_reworded(self) -> list[int]:
-        """Monitors that fail for another reason than at the last call, with the same votes."""
+        """Return the indexes of the monitors whose failure reason changed since the last call."""
         places = [self._monitors.index_of.get(monitor) for monitor in self._reworded]
         self._reworded.clear()
         return sorted(place for place in places if place is not None)
 
     def refresh(self, now: Now) -> tuple[list[bytes], list[str]]:
-        """The votes that count now, and a sentence for each agent whose reports began or ceased to
-        count since the last call."""
+        """Return the votes that count now, and a log message for each agent that gained or lost its
+        vote since the last call.
+        """
         self._refreshed_mono = now.mono
         votes: list[bytes] = []
         turned: list[str] = []
@@ -244,9 +265,12 @@ class Agents:
         return votes, turned
 
     def _doubt(self, agent: _Agent, before: bytes | None, now_mono: float) -> None:
-        """An agent that loses its network can miss an endpoint before it misses its anchors, and
-        see an anchor again before the endpoints. ``before``: its last votes; None: it saw no
-        anchor."""
+        """Mark an agent's new "down" votes as unconfirmed until it has rechecked its anchors.
+
+        An agent that loses its network can fail an endpoint before its anchors, and can reach an
+        anchor again before the endpoints. ``before`` has its previous votes, or is None if it
+        reached no anchor.
+        """
         until_mono = now_mono + self._anchors_checked_s
         if before is None:
             agent.proven, agent.is_back = bytes(len(self._monitors)), True
@@ -257,8 +281,11 @@ class Agents:
             agent.doubted_until_mono = until_mono
 
     def _without_doubted(self, now: Now) -> list[bytes]:
-        """New failures do not count until the anchors were checked since, if another agent sees
-        the endpoint live, if the anchors give no answer now, or if they gave none until now."""
+        """Return the fresh agents' votes, with unconfirmed "down" votes changed to unknown.
+
+        An unconfirmed vote is changed only if another agent reports the endpoint up, or if the
+        agent's anchors are failing now or were unreachable until now.
+        """
         fresh = [agent for agent in self._agents.values() if agent.fresh]
         ups = reduce(or_, (_as_number(agent.votes, _IS_UP) for agent in fresh), 0)
         votes = []
@@ -272,8 +299,11 @@ class Agents:
         return votes
 
     def _look_at_anchors(self, agent: _Agent) -> None:
-        """An agent that reaches none of them would call every endpoint dead. If it has not checked
-        them yet, nothing changes: right after a reload nobody has."""
+        """Update whether an agent reaches its anchors; one that does not would vote everything
+        down.
+
+        If it has not checked them yet, as after a reload, its previous state stays.
+        """
         if self._anchors:
             votes = self._votes_of(agent)
             seen = {votes[index] for index in self._anchors}
@@ -286,7 +316,7 @@ class Agents:
             )
 
     def _votes_of(self, agent: _Agent) -> bytes:
-        """The agent's votes against the list in force, by monitor where its list was another."""
+        """Return the agent's votes in the order of the current monitor list."""
         assert agent.report is not None
         if agent.votes_list is not self._monitors:
             agent.votes = _votes_against(agent.report, self._monitors)
@@ -294,8 +324,11 @@ class Agents:
         return agent.votes
 
     def _mark_suspects(self) -> None:
-        """An agent is suspect if it sees everything down while others do not, or is the only one
-        that sees most endpoints down: probably its own network is broken."""
+        """Flag the agents whose own network is probably broken.
+
+        An agent is suspect if it reports everything down while others do not, or if it alone
+        reports most endpoints down.
+        """
         votes = {name: agent.votes for name, agent in self._agents.items() if agent.fresh}
         if votes == self._compared:
             return
@@ -311,16 +344,16 @@ class Agents:
             agent.suspect = agent.sees_nothing or (dead > 1 and alone.bit_count() * 2 > voted)
 
     def void_rounds(self) -> None:
-        """After a stall of our event loop: full rounds from before do not count any more."""
+        """Discard all completed rounds of checks, after a long stall of the event loop."""
         for agent in self._agents.values():
             agent.complete_mono = float("-inf")
 
     def rounds_since(self, since_mono: float) -> int:
-        """How many agents have reported a full round of checks at or after this instant."""
+        """Return how many agents have reported a full round of checks since ``since_mono``."""
         return sum(agent.complete_mono >= since_mono for agent in self._agents.values())
 
     def next_expiry(self) -> float | None:
-        """The earliest instant at which a fresh agent falls silent, or its doubted votes count."""
+        """Return the next time at which a report expires or unconfirmed votes start to count."""
         fresh = [agent for agent in self._agents.values() if agent.fresh]
         doubts = [agent.doubted_until_mono for agent in fresh]
         pending = [at for at in doubts if at > self._refreshed_mono]
@@ -345,16 +378,16 @@ class Agents:
         )
 
     def _count_healthy(self, votes: bytes) -> int:
-        """Anchors are not counted, unless they are endpoints, too."""
+        """Count the up votes, excluding anchors that are not also endpoints."""
         return votes.count(UP) - sum(votes[index] == UP for index in self._no_endpoints)
 
     def count(self, votes: Iterable[bytes]) -> VoteCount:
-        """``votes``: as `refresh` returned them."""
+        """Tally the ``votes`` that `refresh` returned into a majority state for each monitor."""
         counted = count_votes(votes, len(self._monitors), len(self._agents))
         return replace(counted, details=self.details())
 
     def details(self) -> VoteDetails:
-        """The fresh reports of this moment, as an immutable value."""
+        """Return an immutable snapshot of the fresh agents' votes and reports."""
         fresh = [(a.votes, a.report) for a in self._agents.values() if a.fresh and a.report]
         return VoteDetails(self._monitors, tuple(fresh))
 
@@ -368,8 +401,10 @@ def _reason(report: Report, monitors: MonitorList, index: int) -> Reason | None:
 
 
 def _places(votes: Iterable[bytes], table: bytes) -> list[int]:
-    """For each agent a number with a bit set wherever its vote is in ``table``. A loop over ten
-    thousand monitors would be too slow."""
+    """Return a bitmask for each agent, with a bit set for each vote that ``table`` selects.
+
+    Bitmasks avoid a slow loop over ten thousand monitors.
+    """
     return [_as_number(each, table) for each in votes]
 
 
@@ -378,12 +413,13 @@ def _as_number(votes: bytes, table: bytes) -> int:
 
 
 def _any_but(places: Sequence[int], own: int) -> int:
+    """Return the union of all bitmasks except the one at index ``own``."""
     others = (place for i, place in enumerate(places) if i != own)
     return reduce(or_, others, 0)
 
 
 def _votes_against(report: Report, monitors: MonitorList) -> bytes:
-    """``report``'s votes in the order of ``monitors``; unknown where it says nothing."""
+    """Return a report's votes in the order of ``monitors``; those it lacks are unknown."""
     if report.monitors is monitors or report.monitors == monitors:
         return report.votes
     theirs = report.monitors.index_of
@@ -392,6 +428,7 @@ def _votes_against(report: Report, monitors: MonitorList) -> bytes:
 
 
 def _sentence(name: str, agent: _Agent) -> str:
+    """Describe an agent's state, including why it has no vote or is suspect."""
     skew = agent.skew_s
     if skew is not None and abs(skew) > SKEW_S_MAX:
         return (
@@ -413,7 +450,7 @@ def _sentence(name: str, agent: _Agent) -> str:
 
 
 def _why_down(report: Report) -> str:
-    """What it says of most of its endpoints that are down."""
+    """Return the most common failure reason in a report, or ""."""
     said = [one for index, one in report.reasons.items() if report.votes[index] == DOWN]
     return "".join(str(one) for one, _ in Counter(said).most_common(1))
 
@@ -421,7 +458,7 @@ def _why_down(report: Report) -> str:
 def _why_not_fresh(name: str, report: Report, agent: _Agent) -> str:
     if report.sent_wall is None or agent.until_mono > report.arrived_mono:
         return f"{name} is silent, so it has no vote"
-    # Its reports arrive, so "silent" would mislead.
+    # Its reports do arrive, so "not reporting" would mislead.
     age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
     when = f"{age_s:.0f} s old when it came" if age_s > 0 else f"dated {-age_s:.0f} s ahead"
     return f"the newest report of {name} was {when}, so it has no vote"
@@ -434,7 +471,7 @@ _NOT_ZERO = re.compile(rb"[^\0]")
 
 @dataclass(frozen=True, slots=True)
 class VoteCount:
-    """Per monitor, in the order of the list: the state (a vote byte) and both counts."""
+    """The majority state and the up and down counts of every monitor, one byte each."""
 
     states: bytes = b""
     ups: bytes = b""
@@ -446,12 +483,12 @@ class VoteCount:
         return _verdict(self.states[index], self.ups[index], self.downs[index], self.agents)
 
     def changed_since(self, older: VoteCount) -> Iterable[int]:
-        """Indexes whose state or counts differ; all of them if the monitor list changed."""
+        """Return the indexes of monitors whose counts changed; all if the list or agents did."""
         if len(older.states) != len(self.states) or older.agents != self.agents:
             return range(len(self.states))
         if older.ups == self.ups and older.downs == self.downs:
             return ()
-        # As numbers, since a loop over ten thousand monitors would be too slow.
+        # Compare as big integers, since a loop over ten thousand monitors would be too slow.
         differs = int.from_bytes(self.ups) ^ int.from_bytes(older.ups)
         differs |= int.from_bytes(self.downs) ^ int.from_bytes(older.downs)
         return [found.start() for found in _NOT_ZERO.finditer(differs.to_bytes(len(self.states)))]
@@ -464,15 +501,15 @@ def _verdict(state: int, ups: int, downs: int, agents: int) -> Verdict:
 
 @cache
 def _by_majority(vote: int, agents: int) -> bytes:
-    """Translates the number of agents with this vote to the state that follows from it."""
+    """Return a translation table from a vote count to ``vote`` if a majority, else unknown."""
     return bytes(vote if count * 2 > agents else UNKNOWN for count in range(256))
 
 
 def count_votes(votes: Iterable[bytes], size: int, agents: int) -> VoteCount:
-    """``votes``: those of fresh agents only, each ``size`` bytes. ``agents``: all configured.
+    """Tally the fresh agents' votes, each ``size`` bytes, among ``agents`` configured agents.
 
     Votes are one byte per monitor, so whole reports are added as big integers: 10,000 endpoints of
-    five agents take some hundred microseconds. A byte cannot overflow, since there are fewer than
+    five agents take a few hundred microseconds. A byte cannot overflow, since there are fewer than
     100 agents (`settings.AGENTS_MAX`).
     """
     ups = downs = 0

@@ -1,6 +1,6 @@
 """Derives auto-detected checks from the agents' reports (`model.auto_checks`).
 
-Only what is stored is in force, so that each leader judges by the same.
+A detected check takes effect only once it is stored, so that every leader uses the same one.
 """
 
 from __future__ import annotations
@@ -35,40 +35,50 @@ from dnslb.model.reason import Reason
 from dnslb.model.stored_state import RecordWays
 
 RELEARN_S = 30.0
-"""For so long all servers must be dead and answer in another way."""
+"""How long all servers must be down and respond differently before their check is replaced."""
 _RETRY_S = 5.0
 _NAMES_AT_ONCE = 100
 _NAMES_A_SECOND = 500.0
 
 
 class Note(NamedTuple):
-    """What a person should know of a name, and what helps."""
+    """A problem with a name's auto-detected check, and the next step for the operator."""
 
     sentence: str
     step: str
 
 
 class Learning:
-    """``in_force``: what is stored. ``notes``: by name, what is not as visitors expect it.
-    ``renoted``: names of which that has changed, until somebody clears it."""
+    """Detects which health check suits each name that is configured with bare addresses.
+
+    `look` examines the agents' reports, `propose` commits newly detected checks, and `adopt` puts
+    the stored result into effect. A check is replaced automatically only by one that is not weaker.
+    """
 
     def __init__(self) -> None:
+        # The stored checks, by name.
         self.in_force: Ways = {}
+        # The current problem of each name that has one.
         self.notes: dict[str, Note] = {}
+        # The names whose entry in ``notes`` changed; the status builder clears this set.
         self.renoted: set[str] = set()
+        # The load balancers whose detection is incomplete.
         self._open: dict[str, LoadBalancer] = {}
         self._configured: frozenset[str] = frozenset()
         self._quorum = 1
+        # Detected checks that are not stored yet.
         self._news: dict[str, Known] = {}
+        # The candidate check of each name whose responses changed, and when it was first seen.
         self._turning: dict[str, tuple[Way, float]] = {}
         self._ticket: int | None = None
         self._not_before_mono = float("-inf")
         self._proposed: dict[str, Known | None] = {}
+        # Why the last commit failed; "" if it succeeded.
         self._refusal = ""
         self._heard: list[tuple[bytes, Mapping[int, Reason]]] = []
 
     def configure(self, settings: Settings) -> None:
-        """``settings``: with what is in force."""
+        """Use new settings, which must already include the stored checks."""
         lbs = [lb for lb in settings.loadbalancers if lb.visits.servers]
         self._configured = frozenset(lb.name for lb in lbs)
         self._open = {
@@ -84,7 +94,7 @@ class Learning:
             self._note(name, None)
 
     def adopt(self, ways: Ways) -> bool:
-        """Puts in force what is stored. Returns whether it is something else than before."""
+        """Put the stored checks into effect, and return whether they changed."""
         before, self.in_force = self.in_force, ways
         return ways != before
 
@@ -95,7 +105,10 @@ class Learning:
         details: VoteDetails,
         now: Now,
     ) -> None:
-        """Learns what can be learned now. ``evaluated``: names whose health may have changed."""
+        """Detect checks from the current reports, and update ``notes``.
+
+        ``evaluated`` has the names whose health may have changed.
+        """
         if not self._configured:
             return
         names = self._configured.intersection(evaluated)
@@ -120,12 +133,13 @@ class Learning:
             self.notes[name] = note
 
     def _look_at(self, balancer: Balancer, details: VoteDetails, now: Now) -> Note | None:
+        """Run detection for one load balancer, and return its problem, if it has one."""
         lb = balancer.lb
         known = self.in_force.get(lb.name)
         if known is None or known.way.protocol == "tcp":
             seen = self._seen(lb, details)
             way = learn(seen)
-            # A tool for certificates answers at port 80 for some seconds, also on a mail server.
+            # An ACME client can listen on port 80 for a few seconds, even on a mail server.
             is_new = known is None and lb.name in self.notes
             is_brief = way is not None and way.protocol == "http" and is_new
             if not self._lasts(lb.name, way if is_brief else None, now) and is_brief:
@@ -147,13 +161,14 @@ class Learning:
         return _weaker(lb, known.way, details)
 
     def _note_living(self, balancer: Balancer, known: Known) -> None:
+        """Record the addresses that have passed their check for the first time."""
         alive = [a for a in balancer.lb.visits.unseen if balancer.dampers[a].state == "up"]
         if alive:
             lived = tuple(sorted({*known.lived, *alive}))
             self._news[balancer.lb.name] = known._replace(lived=lived)
 
     def _seen(self, lb: LoadBalancer, details: VoteDetails) -> list[Seen]:
-        """What visitors get from each server; nothing while not all have been asked."""
+        """Return each server's HTTP responses, or [] until a quorum has checked them all."""
         found = []
         for one in (*lb.visits.checks, *lb.visits.asked):
             if one.monitor.protocol in HTTP_PROTOCOLS:
@@ -165,6 +180,7 @@ class Learning:
         return found
 
     def _learn_again(self, lb: LoadBalancer, old: Way, seen: list[Seen], now: Now) -> None:
+        """Replace a name's check once all servers have consistently responded in a new way."""
         way = learn(seen)
         if way is None or is_weaker(way, old) or not is_common(way, seen):
             self._turning.pop(lb.name, None)
@@ -173,7 +189,7 @@ class Learning:
             self._news[lb.name] = _by(way, seen)
 
     def _lasts(self, name: str, way: Way | None, now: Now) -> bool:
-        """Whether the servers have answered so for long enough."""
+        """Return whether detection has given the same new check for at least `RELEARN_S`."""
         if way is None:
             self._turning.pop(name, None)
             return False
@@ -182,18 +198,18 @@ class Learning:
         return now.mono >= self._turning[name][1] + RELEARN_S
 
     def next_due(self, now: Now) -> float | None:
-        """When a way has been another one for long enough, or is to be stored again."""
+        """Return when a candidate check has lasted long enough, or a commit may be retried."""
         due = [since_mono + RELEARN_S for _, since_mono in self._turning.values()]
         due.append(self._not_before_mono)
         return min((at for at in due if at > now.mono), default=None)
 
     def take(self) -> Ways:
-        """What is new, for a dry run, which stores nothing."""
+        """Return all checks including the new ones, for a dry run, which stores nothing."""
         news, self._news = self._news, {}
         return {**self.in_force, **news}
 
     def propose(self, store: Store, now: Now) -> list[Commit]:
-        """Stores what is new, and removes names that left the configuration."""
+        """Return a commit that stores new checks and removes unconfigured names."""
         if self._ticket is not None or now.mono < self._not_before_mono:
             return []
         changes: dict[str, Known | None] = {
@@ -205,13 +221,13 @@ class Learning:
             return []
         commit = store.propose_alone(RecordWays(changes))
         self._ticket, self._proposed = commit.ticket, changes
-        # Each record makes the configuration anew, which takes long with thousands of names.
+        # Limit the rate: each commit rebuilds the settings, which is slow with thousands of names.
         many = max(0, len(self._configured) - _NAMES_AT_ONCE)
         self._not_before_mono = now.mono + many / _NAMES_A_SECOND
         return [commit]
 
     def committed(self, ticket: int) -> dict[str, str]:
-        """If this was the commit of `propose`: by name, in which other way it is checked now."""
+        """Handle a successful commit; if it was ours, describe each name's changed check."""
         if self._ticket != ticket:
             return {}
         self._ticket, self._refusal = None, ""
@@ -224,7 +240,7 @@ class Learning:
         }
 
     def failed(self, ticket: int, sentence: str, now: Now) -> bool:
-        """Whether this was the commit of `propose`. It is tried again after some seconds."""
+        """Handle a failed commit, and return whether it was ours; ours is retried after a delay."""
         if self._ticket != ticket:
             return False
         self._ticket, self._refusal, self._heard = None, sentence, []
@@ -238,7 +254,7 @@ def _by(way: Way, seen: Iterable[Seen]) -> Known:
 
 
 def _unclear(name: str, seen: list[Seen], known: Known | None) -> Note | None:
-    """Where no page is known that could be checked."""
+    """Return the problem for a name whose servers return no page that could be checked."""
     if not seen:
         return None
     stays = "DNS stays as it is" if known is None else "only the ports are checked"
@@ -246,7 +262,7 @@ def _unclear(name: str, seen: list[Seen], known: Known | None) -> Note | None:
 
 
 def _unseen(balancer: Balancer, details: VoteDetails) -> Note | None:
-    """Where some servers live, and others never did."""
+    """Return the problem for a name where some servers have never passed their check."""
     lb = balancer.lb
     failing: dict[str, Reason] = {}
     for one in lb.visits.checks:
@@ -265,7 +281,10 @@ def _unseen(balancer: Balancer, details: VoteDetails) -> Note | None:
 
 
 def _weaker(lb: LoadBalancer, way: Way, details: VoteDetails) -> Note | None:
-    """Where no server lives, but all answer: perhaps that is on purpose."""
+    """Return the problem for a name whose servers all respond but fail their check.
+
+    The new response may be intentional, so the operator is asked to accept it.
+    """
     pages = [one for one in lb.visits.checks if one.monitor.protocol == way.protocol]
     why = [details.why_down(details.monitors.index_of[one.monitor]) for one in pages]
     seen = list(map(seen_by, pages, why))
