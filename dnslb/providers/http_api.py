@@ -43,10 +43,12 @@ def checked_url(setting: str, text: str, example: str) -> str:
     if url.scheme not in ("https", "http") or not url.host or url.query or url.fragment:
         raise expected
     if url.userinfo:
-        raise ConfigError(f"{setting}: credentials belong to settings of their own")
+        raise ConfigError(
+            f"{setting}: the URL must not contain credentials; use the separate settings"
+        )
     if url.scheme == "http" and not _is_loopback(url.host):
         raise ConfigError(
-            f"{setting}: https was expected; {url.host} would get the credentials in the open"
+            f"{setting}: use https; credentials would be sent to {url.host} unencrypted"
         )
     return str(url).rstrip("/")
 
@@ -146,8 +148,7 @@ class JsonApi:
             return msgspec.json.decode(answer.body, type=kind)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise ProviderTemporary(
-                f"{self._who} gave an unusable answer to {what}: {error}; nothing is concluded "
-                "from it."
+                f"{self._who} returned an invalid response while {what}: {error}."
             ) from error
 
     async def write(self, method: str, path: str, what: str, body: object) -> None:
@@ -186,14 +187,16 @@ class JsonApi:
         except HttpFailure as error:
             if body is not None and error.sent:
                 raise OutcomeUnknown(
-                    f"{self._who} was sent {what} and gave no whole answer ({error}), so whether "
-                    "it was done is not known; the zone is read again."
+                    f"{self._who} sent no complete response while {what} ({error}). The "
+                    "outcome is unknown; the zone will be read again."
                 ) from error
             why = str(error)
             hung_up = error.sent and error.partial is None and not isinstance(error, TooSlow)
             if hung_up and self._hang_up_advice:
                 why += f". {self._hang_up_advice}"
-            raise ProviderTemporary(f"{self._who} cannot be asked ({what}): {why}.") from error
+            raise ProviderTemporary(
+                f"Request to {self._who} failed while {what}: {why}."
+            ) from error
 
     async def _opened(self) -> HttpClient:
         """Return the HTTP client, creating it on first use."""
@@ -203,14 +206,14 @@ class JsonApi:
             try:
                 proxy = proxy_for(self._url)
             except ConfigError as error:
-                raise ProviderTemporary(f"{self._who} cannot be asked: {error}.") from error
+                raise ProviderTemporary(f"Cannot connect to {self._who}: {error}.") from error
             self._client = HttpClient(
                 context, proxy=proxy, connections_max=CONNECTIONS_MAX, connect_s_max=CONNECT_S_MAX
             )
         return self._client
 
     def _error(self, answer: HttpAnswer, what: str, *, writes: bool) -> ProviderError:
-        said = f"{self._who} answered {what} with HTTP {answer.status}"
+        said = f"{self._who} returned HTTP {answer.status} while {what}"
         # Redact before truncating: a secret that is cut in half would no longer be recognized.
         scrub = Scrubber(self._credentials().values())
         words = scrub(answer.body[: 4 * ERROR_LENGTH_MAX].decode(errors="replace"))
@@ -219,9 +222,9 @@ class JsonApi:
         if (advice := self._advice.get(answer.status)) is not None:
             said += f": {advice}"
         if answer.status == 429:
-            return ProviderTemporary(f"{said}; it is tried again.")
+            return ProviderTemporary(f"{said}; will retry.")
         if answer.status < 500 and answer.status != 408:
             return ProviderRefusal(f"{said}.")
         if writes:
-            return OutcomeUnknown(f"{said}; whether it was done is not known.")
-        return ProviderTemporary(f"{said}; it is tried again.")
+            return OutcomeUnknown(f"{said}; the outcome is unknown.")
+        return ProviderTemporary(f"{said}; will retry.")

@@ -66,7 +66,7 @@ class Redactor:
         text = self.clean(body.decode(errors="replace"))
         if len(text) <= BODY_LENGTH_MAX:
             return text
-        return f"{text[:BODY_LENGTH_MAX]}... ({len(body)} bytes in all)"
+        return f"{text[:BODY_LENGTH_MAX]}... ({len(body)} bytes in total)"
 
 
 def plain(text: str) -> str:

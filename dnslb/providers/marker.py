@@ -33,8 +33,8 @@ _NAMES = "~names~"
 _APEX = "@"
 SINGLETON_TERM = 0
 _RESET = (
-    "If that writer is stopped for good, 'dnslb fence reset {zone} -cfg FILE' removes its marker; "
-    "then restart this instance."
+    "If that instance is permanently stopped, remove its marker with 'dnslb fence reset "
+    "{zone} --config FILE', then restart this instance."
 )
 
 
@@ -52,11 +52,13 @@ def to_text(token: FencingToken, zone: str = "", names: Iterable[str] = ()) -> s
     text = f"dnslb owner={owner} epoch={token.epoch} term={token.term} nonce={nonce}"
     if len(text) > TEXT_BYTES_MAX:
         raise InvalidValue(
-            f"the marker of owner id {token.owner_id!r} would have {len(text)} characters; a TXT "
-            f"string holds {TEXT_BYTES_MAX}: choose a shorter owner-id"
+            f"the ownership marker for owner id {token.owner_id!r} would be {len(text)} "
+            f"characters long (TXT limit: {TEXT_BYTES_MAX}): choose a shorter owner-id"
         )
     if not _TOKEN.fullmatch(text):
-        raise InvalidValue(f"no marker can be made of {token!r}: an owner id or a nonce is empty")
+        raise InvalidValue(
+            f"cannot build an ownership marker from {token!r}: the owner id or nonce is empty"
+        )
     begin = _NAMES
     for name in names:
         more = begin + quote(_APEX if name == zone else name.removesuffix(f".{zone}"), safe="")
@@ -81,7 +83,7 @@ def from_text(text: str) -> FencingToken:
             return token
     shown = text if len(text) <= 80 else f"{text[:77]}..."
     raise InvalidValue(
-        f"{shown!r} is no marker; 'dnslb owner=ID epoch=N term=N nonce=HEX' was expected"
+        f"invalid ownership marker {shown!r}; expected 'dnslb owner=ID epoch=N term=N nonce=HEX'"
     )
 
 
@@ -101,16 +103,14 @@ def newest(zone: str, texts: Iterable[str]) -> FencingToken | None:
     Raises `ProviderRefusal` if a text cannot be parsed, or if the markers conflict so that the
     zone's owner is ambiguous.
     """
-    where = (
-        f"at {marker_name(zone)} ('dnslb fence reset {zone} -cfg FILE' removes what stands there)"
-    )
+    where = f"at {marker_name(zone)} ('dnslb fence reset {zone} -cfg FILE' removes it)"
     tokens: set[FencingToken] = set()
     # Sort for a stable error message: 'fence reset' compares it, and servers shuffle records.
     for text in sorted(texts):
         try:
             tokens.add(from_text(text))
         except InvalidValue as error:
-            raise ProviderRefusal(f"The TXT record {where}: {error}.") from error
+            raise ProviderRefusal(f"Unexpected TXT record {where}: {error}.") from error
     if not tokens:
         return None
     held = max(tokens, key=lambda token: (token.epoch, token.term))
@@ -122,8 +122,8 @@ def newest(zone: str, texts: Iterable[str]) -> FencingToken | None:
     if rivals:
         owners = " and ".join(sorted({token.owner_id for token in (held, *rivals)}))
         raise ProviderRefusal(
-            f"The TXT records {where} are by several writers ({owners}), and none is the newer "
-            "one: nothing is written."
+            f"Conflicting ownership markers {where}: several writers ({owners}) claim the "
+            "zone, so it will not be updated."
         )
     return held
 
@@ -149,18 +149,19 @@ def check_write(zone: str, held: FencingToken | None, token: FencingToken) -> No
         return
     if held is None:
         raise MarkerChanged(
-            f"The marker of {zone} is gone: the zone was replaced, or somebody removed the marker. "
-            "It is taken again before anything is written."
+            f"The ownership marker of {zone} is missing: it was deleted, or the zone was "
+            "replaced. dnslb will recreate it before the next update."
         )
     _check_owner(zone, held, token, over=None)
     if (held.epoch, held.term) > (token.epoch, token.term):
         raise FenceLost(
-            f"The marker of {zone} names a newer writer of {held.owner_id!r} ({_told(held, token)})"
-            ": nothing more is written."
+            f"The ownership marker of {zone} is held by a newer instance with owner id "
+            f"{held.owner_id!r} ({_told(held, token)}): this instance has stopped writing."
         )
     raise MarkerChanged(
-        f"The marker of {zone} names another run of {held.owner_id!r} ({_told(held, token)}): "
-        "it is taken again before anything is written, if it is not the newer one."
+        f"The ownership marker of {zone} was written by another dnslb process with owner id "
+        f"{held.owner_id!r} ({_told(held, token)}): this instance will reacquire it before the "
+        "next update, unless that process is newer."
     )
 
 
@@ -191,19 +192,22 @@ def check_take(
         return
     if listed and how.names and not set(listed) & set(how.names):
         raise FenceLost(
-            f"The newer marker of {zone} lists {', '.join(sorted(listed)[:3])}, which is not "
-            f"configured here: another installation seems to use your owner id {held.owner_id!r}. "
-            "Nothing is written."
+            f"The ownership marker of {zone} is newer and lists "
+            f"{', '.join(sorted(listed)[:3])}, which is not configured here: another "
+            f"installation seems to use your owner id {held.owner_id!r}. The zone will not be "
+            "updated."
         )
     if is_single:
         raise FenceLost(
-            f"The marker of {zone} is held by a run that this state directory knows nothing of: a "
-            "copy of the directory is in use elsewhere, or an older copy was put back here. "
-            f"Nothing is written. {_RESET.format(zone=zone)}"
+            f"The ownership marker of {zone} was written by a dnslb process that this state "
+            "directory has no record of: a copy of the directory is in use elsewhere, or an "
+            "old backup was restored here. The zone will not be updated. "
+            f"{_RESET.format(zone=zone)}"
         )
     raise FenceLost(
-        f"The marker of {zone} is held by a writer of {held.owner_id!r} that is not older than "
-        f"this one ({_told(held, token)}): nothing is written. {_RESET.format(zone=zone)}"
+        f"The ownership marker of {zone} is held by another instance with owner id "
+        f"{held.owner_id!r} that is not older than this one ({_told(held, token)}): the zone "
+        f"will not be updated. {_RESET.format(zone=zone)}"
     )
 
 
@@ -218,16 +222,16 @@ def check_reset(zone: str, held: FencingToken | None, only: FencingToken | None)
     """
     if only is not None and held is not None and held != only:
         raise ProviderConflict(
-            f"The marker of {zone} is another one by now (owner id {held.owner_id!r}, epoch "
-            f"{held.epoch}, term {held.term}), so it was left as it is."
+            f"The ownership marker of {zone} has changed in the meantime (owner id "
+            f"{held.owner_id!r}, epoch {held.epoch}, term {held.term}), so it was not removed."
         )
 
 
 def _check_owner(zone: str, held: FencingToken, token: FencingToken, over: str | None) -> None:
     if held.owner_id not in (token.owner_id, over):
         raise ProviderRefusal(
-            f"The zone {zone} belongs to the owner id {held.owner_id!r}, this installation's is "
-            f"{token.owner_id!r}; nothing is written. 'dnslb adopt {zone} -cfg FILE' takes it "
-            "over, when nobody else writes it any more. If both are needed, for different names, "
-            "give each a zone of its own."
+            f"The zone {zone} belongs to the owner id {held.owner_id!r}, but this installation "
+            f"uses {token.owner_id!r}, so it will not be updated. If the other installation "
+            f"has stopped, take the zone over with 'dnslb adopt {zone} --config FILE'. If you "
+            "need both, give each its own zone."
         )

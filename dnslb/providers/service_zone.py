@@ -119,9 +119,9 @@ class View:
             self.cnames[name] = record.value.removesuffix(".") if rtype == "CNAME" else record.value
             if rtype != "CNAME":
                 self.refused[name] = Blocker(
-                    f"{name} has the {self._who} record {rtype}, beside which no address may be "
-                    "written",
-                    "remove it by hand, or take the name out of the configuration",
+                    f"{name} has the {self._who} record {rtype}, which cannot coexist "
+                    "with dnslb's address records",
+                    "delete that record, or remove the name from the configuration",
                 )
 
     def _refuse_below(self, cut: str, why: str, but: str = "") -> None:
@@ -129,17 +129,16 @@ class View:
         for name in self.names - {but}:
             if is_within(name, cut):
                 self.refused[name] = Blocker(
-                    f"{name} {why}, so {self.zone} does not answer for it",
-                    f"remove that record of {cut}, or take the name out of the configuration",
+                    f"{name} {why}, so the zone {self.zone} does not serve it",
+                    f"delete that record of {cut}, or remove the name from the configuration",
                 )
 
     def _add_address(self, key: RRsetKey, record: Record) -> None:
         address = address_of(record.value, key.rtype)
         if address is None:
             self.refused[key.name] = Blocker(
-                f"{key} holds {record.value[:VALUE_SHOWN_MAX]!r} at {self._who}, which is no "
-                "address",
-                "put it right by hand",
+                f"{key} has the invalid address {record.value[:VALUE_SHOWN_MAX]!r} at {self._who}",
+                "correct the record manually",
             )
             address = record.value
         self._keep(record, address)
@@ -175,7 +174,9 @@ class View:
             if (why := self.refused.get(name)) is not None:
                 raise WriteBlocked(why, f"Nothing was written to {self.zone}: {why}.")
             if self.rrsets.get(change.key) != change.before:
-                raise ProviderConflict(f"{change.key} in {self.zone} is not as it was read.")
+                raise ProviderConflict(
+                    f"{change.key} in {self.zone} has changed since it was read."
+                )
             if after is not None and name in self.cnames:
                 raise ProviderConflict(f"{name} in {self.zone} has become a CNAME.")
             edit = self.edit(change.key, *((after.ttl, after.values) if after else (0, ())))
@@ -229,11 +230,12 @@ class View:
     ) -> OutcomeUnknown | ProviderConflict:
         if stand == [change.before for change in changes]:
             return OutcomeUnknown(
-                f"{self._who} took the change of {self.zone} and does not show it yet; it is read "
-                "again."
+                f"{self._who} accepted the update of {self.zone} but does not show it yet; the "
+                "zone will be read again."
             )
         return ProviderConflict(
-            f"{key} in {self.zone} is not as it was just written: somebody else writes it, too."
+            f"{key} in {self.zone} differs from what dnslb just wrote: another writer is "
+            "changing it too."
         )
 
 
@@ -257,6 +259,6 @@ def _ttl_notices(changes: Iterable[Change], stand: Iterable[RRset | None]) -> It
     for change, rrset in zip(changes, stand, strict=True):
         if rrset is not None and change.after is not None and rrset.ttl != change.after.ttl:
             yield (
-                f"{change.key} has the TTL {rrset.ttl} at the provider, and not "
+                f"The provider stored {change.key} with TTL {rrset.ttl} instead of "
                 f"{change.after.ttl}: set ttl = {rrset.ttl} for this name."
             )

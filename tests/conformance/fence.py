@@ -129,12 +129,12 @@ class FenceSuite:
         await fence_of(bench).reset(ZONE)
         wanted = rrset(WWW, "192.0.2.1")
         plan = plan_for(await bench.provider.read(ZONE, NAMES), {wanted.key: wanted})
-        with pytest.raises(MarkerChanged, match="gone"):
+        with pytest.raises(MarkerChanged, match="is missing"):
             await carry_out(bench.provider, plan)
         assert await standing(bench) == before
 
     async def test_only_the_marker_that_is_meant_is_removed(self, bench: FenceBench) -> None:
-        with pytest.raises(ProviderConflict, match="another one by now"):
+        with pytest.raises(ProviderConflict, match="changed in the meantime"):
             await fence_of(bench).reset(ZONE, only=NEXT)
         assert await fence_of(bench).read(ZONE) == TOKEN
         await fence_of(bench).reset(ZONE, only=TOKEN)

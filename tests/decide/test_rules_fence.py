@@ -119,7 +119,7 @@ def test_rule_2_3_a_foreign_owner_who_takes_a_zone_closes_that_zone_only() -> No
     assert (world.dns(NAME), world.dns(NET)) == (THREE, THREE[1:])
     assert (world.markers["example.org"], world.resigned) == (THEIRS, [])
     (row,) = [row for row in world.status.attention if row.kind == "zone-error"]
-    assert "dnslb adopt example.org -cfg FILE" in row.sentence
+    assert "dnslb adopt example.org --config FILE" in row.sentence
 
 
 def test_rule_2_3_a_foreign_marker_is_noticed_before_a_failover() -> None:
@@ -127,7 +127,7 @@ def test_rule_2_3_a_foreign_marker_is_noticed_before_a_failover() -> None:
     world.markers["example.org"] = THEIRS
     world.feed(ZonesTouched(("example.org",)))
     (row,) = [row for row in world.status.attention if row.kind == "zone-error"]
-    assert "dnslb adopt example.org -cfg FILE" in row.sentence
+    assert "dnslb adopt example.org --config FILE" in row.sentence
     world.vote_all({"192.0.2.1": "down"})
     world.wait(300)
     assert (world.dns(NAME), world.dns(NET)) == (THREE, THREE[1:])
@@ -205,7 +205,7 @@ def test_rule_2_3_a_foreign_owner_is_refused_and_hinders_no_other_zone() -> None
     assert world.resigned == []
     (row,) = [row for row in world.status.attention if row.kind == "zone-error"]
     assert row.severity == "critical"
-    assert "dnslb adopt example.org -cfg FILE" in row.sentence
+    assert "dnslb adopt example.org --config FILE" in row.sentence
     world.markers["example.org"] = FencingToken("owner", 0, 0, "adopted")
     world.command("sync")
     assert world.dns(NAME) == THREE

@@ -138,7 +138,7 @@ async def test_an_addition_that_another_was_quicker_with_is_a_conflict(stage: St
 async def test_what_another_added_unnoticed_is_noticed_after_the_write(stage: Stage) -> None:
     prepared = await stage.provider.prepare(await stage.plan(a(WWW, "192.0.2.1")), TOKEN)
     stage.api.zones.records(ZONE).append(record("www", "A", "192.0.2.66", ttl=60))
-    with pytest.raises(ProviderConflict, match="somebody else writes it"):
+    with pytest.raises(ProviderConflict, match="another writer is changing it"):
         await prepared.send()
     await prepared.aclose()
 
@@ -152,7 +152,7 @@ async def test_ttl_that_the_service_stores_instead_is_accepted_and_reported(stag
     stage.api.after = change
     receipt = await stage.write(a(WWW, "192.0.2.1"))
     assert receipt.rrsets == (a(WWW, "192.0.2.1", ttl=77),)
-    assert "has the TTL 77" in receipt.notices[0]
+    assert "with TTL 77" in receipt.notices[0]
 
 
 async def test_a_write_that_does_not_show_is_not_called_done(stage: Stage) -> None:
@@ -201,7 +201,7 @@ async def test_a_marker_taken_during_the_write_ends_the_lease(stage: Stage) -> N
             records.append(marker_record(TOKEN._replace(term=2)))
 
     stage.api.after = take
-    with pytest.raises(FenceLost, match="newer writer"):
+    with pytest.raises(FenceLost, match="newer instance"):
         await prepared.send()
     await prepared.aclose()
 
@@ -283,7 +283,7 @@ async def test_reading_reports_what_would_be_refused_with_one_call(stage: Stage)
     assert (await stage.provider.read(ZONE, names)).blockers == {}
     stage.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
     calls = len(stage.api.methods)
-    assert "under DomainSafe" in (await stage.provider.read(ZONE, names)).blockers[key].cause
+    assert "protected by DomainSafe" in (await stage.provider.read(ZONE, names)).blockers[key].cause
     assert stage.api.methods[calls:] == ["GET"]
     stage.api.zones.records(ZONE).append(record("www", "ALIAS", "example.net."))
     assert "record ALIAS" in (await stage.provider.read(ZONE, names)).blockers[key].cause
@@ -347,7 +347,7 @@ async def test_a_bad_record_of_anybody_else_hurts_nobody(stage: Stage) -> None:
 async def test_a_value_at_our_name_that_is_no_address_is_refused(stage: Stage) -> None:
     stage.api.zones.records(ZONE).append(record("www", "A", "192.0.2.999", ttl=60))
     assert set(await stage.refused(WWW, API)) == {WWW}
-    with pytest.raises(ProviderRefusal, match=r"192\.0\.2\.999.*no address"):
+    with pytest.raises(ProviderRefusal, match=r"invalid address '192\.0\.2\.999"):
         await stage.write(a(WWW, "192.0.2.1"))
 
 
@@ -357,8 +357,8 @@ async def test_a_value_at_our_name_that_is_no_address_is_refused(stage: Stage) -
 @pytest.mark.parametrize(
     ("url", "sentence"),
     [
-        ("http://api.autodns.com/v1", "in the open"),
-        ("https://user:secret@api.autodns.com/v1", "credentials belong to"),
+        ("http://api.autodns.com/v1", "unencrypted"),
+        ("https://user:secret@api.autodns.com/v1", "must not contain credentials"),
         ("ftp://api.autodns.com", "expected a URL"),
         ("https://", "expected a URL"),
         ("https://api.autodns.com/v1?x=1", "expected a URL"),

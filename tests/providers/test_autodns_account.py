@@ -102,7 +102,7 @@ async def test_a_look_that_failed_is_no_good_news_and_no_bad_one(
     assert before
     stage.api.fail(status=502)
     await trio.sleep(LOOK_EVERY_S + FIRST_LOOK_S + 5)
-    assert "is not known" in caplog.text
+    assert "could not check" in caplog.text
     assert board.rows == before
     await trio.sleep(LOOK_AGAIN_S + FIRST_LOOK_S)
     assert len(logins(stage)) == 3
@@ -125,7 +125,7 @@ async def test_rejected_credentials_are_a_critical_row_until_a_reload(
     await trio.testing.wait_all_tasks_blocked()
     severity, sentence, next_step = board.rows["credentials-rejected"]
     assert severity == "critical"
-    assert "No more calls are made with them" in sentence
+    assert "Requests are suspended" in sentence
     assert "SIGHUP" in next_step
     calls = len(stage.api.seen)
     await trio.sleep(3 * DAY_S)

@@ -126,12 +126,12 @@ def test_which_error_it_is(answer: Answer, reading: type, writing: type) -> None
 def test_an_answer_without_an_envelope_may_be_that_of_a_proxy(status: int) -> None:
     for answer, is_odd in ((Answer(status), True), (refused("E1", status=status), False)):
         for error in (read_error(answer, "reading z"), write_error(answer, "writing z")):
-            assert ("a proxy before it" in str(error)) == is_odd
+            assert ("a proxy in front of it" in str(error)) == is_odd
 
 
 def test_advice_is_given_where_codes_are_known() -> None:
     assert "-autodns-context" in str(write_error(refused("EF01000"), "x"))
-    assert "is there already" in str(write_error(refused("EF02022"), "x"))
+    assert "already exists" in str(write_error(refused("EF02022"), "x"))
 
 
 @pytest.mark.parametrize(

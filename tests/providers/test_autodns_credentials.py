@@ -27,7 +27,7 @@ async def test_rejected_credentials_stop_all_calls_until_a_reload(
 ) -> None:
     await stage.provider.read(ZONE, NAMES)
     stage.api.fail(status=status)
-    with pytest.raises(ProviderRefusal, match="No more calls are made with them"):
+    with pytest.raises(ProviderRefusal, match="Requests are suspended"):
         await stage.provider.read(ZONE, NAMES)
     calls = len(stage.api.seen)
     for _ in range(3):

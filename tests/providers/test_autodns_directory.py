@@ -112,7 +112,9 @@ async def test_a_listing_that_does_not_add_up_says_nothing(
 ) -> None:
     for page in pages:
         stage.api.fail(**page)
-    with pytest.raises(ProviderTemporary, match="AutoDNS listed"):
+    with pytest.raises(
+        ProviderTemporary, match=r"AutoDNS returned an (inconsistent|invalid) zone list"
+    ):
         await stage.provider.find_zone("www.example.net")
     assert await stage.provider.find_zone(WWW) == ZONE
 
@@ -126,7 +128,7 @@ async def test_without_a_total_only_an_empty_page_is_the_end(stage: Stage) -> No
 @pytest.mark.parametrize("page", [listing(summary=0), listing()])
 async def test_an_account_without_any_zone_is_doubted(stage: Stage, page: dict[str, Any]) -> None:
     stage.api.fail(**page)
-    with pytest.raises(ProviderRefusal, match=r"no zone at all.* -autodns-context"):
+    with pytest.raises(ProviderRefusal, match=r"lists no zones.* --autodns-context"):
         await stage.provider.find_zone(WWW)
 
 
@@ -190,5 +192,5 @@ async def test_a_zone_that_was_deleted_is_an_error(stage: Stage) -> None:
 async def test_a_zone_that_is_listed_and_not_found_is_an_error(stage: Stage) -> None:
     await stage.provider.read(ZONE, frozenset({WWW}))
     stage.api.fail(status=404, method="GET")
-    with pytest.raises(ProviderTemporary, match="does not find it there"):
+    with pytest.raises(ProviderTemporary, match="cannot find it there"):
         await stage.provider.read(ZONE, frozenset({WWW}))

@@ -48,7 +48,7 @@ def test_a_secret_at_the_cut_is_not_shown_in_half() -> None:
     body = b"x" * (BODY_LENGTH_MAX - 3) + b"s3cret-and-long" + b"y" * 100
     shown = Redactor(["s3cret-and-long"]).response(200, {}, body)
     assert "s3c" not in shown
-    assert f"({len(body)} bytes in all)" in shown
+    assert f"({len(body)} bytes in total)" in shown
 
 
 def test_a_line_stays_a_line() -> None:

@@ -100,7 +100,7 @@ async def test_a_foreign_owner_is_refused_until_a_person_names_it(stage: Stage) 
 
 
 async def test_another_owners_token_is_not_written(stage: Stage) -> None:
-    with pytest.raises(ProviderRefusal, match="this installation's is 'tests'"):
+    with pytest.raises(ProviderRefusal, match="this installation uses 'tests'"):
         await fence_of(stage).take(ZONE, NEXT._replace(owner_id="theirs"))
 
 
@@ -135,7 +135,7 @@ async def test_of_two_that_take_at_once_at_most_one_believes_it(stage: Stage, th
     if not there:
         assert len(markers(stage)) == 2
         assert all(isinstance(error, ProviderRefusal | FenceLost) for error in lost)
-        with pytest.raises(ProviderRefusal, match="by several writers"):
+        with pytest.raises(ProviderRefusal, match="several writers"):
             await stage.write(a(WWW, "192.0.2.1"), token=tokens[0])
 
 
@@ -177,7 +177,7 @@ async def test_a_take_that_cannot_be_read_back_is_unknown(stage: Stage) -> None:
             stage.api.fail(status=502)
 
     stage.api.after = fail
-    with pytest.raises(OutcomeUnknown, match="could not be read back"):
+    with pytest.raises(OutcomeUnknown, match="reading it back failed"):
         await fence_of(stage).take(ZONE, NEXT)
 
 
@@ -198,7 +198,7 @@ async def test_a_marker_that_comes_back_is_not_said_to_be_removed(stage: Stage) 
             stage.api.zones.records(ZONE).append(marker_record(NEXT))
 
     stage.api.after = come_back
-    with pytest.raises(ProviderConflict, match="came back"):
+    with pytest.raises(ProviderConflict, match="reappeared"):
         await fence_of(stage).reset(ZONE)
 
 

@@ -61,13 +61,13 @@ async def test_a_session_that_does_not_end_is_no_failure(
     caplog.set_level("INFO", logger="dnslb")
     stage.api.fail(status=502, method="DELETE")
     await stage.provider.look_at_password()
-    assert "was not ended" in caplog.text
+    assert "could not log out" in caplog.text
 
 
 @pytest.mark.parametrize("status", [401, 403])
 async def test_a_refused_login_stops_no_other_call(stage: Stage, status: int) -> None:
     stage.api.login_status = status
-    with pytest.raises(ProviderError, match="changes do not depend on it"):
+    with pytest.raises(ProviderError, match="DNS updates are not affected"):
         await stage.provider.look_at_password()
     assert stage.provider.rejection is None
     assert (await stage.provider.read(ZONE, frozenset({WWW}))).rrsets
@@ -76,7 +76,7 @@ async def test_a_refused_login_stops_no_other_call(stage: Stage, status: int) ->
 @pytest.mark.parametrize(
     ("expiry", "severity", "sentence"),
     [
-        (PasswordExpiry(None), None, "is not known"),
+        (PasswordExpiry(None), None, "is unknown"),
         (PasswordExpiry(30.1 * DAY_S), None, "expires in 30 days;"),
         (PasswordExpiry(30 * DAY_S), "warning", "expires in 30 days;"),
         (PasswordExpiry(7.1 * DAY_S), "warning", "expires in 7 days;"),

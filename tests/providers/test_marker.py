@@ -52,7 +52,7 @@ def test_every_token_comes_back_and_needs_no_escaping(token: FencingToken) -> No
     ],
 )
 def test_what_is_not_written_so_is_not_read(text: str) -> None:
-    with pytest.raises(InvalidValue, match="is no marker"):
+    with pytest.raises(InvalidValue, match="invalid ownership marker"):
         marker.from_text(text)
 
 

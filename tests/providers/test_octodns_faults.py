@@ -61,7 +61,7 @@ async def test_a_crash_is_temporary_and_says_its_last_words_without_secrets(
 ) -> None:
     said = await failure_of_reading(Stage(tmp_path, fault="crashes at populate", token=SECRET))
     assert said == (
-        "Reading example.org: the octoDNS worker ended with code 7 and without an answer: dying "
+        "Reading example.org: the octoDNS worker exited with code 7 without responding: dying "
         "with ***."
     )
 
@@ -77,12 +77,12 @@ async def test_an_exception_is_told_without_secrets(tmp_path: Path) -> None:
 async def test_endless_talk_is_bounded_and_shows_no_piece_of_a_secret(tmp_path: Path) -> None:
     said = await failure_of_reading(Stage(tmp_path, fault="shouts at populate", token=SECRET))
     assert "code 8" in said
-    assert re.fullmatch(r".* without an answer: [*]{200,300}[.]*", said)
+    assert re.fullmatch(r".* without responding: [*]{200,300}[.]*", said)
 
 
 async def test_what_is_no_answer_is_not_taken_for_one(tmp_path: Path) -> None:
     said = await failure_of_reading(Stage(tmp_path, fault="babbles at populate"))
-    assert "gave an answer that is none" in said
+    assert "sent an invalid response" in said
 
 
 async def test_an_answer_without_end_is_cut(
@@ -90,7 +90,7 @@ async def test_an_answer_without_end_is_cut(
 ) -> None:
     monkeypatch.setattr(worker_pool, "LINE_BYTES_MAX", 1_000_000)
     said = await failure_of_reading(Stage(tmp_path, fault="never ends at populate"))
-    assert "gave an answer without end" in said
+    assert "exceeds the size limit" in said
 
 
 async def test_what_a_class_prints_is_no_answer(tmp_path: Path) -> None:
@@ -103,16 +103,16 @@ async def test_a_reading_that_hangs_is_ended(
 ) -> None:
     monkeypatch.setattr(provider, "READ_S_MAX", 0.5)
     said = await failure_of_reading(Stage(tmp_path, fault="hangs at populate"))
-    assert "took longer than 0.5 s and was ended" in said
+    assert "timed out after 0.5 s and was killed" in said
 
 
 @pytest.mark.parametrize(
     ("fault", "words"),
     [
-        ("crashes at apply", "ended with code 7"),
-        ("is killed at apply", "was ended by signal 9"),
-        ("babbles at apply", "gave an answer that is none"),
-        ("raises at apply", "failed while it changed example.org: RuntimeError"),
+        ("crashes at apply", "exited with code 7"),
+        ("is killed at apply", "was killed by signal 9"),
+        ("babbles at apply", "sent an invalid response"),
+        ("raises at apply", "failed while updating example.org: RuntimeError"),
     ],
 )
 async def test_what_goes_wrong_while_it_writes_is_left_open(
@@ -130,7 +130,7 @@ async def test_a_zone_that_becomes_empty_is_not_believed(tmp_path: Path) -> None
     provider = stage.provider()
     await provider.read(ZONE, NAMES)
     stage.path.write_text("{}")
-    with pytest.raises(ProviderTemporary, match="not believed"):
+    with pytest.raises(ProviderTemporary, match="ignoring this response"):
         await provider.read(ZONE, NAMES)
 
 
@@ -190,7 +190,7 @@ async def test_nothing_is_written_when_the_machine_slept_before_the_last_word(
 
     monkeypatch.setattr(Worker, "ask", sleep_in_between)
     write = await stage.provider(clock=clock).prepare(PLAN, TOKEN)
-    with pytest.raises(ProviderTemporary, match="slept"):
+    with pytest.raises(ProviderTemporary, match="was suspended"):
         await write.send()
     await write.aclose()
     assert stage.zone == content()

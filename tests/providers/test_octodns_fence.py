@@ -39,7 +39,7 @@ async def test_a_new_leader_takes_the_marker_and_the_old_one_writes_no_more(
 async def test_a_marker_whose_taking_is_cut_off_is_left_open(tmp_path: Path) -> None:
     fence = Stage(tmp_path, fault="crashes at apply", token=SECRET).provider().fence
     assert fence is not None
-    with pytest.raises(OutcomeUnknown, match="Writing the marker"):
+    with pytest.raises(OutcomeUnknown, match="Writing the ownership marker"):
         await fence.take(ZONE, NEXT)
 
 
@@ -49,7 +49,7 @@ async def test_what_is_not_ours_is_not_even_asked_for(tmp_path: Path) -> None:
     assert fence is not None
     with pytest.raises(ProviderRefusal, match="owner id 'other'"):
         await fence.take(ZONE, FencingToken("other", 1, 2, "n"))
-    with pytest.raises(ProviderRefusal, match="cannot be written"):
+    with pytest.raises(ProviderRefusal, match="Cannot write the ownership marker"):
         await fence.take(ZONE, TOKEN._replace(nonce=""))
     assert stage.calls == []
 

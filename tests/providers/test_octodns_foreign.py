@@ -42,11 +42,11 @@ def test_what_is_missing_is_said_with_what_to_install() -> None:
         f"{PIP} 'dnslb[octodns]' octodns-bind."
     )
     assert refusal("octodns_bind.Rfc2137Provider") == (
-        "The module octodns_bind has no class Rfc2137Provider; there is BindProvider, "
+        "The module octodns_bind has no class Rfc2137Provider; available: BindProvider, "
         "Rfc2136Provider, ZoneFileProvider."
     )
-    assert "cannot be written to" in refusal("octodns_bind.AxfrSource")
-    assert "cannot be written to" in refusal("octodns_bind.isdir")
+    assert "can write zones" in refusal("octodns_bind.AxfrSource")
+    assert "can write zones" in refusal("octodns_bind.isdir")
 
 
 def test_octodns_itself_may_be_missing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -75,7 +75,7 @@ def test_a_module_that_a_class_needs_is_named(
 
 def test_settings_that_do_not_fit_are_refused(tmp_path: Path) -> None:
     said = refusal(NAME, path=str(tmp_path), pat="x")
-    assert said.startswith(f"{NAME} refuses its settings in [octodns]: TypeError: ")
+    assert said.startswith(f"{NAME} rejected its settings in [octodns]: TypeError: ")
     assert "'pat'" in said
 
 

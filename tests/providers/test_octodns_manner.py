@@ -31,7 +31,7 @@ def test_what_is_accepted_covers_what_is_less_dangerous(accepted: WriteBehaviour
 
 
 def test_a_class_that_nobody_has_read_counts_as_the_worst() -> None:
-    where = r"is not known here.*Read the _apply of Y in the package x;"
+    where = r"does not know how.*Review Y._apply in the package x;"
     for accepted in ("rrset", "gap"):
         with pytest.raises(ProviderRefusal, match=where):
             check_write_behaviour("x.Y", "x.Y", {}, accepted)
@@ -47,7 +47,7 @@ def test_a_class_that_reads_nothing_is_never_used() -> None:
 def test_a_setting_can_make_a_class_harmless() -> None:
     hetzner = "octodns_hetzner.HetznerProvider"
     check_write_behaviour(hetzner, hetzner, {"backend": "hcloud"}, "rrset")
-    with pytest.raises(ProviderRefusal, match=r'backend = "hcloud" in \[octodns\] avoids it'):
+    with pytest.raises(ProviderRefusal, match=r'backend = "hcloud" in \[octodns\] avoids this'):
         check_write_behaviour(hetzner, hetzner, {}, "rrset")
 
 
@@ -55,8 +55,8 @@ def test_the_sentence_says_the_danger_and_the_way_to_accept_it() -> None:
     with pytest.raises(ProviderRefusal) as raised:
         check_write_behaviour("octodns_ovh.OvhProvider", "octodns_ovh.OvhProvider", {}, "rrset")
     assert str(raised.value) == (
-        "octodns_ovh.OvhProvider removes the old records of a name before it writes the new ones, "
-        "so at each change the name has no address for a moment, and resolvers may remember that "
+        "octodns_ovh.OvhProvider deletes a name's old records before it writes the new ones, "
+        "so the name briefly has no address during each update, and resolvers may cache that "
         'for hours. If you accept that, set dnslb-accept-writes = "gap" in [octodns].'
     )
 

@@ -102,16 +102,16 @@ async def test_a_timer_of_the_kernel_ends_what_hangs(monkeypatch: pytest.MonkeyP
         "settle(); channel = Channel(); channel.end_after(1)\n"
         "while True: pass"
     )
-    assert "took longer than it may and was ended" in await ask_instead(monkeypatch, code)
+    assert "timed out and was killed" in await ask_instead(monkeypatch, code)
 
 
 async def test_an_answer_to_another_question_is_none(monkeypatch: pytest.MonkeyPatch) -> None:
     code = 'print(\'{"type": "Planned"}\')'
-    assert "an answer to another question" in await ask_instead(monkeypatch, code)
+    assert "a response of the wrong type" in await ask_instead(monkeypatch, code)
 
 
 async def test_output_without_an_end_of_line_is_no_answer(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "ended with code 0 and without an answer" in await ask_instead(
+    assert "exited with code 0 without responding" in await ask_instead(
         monkeypatch, "import sys; sys.stdin.readline(); sys.stdout.write('{}')"
     )
 
@@ -121,14 +121,14 @@ async def test_one_that_closes_its_output_and_stays_is_ended(
 ) -> None:
     monkeypatch.setattr(process, "CLOSE_S_MAX", 0.1)
     code = "import os, time; os.close(1); time.sleep(3600)"
-    assert "gave no answer" in await ask_instead(monkeypatch, code)
+    assert "did not respond" in await ask_instead(monkeypatch, code)
 
 
 async def test_a_python_that_cannot_be_started_is_a_sentence(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "COMMAND", ("/nonexistent/python",))
-    with pytest.raises(ProviderTemporary, match="could be started"):
+    with pytest.raises(ProviderTemporary, match="Cannot start"):
         await Worker.start(SecretScrubber((), {}))
 
 
@@ -138,7 +138,7 @@ async def test_only_so_many_processes_run_at_once(monkeypatch: pytest.MonkeyPatc
     jobs = [Job(pool) for _ in range(PROCESSES_MAX + 1)]
 
     async def work(job: Job) -> None:
-        with pytest.raises(ProviderError, match="gave an answer that is none"):
+        with pytest.raises(ProviderError, match="sent an invalid response"):
             await job.ask(ListZones(), Zones, PATIENCE_S, "Trying")
 
     for job in jobs[:-1]:
@@ -157,7 +157,7 @@ async def test_only_so_many_processes_run_at_once(monkeypatch: pytest.MonkeyPatc
 
 def test_settings_that_cannot_be_handed_on_are_a_mistake() -> None:
     # As an environment variable has it whose bytes are no text.
-    with pytest.raises(ConfigError, match="no UTF-8") as raised:
+    with pytest.raises(ConfigError, match="not valid UTF-8") as raised:
         OctodnsProvider("a.B", {"a": [f"{SECRET}\udc80"]}, "o")
     shown = "".join(traceback.format_exception(raised.value))
     assert SECRET not in shown

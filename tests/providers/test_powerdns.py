@@ -104,7 +104,7 @@ async def test_names_that_are_more_than_addresses_are_refused(
 async def test_a_copied_zone_is_written_elsewhere(pdns: Pdns) -> None:
     pdns.add(ZONE, kind="Slave", nameservers=[], masters=["127.0.0.9"])
     pdns.change(ZONE, rrset(WWW, "A", "192.0.2.1"))
-    with pytest.raises(ProviderRefusal, match="a copy of the one on another server"):
+    with pytest.raises(ProviderRefusal, match="point dnslb at its primary server"):
         await provider(pdns.url).read(ZONE, frozenset({WWW}))
 
 
@@ -138,7 +138,7 @@ async def test_zones_come_and_go(pdns: Pdns) -> None:
 
 
 async def test_a_server_without_any_zone_is_doubted(pdns: Pdns) -> None:
-    with pytest.raises(ProviderRefusal, match="no zone at all: check -powerdns-url"):
+    with pytest.raises(ProviderRefusal, match="has no zones: check --powerdns-url"):
         await provider(pdns.url).find_zone(WWW)
 
 
@@ -147,7 +147,7 @@ async def test_a_key_that_is_refused_is_read_from_its_file_again(
 ) -> None:
     pdns.add(ZONE, MARKER)
     keys = ["an older key"]
-    with pytest.raises(ProviderRefusal, match=r"HTTP 401 .*check -powerdns-key"):
+    with pytest.raises(ProviderRefusal, match=r"HTTP 401 .*check --powerdns-key"):
         await provider(pdns.url, key=lambda: keys[-1]).find_zone(WWW)
     file = SecretFile(tmp_path / "key", lambda: keys.append(KEY) is None)
     it = provider(pdns.url, key=lambda: keys[-1], key_file=file)
@@ -236,14 +236,14 @@ async def test_a_failure_is_never_an_empty_zone_nor_a_write_that_was_done(
         await write(provider(await serve(b"PATCH", wrong)), BEFORE, AFTER)
     said.append(str(raised.value))
     for sentence in said:
-        assert sentence.startswith("PowerDNS at http://127.0.0.1:")
+        assert sentence.removeprefix("Request to ").startswith("PowerDNS at http://127.0.0.1:")
         assert KEY not in sentence
         assert (HIDDEN in sentence) is (ECHO in wrong)
 
 
 @pytest.mark.parametrize("body", [b"", HTML, b"{}", b"[1]", b'[{"name": 1}]', b"[" * 10_000])
 async def test_what_is_no_answer_of_powerdns_says_nothing(serve: Serve, body: bytes) -> None:
-    with pytest.raises(ProviderTemporary, match="unusable answer"):
+    with pytest.raises(ProviderTemporary, match="invalid response"):
         await provider(await serve(b"GET", answer(200, body))).find_zone(WWW)
 
 
@@ -253,5 +253,5 @@ async def test_a_write_that_does_not_show_is_not_called_done(serve: Serve) -> No
 
 
 def test_the_key_is_never_sent_in_the_open() -> None:
-    with pytest.raises(ConfigError, match="https was expected"):
+    with pytest.raises(ConfigError, match="use https"):
         PowerDns("http://192.0.2.53:8081", lambda: KEY)

@@ -168,7 +168,7 @@ def test_storms_end_in_the_right_zone(scene: Scene, storms: list[list[Fault]]) -
         endpoint.up() if number % 2 else endpoint.down()
         scene.stage.wait(lambda: not scene.api.faults)
         if TROUBLE in faults:
-            scene.stage.wait(lambda: "AutoDNS is in trouble" in str(scene.rows()))
+            scene.stage.wait(lambda: "AutoDNS server error" in str(scene.rows()))
         scene.wait_values(*("12" if number % 2 else "2"))
         scene.wait_applied()
     assert scene.stage.stop() == 0

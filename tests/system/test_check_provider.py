@@ -111,7 +111,7 @@ def test_wrong_credentials_and_nobody_there(
         assert "rejected the credentials" in error
         assert "falsch" not in error
         (error,) = check.errors("-autodns-url=http://127.0.0.1:9")
-        assert "cannot be asked" in error
+        assert "Request to AutoDNS failed" in error
     else:
         (error,) = check.errors("-bind-server=127.0.0.1:9")
         assert "cannot be reached by TCP: connection refused" in error.lower() or "refused" in error

@@ -45,12 +45,14 @@ class PasswordExpiry:
     def sentence(self, wall: float) -> str:
         days = self._days(wall)
         if days is None:
-            return "When the AutoDNS password expires is not known."
+            return "The expiry date of the AutoDNS password is unknown."
         if days <= 0:
-            return "The AutoDNS password has expired: AutoDNS may refuse every change."
+            return "The AutoDNS password has expired: AutoDNS may reject all DNS updates."
         whole = int(days)
         when = "in less than a day" if not whole else f"in {whole} day{'s' if whole > 1 else ''}"
-        return f"The AutoDNS password expires {when}; after that AutoDNS refuses every change."
+        return (
+            f"The AutoDNS password expires {when}; after that, AutoDNS will reject all DNS updates."
+        )
 
     def _days(self, wall: float) -> float | None:
         """Return the days left until the password expires, or None if that is unknown."""
@@ -67,17 +69,19 @@ async def look_at_password(http: AutoDnsHttp) -> PasswordExpiry:
     second factor, which they do not need.
     """
     body = {"user": http.username, "password": http.password(), "context": http.context}
-    login = Call("POST", "/login", "looking at the password", body, aside=True, headers={})
+    login = Call("POST", "/login", "checking the password expiry", body, aside=True, headers={})
     async with http.connection() as connection:
         answer = await connection.ask(login, Urgency.ROUTINE)
         if session_id := answer.headers.get(SESSION_HEADER.lower()):
             headers = {SESSION_HEADER: session_id, CONTEXT_HEADER: str(http.context)}
-            end = Call("DELETE", "/logout", "ending the session", aside=True, headers=headers)
+            end = Call("DELETE", "/logout", "logging out", aside=True, headers=headers)
             try:
                 await connection.ask(end, Urgency.ROUTINE)
             except ProviderError as error:
                 # The session expires by itself after ten minutes.
-                log.info("the session that looked at the password was not ended: %s", error)
+                log.info(
+                    "could not log out of AutoDNS after checking the password expiry: %s", error
+                )
     return _expiry(answer)
 
 
@@ -89,7 +93,7 @@ def _expiry(answer: Answer) -> PasswordExpiry:
         try:
             at = datetime.fromisoformat(text)
         except ValueError:
-            log.warning("AutoDNS says that the password expires at %.40r, which is no date", text)
+            log.warning("AutoDNS returned an invalid password expiry date: %.40r", text)
         else:
             wall = (at if at.tzinfo else at.replace(tzinfo=UTC)).timestamp()
     return PasswordExpiry(wall, user.get("passwordExpired") is True)
@@ -133,12 +137,13 @@ class AccountWatch:
 
     async def _next_step(self) -> str:
         step = (
-            "put right what is wrong, then reload (SIGHUP); a new user or context takes a restart"
+            "fix the credentials, then reload (SIGHUP); changing the user or context requires "
+            "a restart"
         )
         if self._http.password_file is None:
             return step
         file = await trio.to_thread.run_sync(dated, self._http.password_file.path)
-        return f"{step}; a new password in {file} is used by itself"
+        return f"{step}; a new password in {file} is picked up automatically"
 
     async def _look_daily(self) -> None:
         while True:
@@ -153,7 +158,7 @@ class AccountWatch:
         try:
             expiry = await look_at_password(self._http)
         except ProviderError as error:
-            log.warning("when the AutoDNS password expires is not known: %s", error)
+            log.warning("could not check when the AutoDNS password expires: %s", error)
             return LOOK_AGAIN_S if isinstance(error, ProviderTemporary) else LOOK_EVERY_S
         self._tell(expiry)
         return LOOK_EVERY_S
@@ -169,5 +174,5 @@ class AccountWatch:
             PASSWORD,
             SUBJECT,
             expiry.sentence(wall),
-            "set a new password at AutoDNS and in -autodns-password, then reload (SIGHUP)",
+            "set a new password at AutoDNS and in --autodns-password, then reload (SIGHUP)",
         )

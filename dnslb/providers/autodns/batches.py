@@ -78,10 +78,10 @@ def _error(said: Iterable[Answer], zone: str) -> ProviderError | None:
     if kinds == {"SUCCESS"}:
         return None
     if kinds == {"ERROR"}:
-        return write_error(replace(results[0], status=400), f"the change of {zone}")
+        return write_error(replace(results[0], status=400), f"updating {zone}")
     return OutcomeUnknown(
-        f"AutoDNS was sent the change of {zone} with those of other zones and did not say what "
-        "became of it; the zone is read again."
+        f"The AutoDNS response to a bulk update has no clear result for {zone}; the zone will "
+        "be read again."
     )
 
 
@@ -217,7 +217,9 @@ class Batches:
         finally:
             self._is_running = False
             for member in list(self._waiting):
-                self._call(member, ProviderTemporary("Nothing was sent: dnslb is stopping."))
+                self._call(
+                    member, ProviderTemporary("The update was not sent: dnslb is shutting down.")
+                )
 
     def _call(self, member: Member, result: PreparedWrite | ProviderError) -> None:
         self._waiting.pop(member, None)
@@ -306,7 +308,12 @@ class Batches:
         if batch.refusal is not None:
             self._refusal.set(batch.refusal)
             for member in list(self._waiting):
-                self._call(member, ProviderTemporary("Nothing was sent: it is sent by itself."))
+                self._call(
+                    member,
+                    ProviderTemporary(
+                        "AutoDNS refused bulk updates; this update will be sent separately."
+                    ),
+                )
         elif batch.is_unknown:
             self._size = max(ZONES_MIN, batch.sent // 4)
         elif batch.sent:
@@ -349,7 +356,9 @@ class Batch:
         The first caller sends the request for all zones, and the others wait for the response.
         """
         if self.sent or self.ended.is_set():
-            raise ProviderTemporary(f"Nothing was sent for {member.write.zone}: its turn was over.")
+            raise ProviderTemporary(
+                f"The update of {member.write.zone} missed its bulk request and was not sent."
+            )
         self._here.append(member)
         self.leave(member)
         if self._here[0] is member:
@@ -361,7 +370,9 @@ class Batch:
             raise error
 
     async def _send(self) -> None:
-        self._errors = self._all(OutcomeUnknown("AutoDNS was sent this, and the call was cut off."))
+        self._errors = self._all(
+            OutcomeUnknown("The bulk request to AutoDNS was interrupted; the outcome is unknown.")
+        )
         try:
             with trio.move_on_after(PASS_S_MAX):
                 await self._all_here.wait()
@@ -383,7 +394,7 @@ class Batch:
             assert member.compared is not None
             self._readings.forget(member.write.zone)
             changes.append(member.compared)
-        what = f"the change of {len(changes)} zones"
+        what = f"updating {len(changes)} zones"
         ctid = self._session.purpose = self._here[0].write.purpose
         try:
             answer = await self._session.patch(PATH, what, bulk_body(changes), several=True)
@@ -392,13 +403,13 @@ class Batch:
         except (ProviderRefusal, ProviderConflict, ZoneMissing) as error:
             # The response does not confirm for any zone that it was left unchanged.
             self.refusal = str(error)
-            return self._all(OutcomeUnknown(f"{error} The zones are read again."))
+            return self._all(OutcomeUnknown(f"{error} The zones will be read again."))
         except ProviderError as error:
             self.is_unknown = isinstance(error, OutcomeUnknown)
             return self._all(error)
         zones = [member.write.zone for member in self._here]
         fields = {"zones": len(zones), "stid": answer.stid, "ctid": ctid}
-        log.info("AutoDNS answered %s", what, extra={"fields": fields})
+        log.info("AutoDNS responded to the bulk request %s", what, extra={"fields": fields})
         return bulk_errors(answer, zones)
 
     def _all(self, error: ProviderError) -> Mapping[str, ProviderError | None]:
@@ -448,8 +459,8 @@ async def tell_refusal(refusal: Watchable[str | None], alerts: Alerts) -> None:
                 "warning",
                 REFUSED,
                 "autodns",
-                "AutoDNS does not take changes of several zones in one call, so zones are written "
-                f"one by one: {refusal.value}",
-                "dnslbctl reload tries it again; or switch autodns-bulk off, and restart dnslb",
+                "AutoDNS refuses bulk updates, so zones are updated one at a time: "
+                f"{refusal.value}",
+                "run 'dnslbctl reload' to try again, or turn off autodns-bulk and restart dnslb",
             )
         await refusal.wait_changed(revision)

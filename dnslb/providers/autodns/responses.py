@@ -24,9 +24,10 @@ from dnslb.errors import (
 RECORD_MISSING, RECORD_PRESENT = "EF02021", "EF02022"
 _STALE = frozenset({RECORD_MISSING, RECORD_PRESENT})
 _ADVICE = {
-    "EF01000": "a value is missing or wrong; a wrong -autodns-context shows like this, too",
-    RECORD_MISSING: "a record that was to be removed is not there",
-    RECORD_PRESENT: "a record that was to be added is there already",
+    "EF01000": "a value is missing or invalid; check --autodns-context, which also causes this "
+    "error",
+    RECORD_MISSING: "a record to be removed does not exist",
+    RECORD_PRESENT: "a record to be added already exists",
 }
 _CODE = re.compile(r"[A-Z]{1,2}[0-9]{1,12}")
 _STID = re.compile(r"[A-Za-z0-9._-]{1,64}")
@@ -133,13 +134,13 @@ def read_error(answer: Answer, what: str) -> ProviderError | None:
         return known
     if answer.status >= 500 or answer.status == 408:
         return ProviderTemporary(
-            f"AutoDNS is in trouble: {what} failed ({answer}); it is tried again.",
+            f"AutoDNS server error while {what} ({answer}); will retry.",
             answer.retry_after_s or SERVER_TROUBLE_S,
         )
     if 400 <= answer.status < 500:
         return _refusal(answer, what)
     return ProviderTemporary(
-        f"AutoDNS gave no usable answer to {what} ({answer}); nothing is concluded from it.",
+        f"AutoDNS returned an invalid response while {what} ({answer}).",
         answer.retry_after_s,
     )
 
@@ -155,20 +156,20 @@ def write_error(answer: Answer, what: str) -> ProviderError | None:
         return known
     if answer.status >= 500 or answer.status == 408:
         return OutcomeUnknown(
-            f"AutoDNS is in trouble: {what} was answered by {answer}, so whether it was done is "
-            "not known; the zone is read again."
+            f"AutoDNS server error while {what} ({answer}). The outcome is unknown; "
+            "the zone will be read again."
         )
     if answer.status < 300 and answer.kind not in ("", "ERROR"):
         return None
     if answer.status < 300 and not answer.kind:
         return OutcomeUnknown(
-            f"AutoDNS gave no usable answer to {what} ({answer}), so whether it was done is not "
-            "known; the zone is read again."
+            f"AutoDNS returned an invalid response while {what} ({answer}). The "
+            "outcome is unknown; the zone will be read again."
         )
     if answer.details & _STALE:
         return ProviderConflict(
-            f"AutoDNS did not take {what}, since {_advice(answer)} ({answer}): the zone is not "
-            "as it was read; it is read again."
+            f"AutoDNS reported a conflict while {what}: {_advice(answer)} ({answer}). "
+            "The zone has changed since it was read, and will be read again."
         )
     return _refusal(answer, what)
 
@@ -176,27 +177,27 @@ def write_error(answer: Answer, what: str) -> ProviderError | None:
 def _known_error(answer: Answer, what: str) -> ProviderError | None:
     """Return the error for statuses that mean "nothing changed" for reads and writes alike."""
     # As far as is known, every response from AutoDNS itself has a JSON envelope.
-    who = "AutoDNS" if answer.kind else "AutoDNS, or a proxy before it,"
+    who = "AutoDNS" if answer.kind else "AutoDNS, or a proxy in front of it,"
     if answer.status == 429:
         return RateLimited(
-            f"{who} answered {what} with 'too many requests' ({answer}): AutoDNS counts all calls "
-            "from the same IP address; waiting.",
+            f"{who} returned 'too many requests' while {what} ({answer}); backing off. "
+            "The rate limit is shared by all clients with the same IP address.",
             answer.retry_after_s,
         )
     if answer.status in (401, 403):
         return CredentialsRejected(
-            f"{who} rejected the credentials at {what} ({answer}): check -autodns-username, "
-            "-autodns-password, -autodns-context, whether the password has expired and whether "
-            "the account is limited to other addresses. No more calls are made with them, so that "
-            "the account is not locked."
+            f"{who} rejected the credentials while {what} ({answer}): check "
+            "--autodns-username, --autodns-password and --autodns-context, whether "
+            "the password has expired, and the account's IP restrictions. Requests "
+            "are suspended to avoid locking the account."
         )
     if answer.status == 404:
-        advice = "" if answer.kind else ": if this is so for all zones, check -autodns-url"
-        return ZoneMissing(f"{who} knows nothing of what {what} is about ({answer}){advice}.")
+        advice = "" if answer.kind else ": if this happens for all zones, check --autodns-url"
+        return ZoneMissing(f"{who} returned 'not found' while {what} ({answer}){advice}.")
     if 300 <= answer.status < 400:
         return ProviderRefusal(
-            f"{who} answered {what} with a redirection ({answer}), which is not followed with "
-            "credentials: check -autodns-url."
+            f"{who} returned a redirect while {what} ({answer}), and dnslb does not "
+            "follow redirects with credentials: check --autodns-url."
         )
     return None
 
@@ -204,7 +205,7 @@ def _known_error(answer: Answer, what: str) -> ProviderError | None:
 def _refusal(answer: Answer, what: str) -> ProviderRefusal:
     advice = _advice(answer)
     why = f": {advice}" if advice else ""
-    return ProviderRefusal(f"AutoDNS refused {what} ({answer}){why}.")
+    return ProviderRefusal(f"AutoDNS refused the request while {what} ({answer}){why}.")
 
 
 def _advice(answer: Answer) -> str:

@@ -87,7 +87,7 @@ def _listed(item: object) -> ListedZone:
     origin, name_server = listed.get("origin"), listed.get("virtualNameServer")
     if not isinstance(origin, str) or not isinstance(name_server, str) or not name_server:
         raise ProviderTemporary(
-            "AutoDNS listed a zone without name or name server; nothing is concluded from it."
+            "AutoDNS returned an invalid zone list: a zone has no name or name server."
         )
     try:
         zone = to_name(origin)
@@ -114,7 +114,7 @@ def to_contents(answer: Answer, zone: str, name_server: str, names: Collection[s
     found = whole.get("resourceRecords")
     raws = [] if found is None else found
     if not isinstance(raws, list):
-        raise _odd(zone, "its records are no list")
+        raise _odd(zone, "its records are not a list")
     reader = _Reader(zone, names, whole)
     records = [*reader.records(raws), *reader.main_address()]
     reader.refuse_free_text()
@@ -132,8 +132,8 @@ def to_contents(answer: Answer, zone: str, name_server: str, names: Collection[s
 
 def domainsafe_blocker(zone: str) -> Blocker:
     return Blocker(
-        f"{zone} is under DomainSafe, which asks for a PIN with each change",
-        "switch it off for this zone in the AutoDNS interface",
+        f"{zone} is protected by DomainSafe, which requires a PIN for every change",
+        "disable DomainSafe for this zone in the AutoDNS web interface",
     )
 
 
@@ -153,23 +153,23 @@ def _settled(updated: str, date: str) -> str:
 def _whole_zone(answer: Answer, zone: str, name_server: str) -> Raw:
     """Return the zone object in ``answer``; raise unless it is the complete, expected zone."""
     if len(answer.data) != 1 or not isinstance(whole := answer.data[0], dict):
-        raise _odd(zone, f"it came with {len(answer.data)} zones instead of one")
+        raise _odd(zone, f"it contains {len(answer.data)} zones instead of one")
     try:
         origin = to_name(str(whole.get("origin") or ""))
     except InvalidValue:
         origin = ""
     if origin != zone:
-        raise _odd(zone, "it is about another zone")
+        raise _odd(zone, "it describes another zone")
     came = whole.get("virtualNameServer")
     if came is not None and str(came).lower() != name_server.lower():
-        raise _odd(zone, "it is about another name server")
+        raise _odd(zone, "it describes the zone on another name server")
     if whole.get("action") == "SECONDARY":
         raise ProviderRefusal(
-            f"{zone} is a secondary zone at AutoDNS, a copy of the one on another server: let "
-            "dnslb write there, or take its names out of the configuration."
+            f"{zone} is a secondary zone at AutoDNS and cannot be updated there: point dnslb "
+            "at its primary server, or remove its names from the configuration."
         )
     if not isinstance(whole.get("soa"), dict) or not whole.get("nameServers"):
-        raise _odd(zone, "it has no SOA or no name servers, so it is not the whole zone")
+        raise _odd(zone, "it is incomplete (no SOA or no name servers)")
     return whole
 
 
@@ -187,9 +187,7 @@ def _name_servers(found: object) -> tuple[str, ...]:
 
 
 def _odd(zone: str, why: str) -> ProviderTemporary:
-    return ProviderTemporary(
-        f"AutoDNS gave an unusable answer about {zone}: {why}; nothing is concluded from it."
-    )
+    return ProviderTemporary(f"AutoDNS returned an invalid response for {zone}: {why}.")
 
 
 class _Reader:
@@ -234,10 +232,10 @@ class _Reader:
         if text in (None, ""):
             return
         if not isinstance(main, dict) or not isinstance(text, str):
-            raise _odd(self._zone, "its main address cannot be read")
+            raise _odd(self._zone, "its main address is malformed")
         rtype = "AAAA" if ":" in text else "A"
         if (address := address_of(text, rtype)) is None:
-            raise _odd(self._zone, "its main address is no address")
+            raise _odd(self._zone, "its main address is not an IP address")
         # wwwInclude is documented to default to true, so assume that if the field is missing.
         is_www = self._whole.get("wwwInclude") is not False
         for name in (self._zone, *([f"www.{self._zone}"] if is_www else [])):
@@ -246,9 +244,9 @@ class _Reader:
                 yield Record(name, rtype, self._ttl(main.get("ttl")), address)
                 self.refused[name] = Blocker(
                     f"{name} is served by the legacy main address {address} of {self._zone} at "
-                    "AutoDNS, which no record can change",
-                    "move that address into a record and empty 'main' (and set wwwInclude to "
-                    "false) in the AutoDNS interface",
+                    "AutoDNS, which dnslb cannot change",
+                    "in the AutoDNS web interface, move that address into a record, clear "
+                    "'main' and set wwwInclude to false",
                 )
 
     def refuse_free_text(self) -> None:
@@ -261,7 +259,7 @@ class _Reader:
         if lines is None:
             return
         if not isinstance(lines, list) or not all(isinstance(line, str) for line in lines):
-            raise _odd(self._zone, "its free text is no list of lines")
+            raise _odd(self._zone, "its free text is not a list of lines")
         owner = self._zone
         for line in "\n".join(lines).splitlines():
             words = line.partition(";")[0].split()
@@ -282,7 +280,7 @@ class _Reader:
                     self.refused[name] = Blocker(
                         f"{name} depends on the free text of {self._zone} at AutoDNS, which dnslb "
                         f"does not change ({line.strip()[:60]!r})",
-                        "make a record of that line",
+                        "convert that line into a regular record",
                     )
 
     def _owner(self, name: object) -> str:
@@ -294,7 +292,7 @@ class _Reader:
         if name is None or name == "":
             return self._zone
         if not isinstance(name, str):
-            raise _odd(self._zone, "the name of a record is no text")
+            raise _odd(self._zone, "a record name is not a string")
         if name == "@":
             return self._zone
         lower = _to_ascii(name).lower()
@@ -307,7 +305,7 @@ class _Reader:
         """Return a record's TTL, or the zone's default TTL if it is missing or 0."""
         found = self._default_ttl if ttl is None or ttl == 0 else ttl
         if not isinstance(found, int) or isinstance(found, bool) or found < 0:
-            raise _odd(self._zone, "the TTL of a record, or that of the SOA, is no number")
+            raise _odd(self._zone, "the TTL of a record or of the SOA is not a number")
         return found
 
 

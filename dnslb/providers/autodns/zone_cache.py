@@ -152,7 +152,9 @@ class Readings:
         try:
             updated = await self._service.updated(LIST_EVERY_S / 2)
         except ProviderError as error:
-            log.warning("the AutoDNS zones are compared later: %s", error)
+            log.warning(
+                "could not check the AutoDNS zones for external changes; will retry: %s", error
+            )
             return
         self._compared_mono = self._listed_mono
         for zone, view in self._known.items():
@@ -166,7 +168,7 @@ class Readings:
         write, before = self._unconfirmed.get(zone), self._known.get(zone)
         writes = self._writes.get(zone, 0)
         if zone in news.zones():
-            why = "it is not as it was"
+            why = "it has changed since it was last read"
             try:
                 async with self._work_on(self._service.session(urgency=urgency)) as work:
                     view = await work.read(zone, frozenset())
@@ -178,7 +180,7 @@ class Readings:
                 why = str(error)
             if writes != self._writes.get(zone, 0):
                 return  # written in the meantime; that write gets its own read-back
-            log.warning("%s is read again: %s", zone, why)
+            log.warning("reading %s again: %s", zone, why)
             news.touched((zone,))
         # A zone outside news.zones() is dropped: another instance may be the writer and reads it.
         if self._unconfirmed.get(zone) is write:

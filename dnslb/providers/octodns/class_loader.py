@@ -114,7 +114,7 @@ def load_class(name: str) -> Any:
     if importlib.util.find_spec("octodns") is None:
         raise ProviderRefusal(f"octoDNS is not installed: {_install(package)}.")
     try:
-        with foreign_call(f"The module {path} cannot be loaded"):
+        with foreign_call(f"Cannot import the module {path}"):
             module = importlib.import_module(path)
     except ForeignCodeFailed as error:
         missing = getattr(error.__cause__, "name", None)
@@ -131,12 +131,12 @@ def load_class(name: str) -> Any:
     found = getattr(module, last, None)
     if found is None:
         there = sorted(n for n in vars(module) if n.endswith("Provider") and n != "BaseProvider")
-        others = f"; there is {', '.join(there[:8])}" if there else ""
+        others = f"; available: {', '.join(there[:8])}" if there else ""
         raise ProviderRefusal(f"The module {path} has no class {last}{others}.")
     if not isinstance(found, type) or not all(
         callable(getattr(found, method, None)) for method in ("populate", "plan", "apply", "_apply")
     ):
-        raise ProviderRefusal(f"{name} is no octoDNS provider class: it cannot be written to.")
+        raise ProviderRefusal(f"{name} is not an octoDNS provider class that can write zones.")
     return found
 
 
@@ -161,11 +161,11 @@ def construct(kind: Any, name: str, instance_id: str, settings: Mapping[str, Any
     Raises `ForeignCodeFailed`, of kind "refused" if the constructor rejects the settings.
     """
     try:
-        with foreign_call(f"{name} could not be started"):
+        with foreign_call(f"{name} failed to initialize"):
             return kind(instance_id, **settings)
     except ForeignCodeFailed as error:
         if isinstance(error.__cause__, _CALLED_WRONGLY):
-            sentence = f"{name} refuses its settings in [octodns]"
+            sentence = f"{name} rejected its settings in [octodns]"
             raise ForeignCodeFailed(Failed("refused", sentence, error.failed.detail)) from error
         raise
 

@@ -160,7 +160,7 @@ class ZonePlanner:
         for change in () if whole is None else whole.changes:
             key = self._key(change.record)
             if key in wanted and ours.setdefault(key, change) is not change:
-                raise ProviderRefusal(f"octoDNS plans two changes of {key}: nothing was written.")
+                raise ProviderRefusal(f"octoDNS planned two changes to {key}: nothing was written.")
         return ours
 
 
@@ -172,13 +172,13 @@ def _check_change(change: Any | None, edit: Edit) -> None:
             return  # only the TTL differs, and the provider may override TTLs
         raise WriteBlocked(
             Blocker(
-                f"octoDNS leaves {edit.key} out of its plan: the class does not support the type, "
-                "or the record is marked as ignored",
-                "remove the mark, or remove these addresses from the configuration",
+                f"octoDNS omits {edit.key} from its plan: the provider class does not support "
+                "the record type, or the record is marked as ignored",
+                "remove the 'ignored' flag, or remove these addresses from the configuration",
             )
         )
     if _values(change.existing) != before:
-        raise ProviderConflict(f"{edit.key} changed while its change was being planned.")
+        raise ProviderConflict(f"{edit.key} changed while its update was being planned.")
     if (planned := _values(change.new)) != edit.values:
         raise WriteBlocked(
             Blocker(

@@ -92,7 +92,7 @@ class Worker:
             )
         except OSError as error:
             raise ProviderTemporary(
-                f"No octoDNS worker could be started: {error.strerror or error}."
+                f"Cannot start an octoDNS worker process: {error.strerror or error}."
             ) from error
         return cls(process, scrub)
 
@@ -117,7 +117,7 @@ class Worker:
             said = self._last_words()
             sentence = f"{doing}: the octoDNS worker {how}{f': {said}' if said else ''}."
             if writes:
-                return OutcomeUnknown(f"{sentence} Whether the change was made is not known.")
+                return OutcomeUnknown(f"{sentence} The outcome is unknown.")
             return ProviderTemporary(sentence)
 
         # The worker also enforces the timeout itself, in case the daemon is gone or stalled.
@@ -127,11 +127,11 @@ class Worker:
         try:
             answer: object = from_line(line, Answer)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise failure("gave an answer that is none") from error
+            raise failure("sent an invalid response") from error
         if isinstance(answer, Failed):
             raise to_error(answer, self._scrub)
         if not isinstance(answer, expected):
-            raise failure("gave an answer to another question")
+            raise failure("sent a response of the wrong type")
         return answer
 
     async def aclose(self) -> None:
@@ -165,7 +165,7 @@ class Worker:
                             await self._receive_line()
                     raise
             if limit.cancelled_caught:
-                how = f"took longer than {limit_s:g} s and was ended"
+                how = f"timed out after {limit_s:g} s and was killed"
             elif line is None:
                 how = await self._how_it_ended()
             nursery.cancel_scope.cancel()
@@ -193,15 +193,15 @@ class Worker:
 
     async def _how_it_ended(self) -> str:
         if len(self._received) > LINE_BYTES_MAX:
-            return "gave an answer without end"
+            return "sent a response that exceeds the size limit"
         with trio.move_on_after(CLOSE_S_MAX):
             code = await self._process.wait()
             await self._heard_all.wait()
             if code == -signal.SIGALRM:
-                return "took longer than it may and was ended"
-            how = f"was ended by signal {-code}" if code < 0 else f"ended with code {code}"
-            return f"{how} and without an answer"
-        return "gave no answer"
+                return "timed out and was killed"
+            how = f"was killed by signal {-code}" if code < 0 else f"exited with code {code}"
+            return f"{how} without responding"
+        return "did not respond"
 
     # --------------------------------------------------------------------------- the sentences
 

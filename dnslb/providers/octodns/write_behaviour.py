@@ -66,11 +66,11 @@ KNOWN: dict[str, KnownClass] = {
 
 DANGER: dict[WriteBehaviour, str] = {
     "gap": (
-        "removes the old records of a name before it writes the new ones, so at each change the "
-        "name has no address for a moment, and resolvers may remember that for hours"
+        "deletes a name's old records before it writes the new ones, so the name briefly has "
+        "no address during each update, and resolvers may cache that for hours"
     ),
     "zone": (
-        "writes the whole zone from what it read before, so what others change meanwhile is lost"
+        "rewrites the whole zone from an earlier read, so concurrent changes by others are lost"
     ),
 }
 
@@ -87,15 +87,15 @@ def check_write_behaviour(
         if accepted != "zone":
             package, _, kind = writer.partition(".")
             raise ProviderRefusal(
-                f"How {name} writes is not known here; it might rewrite whole zones and lose what "
-                f"others change meanwhile. Read the _apply of {kind} in the package {package}; if "
-                'you accept what it does, set dnslb-accept-writes = "zone" in [octodns].'
+                f"dnslb does not know how {name} writes; it might rewrite whole zones and lose "
+                f"concurrent changes. Review {kind}._apply in the package {package}; if you "
+                'accept its behaviour, set dnslb-accept-writes = "zone" in [octodns].'
             )
         return
     if known.behaviour is None:
         raise ProviderRefusal(
-            f"{name} takes every zone that it is to write for empty, so it would wipe it: it is "
-            "never used. For zone files there is '-provider file'."
+            f"{name} is not supported: it treats the target zone as empty and would wipe it. "
+            "For zone files, use '--provider file'."
         )
     if WRITE_BEHAVIOURS.index(known.behaviour) <= WRITE_BEHAVIOURS.index(accepted):
         return
@@ -104,7 +104,7 @@ def check_write_behaviour(
         key, value = known.unless
         if settings.get(key) == value:
             return
-        hint = f' {key} = "{value}" in [octodns] avoids it.'
+        hint = f' Setting {key} = "{value}" in [octodns] avoids this.'
     raise ProviderRefusal(
         f"{name} {DANGER[known.behaviour]}.{hint} If you accept that, set dnslb-accept-writes = "
         f'"{known.behaviour}" in [octodns].'

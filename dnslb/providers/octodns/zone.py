@@ -21,9 +21,9 @@ def to_contents(populated: Any, zone: str, names: Collection[str]) -> Contents:
             continue
         if getattr(record, "dynamic", None) or getattr(record, "geo", None):
             refused[name] = Blocker(
-                f"{name} {rtype} is a dynamic record, whose pools or regions no plain addresses "
-                "may replace",
-                "remove it by hand, or take the name out of the configuration",
+                f"{name} {rtype} is a dynamic record, and dnslb will not replace its pools or "
+                "geo rules with plain addresses",
+                "delete that record, or remove the name from the configuration",
             )
         records += [Record(name, rtype, int(record.ttl), value) for value in values_of(record)]
     owners = ((absolute(record.name, zone), str(record._type)) for record in populated.records)

@@ -17,9 +17,10 @@ T = TypeVar("T")
 
 SERVER = "/api/v1/servers/localhost"
 ADVICE = {
-    401: "check -powerdns-key, and api-key in pdns.conf",
-    404: "check -powerdns-url, and api=yes in pdns.conf",
-    502: "check that PowerDNS runs, and that webserver-allow-from in pdns.conf lists the proxy",
+    401: "check --powerdns-key, and api-key in pdns.conf",
+    404: "check --powerdns-url, and api=yes in pdns.conf",
+    502: "check that PowerDNS is running, and that webserver-allow-from in pdns.conf lists the "
+    "proxy",
 }
 HANG_UP_ADVICE = (
     "PowerDNS closes connections from addresses that webserver-allow-from in pdns.conf does not "
@@ -121,7 +122,7 @@ class PowerDnsApi:
         path = f"{SERVER}/zones/{zone_id}" + (f"?{urlencode(query)}" if query else "")
         found = await self._api.read(path, f"reading {name or zone}", ApiZone)
         if plain_name(found.name) != zone:
-            raise ProviderTemporary(f"PowerDNS gave an unusable answer about {zone}.")
+            raise ProviderTemporary(f"PowerDNS returned an invalid response for {zone}.")
         if not name:
             return found
         # Filter here too: PowerDNS ignores the filters before 4.7, and for comments before 4.9.
@@ -152,12 +153,12 @@ class PowerDnsApi:
 
     async def patch(self, zone: ApiZone, rrsets: Sequence[Mapping[str, object]]) -> None:
         """Change RRsets in one transaction."""
-        what = f"the change of {plain_name(zone.name)}"
+        what = f"updating {plain_name(zone.name)}"
         await self._api.write("PATCH", f"{SERVER}/zones/{zone.id}", what, {"rrsets": rrsets})
 
     async def notify(self, zone: ApiZone) -> None:
         """Have PowerDNS send NOTIFY to the zone's secondary servers."""
-        what = f"the NOTIFY request for {plain_name(zone.name)}"
+        what = f"requesting a NOTIFY for {plain_name(zone.name)}"
         await self._api.write("PUT", f"{SERVER}/zones/{zone.id}/notify", what, {})
 
     async def _list_zones(self) -> Mapping[str, str]:
@@ -165,9 +166,7 @@ class PowerDnsApi:
         path = f"{SERVER}/zones?dnssec=false"
         listed = await self._api.read(path, "listing the zones", tuple[ApiZone, ...])
         if not listed:
-            raise ProviderRefusal(
-                "PowerDNS has no zone at all: check -powerdns-url; nothing is concluded from it."
-            )
+            raise ProviderRefusal("PowerDNS has no zones: check --powerdns-url.")
         return {plain_name(zone.name): zone.id for zone in listed}
 
     async def _read_major_version(self) -> int | None:

@@ -162,7 +162,7 @@ class ZoneReader:
 
     def _reading(self, zone: ApiZone, names: Collection[str]) -> Reading:
         if not zone.rrsets:
-            raise ProviderTemporary(f"PowerDNS gave an unusable answer about {self._zone}.")
+            raise ProviderTemporary(f"PowerDNS returned an invalid response for {self._zone}.")
         served = ((plain_name(one.name), one.type) for one in zone.rrsets if one.enabled)
         wanted = {*names} - {marker_name(self._zone)}
         return Reading(zone, find_wildcards(self._zone, wanted, served), self._refused)

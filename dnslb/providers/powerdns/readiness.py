@@ -34,8 +34,8 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
     name = plain_name(zone.name)
     if zone.kind in _SECONDARY_KINDS:
         raise ProviderRefusal(
-            f"{name} is a secondary zone at PowerDNS, a copy of the one on another server: let "
-            "dnslb write there, or take its names out of the configuration."
+            f"{name} is a secondary zone at PowerDNS and cannot be updated there: point dnslb "
+            "at its primary server, or remove its names from the configuration."
         )
     if zone.dnssec:
         await _check_signing(api, zone, settings_age_s_max)
@@ -43,8 +43,8 @@ async def check_zone(api: PowerDnsApi, zone: ApiZone, settings_age_s_max: float)
         return None
     if not zone.soa_edit_api:
         return Blocker(
-            f"the serial of {name} does not rise with changes by the API, so secondary servers "
-            "never see them",
+            f"PowerDNS does not increment the serial of {name} after API changes, so secondary "
+            "servers never see them",
             f"run 'pdnsutil set-meta {name} SOA-EDIT-API DEFAULT'",
         )
     settings = await api.settings.get(settings_age_s_max)
