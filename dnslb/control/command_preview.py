@@ -10,6 +10,7 @@ from collections.abc import Collection, Iterator, Sequence
 from typing import NamedTuple
 
 from dnslb.api import messages
+from dnslb.compat.overrides import decode_subject
 from dnslb.control.serializers import Votes
 from dnslb.errors import InvalidValue
 from dnslb.model.draining import Rest, rest_of
@@ -230,7 +231,7 @@ class Preview:
         """Also an endpoint that left the configuration."""
         lb, subject = order.lb or "", order.subjects[0]
         overrides = self._status.operator.overrides
-        return (lb, subject) in overrides or (lb, read_called(subject)) in overrides
+        return (lb, subject) in overrides or (lb, decode_subject(read_called(subject))) in overrides
 
     def _votes(self, row: EndpointView) -> str:
         return Votes(self._status, self._now).letters(row)

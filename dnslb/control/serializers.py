@@ -20,6 +20,7 @@ from dnslb.api import messages
 from dnslb.api.about import about, not_serving
 from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
+from dnslb.compat.overrides import encode_subject
 from dnslb.control.served_records import answers_message
 from dnslb.model.availability import Availability
 from dnslb.model.cluster import ClusterView
@@ -352,9 +353,9 @@ def availability_message(row: Availability) -> messages.Availability:
 def override_order(override: Override) -> messages.StandingOrder:
     return {
         "kind": override.kind,
-        "subject": override.subject,
+        "subject": override.endpoint,
         "lb": override.lb or None,
-        "endpoint": None if override.site else override.endpoint,
+        "endpoint": None if override.site else encode_subject(override.endpoint),
         "reason": override.reason,
         "by": override.by,
         "created_at": to_time(override.created_wall),

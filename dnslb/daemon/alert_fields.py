@@ -52,7 +52,7 @@ class AlertSubjects:
         return (names.pop() if is_one else ""), [first_address]
 
     def _of_override(self, subject: str) -> tuple[str, Iterable[str]]:
-        overrides = [o for o in self._status.operator.overrides.values() if o.subject == subject]
+        overrides = [o for o in self._status.operator.overrides.values() if o.endpoint == subject]
         view = self._status.loadbalancers.get(overrides[0].lb) if overrides else None
         if view is None:
             return "", ()

@@ -32,7 +32,6 @@ from dnslb.model.operator_commands import (
     OperatorState,
     Override,
     Pause,
-    plain_id,
     scopes_over,
 )
 from dnslb.model.sites import to_subject
@@ -70,7 +69,7 @@ def override_of(operator: OperatorState, lb: str, endpoint: Endpoint) -> Overrid
     with an auto-detected check are stored under their address.
     """
     overrides = operator.overrides
-    own = overrides.get((lb, endpoint.id)) or overrides.get((lb, plain_id(endpoint.address)))
+    own = overrides.get((lb, endpoint.id)) or overrides.get((lb, endpoint.address))
     if own is not None or not endpoint.site:
         return own
     site = to_subject(endpoint.site)

@@ -14,6 +14,7 @@ from itertools import starmap
 
 import msgspec
 
+from dnslb.compat.overrides import decode_override, encode_override
 from dnslb.compat.stored_state import (
     StoredFlaps,
     decode_flaps,
@@ -250,7 +251,7 @@ def _to_content(saved: Saved) -> _Content:
         clean_stop=saved.clean_stop,
         saved_wall=saved.saved_wall,
         guard_wall=saved.guard_wall,
-        overrides=list(operator.overrides.values()),
+        overrides=list(map(encode_override, operator.overrides.values())),
         pauses=dict(operator.pauses),
         approvals=dict(operator.approvals),
         dropped=dict(operator.dropped),
@@ -289,7 +290,7 @@ def _from_content(content: _Content, owned: Mapping[RRsetKey, Owned]) -> Saved:
         kept_out=frozenset(additions.kept_out),
     )
     operator = OperatorState(
-        overrides={override.key: override for override in content.overrides},
+        overrides={one.key: one for one in map(decode_override, content.overrides)},
         pauses=content.pauses,
         approvals=content.approvals,
         dropped=content.dropped,

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 
+from dnslb.compat.overrides import encode_override
 from dnslb.decide.events import Action, Apply, Log, PublishStatus
 from dnslb.journal.line_format import (
     Agent,
@@ -97,7 +98,7 @@ class OutputWriter:
                 one.published,
                 one.flaps,
                 one.reason,
-                one.override,
+                one.override and encode_override(one.override),
             )
             for one in view.endpoints
         }

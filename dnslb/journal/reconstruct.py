@@ -6,6 +6,7 @@ from collections import deque
 from collections.abc import Iterator
 from dataclasses import replace
 
+from dnslb.compat.overrides import decode_override
 from dnslb.decide.events import (
     Committed,
     LeaseChanged,
@@ -221,7 +222,7 @@ class Picture:
                     Verdict(row.state, row.ups, row.downs, row.unknowns),
                     row.counts_as,
                     row.since_wall,
-                    row.override,
+                    row.override and decode_override(row.override),
                     row.published,
                     row.flaps,
                     row.reason,

@@ -6,7 +6,6 @@ state store applies them alike. The lease holder removes what has expired.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal, get_args
@@ -16,21 +15,6 @@ from dnslb.model.sites import site_in
 
 OverrideKind = Literal["drain", "force-up", "force-down"]
 ANY_SCOPE = ""
-
-
-_PLAIN = re.compile(r"none://\[?([0-9a-f.:]+?)\]?:1")
-
-
-def plain_id(address: str) -> str:
-    """Stands for a plain address in orders, however it is checked. Older releases take it for an
-    endpoint."""
-    return f"none://[{address}]:1" if ":" in address else f"none://{address}:1"
-
-
-def plain_address_in(endpoint: str) -> str | None:
-    """The address, if this is a `plain_id`."""
-    found = _PLAIN.fullmatch(endpoint)
-    return None if found is None else found[1]
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +27,8 @@ class Override:
 
     lb: str
     endpoint: str
+    """An endpoint id, a site, or an address. An address covers all its checks, because
+    auto-detected ones can change."""
     kind: OverrideKind
     reason: str
     by: str
@@ -60,11 +46,6 @@ class Override:
     def site(self) -> str | None:
         """The site, if it is about a whole one."""
         return site_in(self.endpoint)
-
-    @property
-    def subject(self) -> str:
-        """What people call it."""
-        return plain_address_in(self.endpoint) or self.endpoint
 
 
 @dataclass(frozen=True, slots=True)

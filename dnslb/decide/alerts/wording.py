@@ -291,7 +291,7 @@ def of_sites(sites: Iterable[SiteView]) -> list[Attention]:
             rows.append(Attention.new("warning", "site-down", name, text, step))
         elif override is not None:
             text = f"site {name} is {phrases.spoken(override)}"
-            step = f"dnslbctl clear {override.subject}"
+            step = f"dnslbctl clear {override.endpoint}"
             rows.append(Attention.new("info", "site-overridden", name, text, step))
         elif counts.dead:
             text = f"site {name}: {counts.dead} of {counts.total} addresses in {where} are dead"
@@ -447,16 +447,16 @@ def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[A
         if now.wall < _told_wall(override):
             continue
         where = f" in {override.lb}" if override.lb else ""
-        text = f"{override.subject}{where} is {phrases.spoken(override)}"
+        text = f"{override.endpoint}{where} is {phrases.spoken(override)}"
         only = f" --lb {settings.alone(override.lb)}" if override.lb else ""
-        subject = shlex.quote(override.subject)
+        subject = shlex.quote(override.endpoint)
         if override.expires_wall is None:
             kind, text = f"endless-{override.kind}", f"{text}, without an end"
             step = f"dnslbctl{only} clear {subject}"
         else:
             kind, text = f"ending-{override.kind}", f"{text}: then its checks decide again"
             step = f"dnslbctl{only} {override.kind} {subject} --reason ... --for ... prolongs it"
-        rows.append(Attention.new("warning", kind, override.subject, text, step))
+        rows.append(Attention.new("warning", kind, override.endpoint, text, step))
     return rows
 
 

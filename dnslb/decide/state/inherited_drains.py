@@ -15,11 +15,12 @@ import contextlib
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 
+from dnslb.compat.overrides import decode_subject, encode_subject
 from dnslb.errors import InvalidValue
 from dnslb.model.decision_settings import Settings
 from dnslb.model.loadbalancer import Endpoint, LoadBalancer
 from dnslb.model.names import plain_name
-from dnslb.model.operator_commands import Override, plain_id
+from dnslb.model.operator_commands import Override
 from dnslb.model.sites import to_subject
 
 Overrides = Mapping[tuple[str, str], Override]
@@ -88,15 +89,14 @@ def _same_server(override: Override, lb: LoadBalancer, settings: Settings) -> li
     there = {override.endpoint} if origin is None else _subjects(origin)
     if override.endpoint in there:
         with contextlib.suppress(InvalidValue):  # An override of a site has no check.
-            label = Endpoint.from_id(override.endpoint).label
-            return [one.id for one in lb.endpoints if one.label == label and one.id not in there]
+            label = Endpoint.from_id(encode_subject(override.endpoint)).label
+            same = (decode_subject(one.id) for one in lb.endpoints if one.label == label)
+            return [subject for subject in same if subject not in there]
     return []
 
 
 def _subjects(lb: LoadBalancer) -> set[str]:
     """Return everything in a load balancer that an override can name."""
     return {
-        subject
-        for one in lb.endpoints
-        for subject in (one.id, plain_id(one.address), to_subject(one.site))
+        subject for one in lb.endpoints for subject in (one.id, one.address, to_subject(one.site))
     }

@@ -10,6 +10,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 
+from dnslb.compat.overrides import decode_subject, encode_subject
 from dnslb.decide import phrases
 from dnslb.decide.approvals import Question
 from dnslb.decide.balancer import Balancer, override_of, pause_on
@@ -37,8 +38,6 @@ from dnslb.model.operator_commands import (
     SetOverrides,
     SetPause,
     Settle,
-    plain_address_in,
-    plain_id,
 )
 from dnslb.model.records import RRsetKey
 from dnslb.model.sites import site_in, to_subject
@@ -212,8 +211,8 @@ def _called(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], st
     With an auto-detected check, the key is the address, because the check may change.
     """
     if endpoint in balancer.lb.visits.checks:
-        return (balancer.lb.name, plain_id(endpoint.address)), endpoint.address
-    return (balancer.lb.name, endpoint.id), endpoint.spoken
+        return (balancer.lb.name, endpoint.address), endpoint.address
+    return (balancer.lb.name, decode_subject(endpoint.id)), endpoint.spoken
 
 
 def _override_site(
@@ -314,14 +313,17 @@ def _clear(command: Command, live: LiveState) -> Accepted:
     for name, id_ in sorted(_orders_in(command.lb, live)):
         if site_in(id_) is not None:
             continue
-        endpoints = _configured(live, name, id_) or [Endpoint.from_id(id_)]
+        endpoints = _configured(live, name, id_) or [Endpoint.from_id(encode_subject(id_))]
         if any(endpoint.is_called(called) for endpoint in endpoints):
             found.append((name, id_, endpoints[0]))
     if not found:
         return _already_clear(command, live)
     keys = tuple((name, id_) for name, id_, _ in found)
     labels = phrases.listed(
-        [f"{plain_address_in(id_) or endpoint.spoken} in {name}" for name, id_, endpoint in found]
+        [
+            f"{id_ if id_ == endpoint.address else endpoint.spoken} in {name}"
+            for name, id_, endpoint in found
+        ]
     )
     sentence = f"{labels} {phrases.are(found)} judged by the agents again"
     lbs = tuple(dict.fromkeys(name for name, _, _ in found))
@@ -382,8 +384,7 @@ def _configured(live: LiveState, lb: str, id_: str) -> list[Endpoint]:
     """Return the configured endpoints that match ``id_``, an endpoint id or a bare address id."""
     balancer = live.balancers.get(lb)
     endpoints = balancer.lb.endpoints if balancer is not None else ()
-    address = plain_address_in(id_)
-    return [one for one in endpoints if one.id == id_ or one.address == address]
+    return [one for one in endpoints if id_ in (one.id, one.address)]
 
 
 def _scope(command: Command, live: LiveState) -> str:

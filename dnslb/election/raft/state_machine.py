@@ -14,6 +14,7 @@ from itertools import islice
 import msgspec
 import trio
 
+from dnslb.compat.overrides import decode_override, decode_subject, encode_override, encode_subject
 from dnslb.compat.stored_state import (
     StoredDecisions,
     decode_decisions,
@@ -159,6 +160,10 @@ def _encode_change(change: ReplicatedChange) -> _Encoded:
             return RecordFound(encode_ways(change.ways))
         case RecordDecisions():
             return encode_decisions(change)
+        case SetOverrides():
+            return SetOverrides(tuple(map(encode_override, change.overrides)))
+        case ClearOverrides():
+            return ClearOverrides(tuple((lb, encode_subject(one)) for lb, one in change.keys))
     return change
 
 
@@ -171,6 +176,10 @@ def _decode_change(change: _Encoded) -> tuple[ReplicatedChange, ...]:
             return (*([RecordFound(found)] if found else []), RecordWays(ways))
         case StoredDecisions():
             return (decode_decisions(change),)
+        case SetOverrides():
+            return (SetOverrides(tuple(map(decode_override, change.overrides))),)
+        case ClearOverrides():
+            return (ClearOverrides(tuple((lb, decode_subject(one)) for lb, one in change.keys)),)
     return (change,)
 
 

@@ -1,0 +1,45 @@
+"""Overrides on addresses, as older releases read them. The spellings here are formats."""
+
+from __future__ import annotations
+
+import json
+
+import msgspec
+import pytest
+
+from dnslb.control.serializers import override_order
+from dnslb.election import state_codec
+from dnslb.election.raft.state_machine import from_bytes, to_bytes
+from dnslb.model.operator_commands import ClearOverrides, Override, SetOverrides
+from dnslb.model.stored_state import StoredState
+
+WWW = "www.example.org"
+SUBJECTS = [
+    ("192.0.2.1", "none://192.0.2.1:1"),
+    ("2001:db8::1", "none://[2001:db8::1]:1"),
+    ("none://192.0.2.1:80", "none://192.0.2.1:80"),
+]
+
+
+def drain(subject: str) -> Override:
+    return Override(WWW, subject, "drain", "disk", "kim", 1.0)
+
+
+@pytest.mark.parametrize(("subject", "stored"), [*SUBJECTS, ("site:fra", "site:fra")])
+def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored: str) -> None:
+    changes = SetOverrides((drain(subject),)), ClearOverrides(((WWW, subject),))
+    saved = state_codec.Saved(StoredState().apply(changes[0]))
+    data = state_codec.to_bytes(saved)
+    assert json.loads(data)["content"]["overrides"][0]["endpoint"] == stored
+    assert state_codec.from_bytes(data, "it") == saved
+
+    data = to_bytes(changes, by="a", wall=1.0)
+    _, _, [(_, added), (_, cleared)] = msgspec.msgpack.decode(data)
+    assert (added["overrides"][0]["endpoint"], cleared["keys"]) == (stored, [[WWW, stored]])
+    assert from_bytes(data)[2] == changes
+
+
+@pytest.mark.parametrize(("subject", "stored"), SUBJECTS)
+def test_control_api_shows_the_subject_and_the_endpoint_id(subject: str, stored: str) -> None:
+    shown = override_order(drain(subject))
+    assert (shown["subject"], shown["endpoint"]) == (subject, stored)
