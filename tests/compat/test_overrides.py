@@ -8,10 +8,13 @@ import msgspec
 import pytest
 
 from dnslb.control.serializers import override_order
+from dnslb.decide.events import SettingsChanged
 from dnslb.election import state_codec
 from dnslb.election.raft.state_machine import from_bytes, to_bytes
+from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor
 from dnslb.model.operator_commands import ClearOverrides, Override, SetOverrides
 from dnslb.model.stored_state import StoredState
+from tests.decide.world import World, settings
 
 WWW = "www.example.org"
 SUBJECTS = [
@@ -43,3 +46,22 @@ def test_state_file_and_raft_commands_have_an_endpoint_id(subject: str, stored: 
 def test_control_api_shows_the_subject_and_the_endpoint_id(subject: str, stored: str) -> None:
     shown = override_order(drain(subject))
     assert (shown["subject"], shown["endpoint"]) == (subject, stored)
+
+
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_endpoint_with_the_reserved_id_can_be_drained_stored_and_cleared(is_removed: bool) -> None:
+    reserved, other = (
+        Endpoint(Monitor("none", address, 1), address) for address in ("192.0.2.1", "192.0.2.2")
+    )
+    world = World(settings(LoadBalancer(WWW, (reserved, other)))).start()
+    world.vote_all("up")
+    world.wait(30)
+    assert world.command("drain", reserved.id).ok
+    assert world.dns(WWW) == (other.address,)
+    stored = state_codec.to_bytes(state_codec.Saved(StoredState(world.state.operator)))
+    assert state_codec.from_bytes(stored, "it").state.operator == world.state.operator
+    if is_removed:
+        world.feed(SettingsChanged(settings(LoadBalancer(WWW, (other,)))))
+    assert world.state.operator.overrides
+    assert world.command("clear", reserved.id).ok
+    assert not world.state.operator.overrides

@@ -212,6 +212,7 @@ def _called(balancer: Balancer, endpoint: Endpoint) -> tuple[tuple[str, str], st
     """
     if endpoint in balancer.lb.visits.checks:
         return (balancer.lb.name, endpoint.address), endpoint.address
+    # The id that stands for an address in stored state would be read back as that address.
     return (balancer.lb.name, decode_subject(endpoint.id)), endpoint.spoken
 
 
