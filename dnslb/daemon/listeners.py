@@ -191,6 +191,7 @@ Dial = Callable[[str], Awaitable[trio.abc.Stream]]
 LISTENER = "raft"
 NAMED_AGAIN_S = 3600.0
 NAMED_MAX = 256
+_USE_OUR_RAFTADMIN = "; instead of the Go raftadmin, use the raftadmin that is installed with dnslb"
 LOOK_S, LOOK_AGAIN_S = 60.0, 1.0
 ENDS_SOON_S = 30 * 86_400.0
 ENDS_SOON_SHARE = 0.2
@@ -376,8 +377,12 @@ class RaftListener:
 
     def _refused(self, kind: Refusal, peer: Peer, sentence: str) -> None:
         self._counters.refused[(LISTENER, kind.value)] += 1
-        # Limited, since anybody could fill the log with wrong certificates.
-        new = kind is Refusal.HANDSHAKE_FAILED and self._is_new((peer.account, sentence))
+        if kind is Refusal.HTTP2:
+            # The Go raftadmin reconnects forever and prints nothing, so this is the only hint.
+            sentence += _USE_OUR_RAFTADMIN
+        # Rate-limited, since anyone who can connect could otherwise flood the log.
+        needs_fix = kind in (Refusal.HANDSHAKE_FAILED, Refusal.HTTP2)
+        new = needs_fix and self._is_new((peer.account, sentence))
         log.log(logging.WARNING if new else logging.DEBUG, "raft: refused %s: %s", peer, sentence)
 
     def _is_new(self, what: tuple[object, str]) -> bool:

@@ -15,11 +15,13 @@ import trio
 
 from dnslb.net.clock import mono_s
 from dnslb.net.http.server_connection import OnRefused, Refusal
+from dnslb.net.http2_preface import PREFACE, peek_is_preface, read_first_bytes
 from dnslb.net.listeners import ConnectionSlots, Peer, read_peer
 from dnslb.net.tls import accept_tls, handshake_sentence
 
 HTTP_FIRST = bytes(range(ord("A"), ord("Z") + 1))
 TLS_FIRST = b"\x16"  # a handshake record (RFC 8446 5.1)
+_NO_HTTP2 = "it uses gRPC or HTTP/2, which this port does not support"
 _GONE = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
 
@@ -142,18 +144,22 @@ class SharedPort:
                     return None
                 stream, peer = secured, read_peer(secured)
             with trio.move_on_after(self._limits.first_byte_s) as in_time:
-                first = bytes(await stream.receive_some(1))
+                received = await read_first_bytes(stream)
         except _GONE:
             return None
         if in_time.cancelled_caught:
             self._on_refused(Refusal.HEADER_TIMEOUT, peer, "it connected and said nothing")
             return None
-        if not first:
+        if not received:
             return None  # it left without a word, as probes do
+        if received == PREFACE:
+            self._on_refused(Refusal.HTTP2, peer, _NO_HTTP2)
+            return None
+        first = received[:1]
         if first in HTTP_FIRST:
-            return self._http, stream, first, peer
+            return self._http, stream, received, peer
         if first in self._others_first:
-            return self._others, stream, first, peer
+            return self._others, stream, received, peer
         what = "TLS to a port without" if first == TLS_FIRST else "nothing that is known here"
         self._on_refused(Refusal.UNSUPPORTED, peer, f"it speaks {what}")
         return None
@@ -164,6 +170,9 @@ class SharedPort:
         with trio.move_on_after(self._limits.handshake_s):
             await self._wait_turn()
             try:
+                if await peek_is_preface(stream):
+                    self._on_refused(Refusal.HTTP2, peer, _NO_HTTP2)
+                    return None
                 return await accept_tls(stream, context)
             except _GONE as error:
                 self._on_refused(Refusal.HANDSHAKE_FAILED, peer, handshake_sentence(error))

@@ -80,6 +80,7 @@ class Refusal(StrEnum):
     BODIES_SIZE = "bodies_size"
     MALFORMED = "malformed"
     UNSUPPORTED = "unsupported"
+    HTTP2 = "http2"  # an HTTP/2 or gRPC client at the Raft port
     THROTTLED = "throttled"
     HANDLER_TIMEOUT = "handler_timeout"
     HANDLER_FAILED = "handler_failed"

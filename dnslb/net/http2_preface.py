@@ -1,0 +1,35 @@
+"""Recognizes HTTP/2 clients, such as gRPC clients, by the first bytes that they send."""
+
+from __future__ import annotations
+
+import socket
+
+import trio
+
+PREFACE = b"PRI * HTTP/2.0\r\n"
+"""The first line of the HTTP/2 connection preface (RFC 9113 3.4)."""
+
+
+async def read_first_bytes(stream: trio.abc.Stream) -> bytes:
+    """Read one byte, and continue only for as long as the data matches `PREFACE`.
+
+    The result equals `PREFACE` for an HTTP/2 client, and is empty if the client sent nothing.
+    """
+    received = b""
+    while received != PREFACE and PREFACE.startswith(received):
+        byte = await stream.receive_some(1)
+        if not byte:
+            break
+        received += byte
+    return received
+
+
+async def peek_is_preface(stream: trio.abc.Stream) -> bool:
+    """Wait for data on a socket, and return whether it is `PREFACE`, without consuming it.
+
+    A TLS port needs this, because the handshake must still see all bytes. Only the first data to
+    arrive is examined; clients send the preface in one piece.
+    """
+    if not isinstance(stream, trio.SocketStream):
+        return False
+    return await stream.socket.recv(len(PREFACE), socket.MSG_PEEK) == PREFACE

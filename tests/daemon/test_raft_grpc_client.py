@@ -1,0 +1,62 @@
+"""A gRPC client at the Raft port, such as the Go `raftadmin`, is explained in the log."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+from pathlib import Path
+
+import pytest
+import trio
+import trio.testing
+
+from dnslb.cli.ca import make_authority
+from dnslb.net.clock import wall_s
+from dnslb.net.listeners import Peer
+from dnslb.net.shared_port import SharedPort
+from tests.daemon.test_raft_door import ask, config, dial, paths, serving, tcp
+
+# The HTTP/2 connection preface (RFC 9113 3.4), followed by an empty SETTINGS frame.
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + b"\0\0\0\4\0\0\0\0\0"
+
+
+def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
+    return [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
+
+
+@pytest.mark.parametrize(
+    ("port_has_tls", "client_has_tls"), [(False, False), (True, False), (True, True)]
+)
+async def test_reconnecting_grpc_client_gets_one_warning_that_names_our_raftadmin(
+    port_has_tls: bool, client_has_tls: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    make_authority(tmp_path, 30, wall_s())
+    tls = paths(tmp_path, "fra-1")
+    async with serving(config(tls if port_has_tls else None)) as house:
+        for _ in range(3):
+            stream = await (dial(house.address, tls) if client_has_tls else tcp(house.address))
+            # Closing a socket with unread data resets the connection.
+            with contextlib.suppress(trio.BrokenResourceError):
+                await ask(stream, PREFACE)
+    [warning] = warnings(caplog)
+    assert warning.startswith("raft: refused ")
+    assert "127.0.0.1:" in warning
+    assert "gRPC" in warning
+    assert "use the raftadmin that is installed with dnslb" in warning
+    assert house.counters.refused == {("raft", "http2"): 3}
+
+
+@pytest.mark.parametrize("sent", [b"POST / HTTP/1.1\r\n", b"PRI * HTTP/1.1\r\n", b"PRI"])
+async def test_data_that_only_starts_like_the_preface_reaches_the_http_server_intact(
+    sent: bytes,
+) -> None:
+    served = []
+
+    async def serve(stream: trio.abc.Stream, *, received: bytes, peer: Peer) -> None:
+        served.append(received + await stream.receive_some())
+
+    client, server = trio.testing.memory_stream_pair()
+    await client.send_all(sent)
+    await client.send_eof()
+    await SharedPort(http=serve, others=serve).serve_stream(server)
+    assert served == [sent]
