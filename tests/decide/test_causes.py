@@ -6,7 +6,7 @@ import pytest
 
 from dnslb.decide.alerts.root_causes import with_causes
 from dnslb.decide.events import SettingsChanged
-from dnslb.model.status import ZoneView
+from dnslb.model.status import AlertFacts, ZoneView
 from tests.decide.world import World, balancer, settings
 from tests.doubles.operations import row
 
@@ -52,10 +52,11 @@ def test_what_people_see(rows: str, told: str) -> None:
     assert " ".join(left) == told
 
 
-def test_rejected_credentials_explain_the_zones_that_quote_them() -> None:
-    rejected = row(kind="credentials-rejected", subject="autodns")._replace(sentence="no such user")
+def test_rejected_credentials_explain_the_zones_with_the_same_error() -> None:
+    facts = AlertFacts(provider_error="no such user")
+    rejected = row(kind="credentials-rejected", subject="autodns")._replace(facts=facts)
     zones = [row(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
-    zones[0] = zones[0]._replace(sentence="zone a.org: no such user")
+    zones[0] = zones[0]._replace(facts=facts)
     found = with_causes([rejected, *zones], ONE_OF_TWO)
     assert [one.part_of for one in found] == [None, "autodns", None]
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from dnslb.model.status import OUTAGE, Attention, ZoneView
+from dnslb.model.status import DNS_SERVER, OUTAGE, Attention, ZoneView
 
 ZONE_ERRORS = "zone-errors"
 """The alert kind for several failing zones at one provider."""
@@ -44,7 +44,11 @@ def with_causes(rows: Iterable[Attention], zones: Mapping[str, ZoneView]) -> lis
     if not subjects:
         return rows
     disputed = {row.subject for row in rows if row.kind in _NO_VERDICT}
-    rejected = {row.sentence: row.subject for row in rows if row.kind == "credentials-rejected"}
+    rejected = {
+        row.facts.provider_error: row.subject
+        for row in rows
+        if row.kind == "credentials-rejected" and row.facts and row.facts.provider_error
+    }
     return [
         row._replace(part_of=cause)
         if row.part_of is None
@@ -60,9 +64,11 @@ def _quoted(row: Attention, rejected: Mapping[str, str]) -> str | None:
 
     dnslb does not retry with rejected credentials, so the zone alert's advice would be wrong.
     """
-    if not row.kind.startswith("zone-"):
+    if not row.kind.startswith("zone-") or row.facts is None:
         return None
-    return next((subject for said, subject in rejected.items() if said in row.sentence), None)
+    # The zone's error may wrap the rejection, e.g. after a partial write.
+    error = row.facts.provider_error
+    return next((subject for rejection, subject in rejected.items() if rejection in error), None)
 
 
 def _cause_of(
@@ -109,7 +115,7 @@ def _failing(
         return name
     zone = zones.get(name)
     provider = "" if zone is None else zone.provider
-    silent = f"the DNS server ({provider})" if provider else "the DNS server"
+    silent = f"{DNS_SERVER} ({provider})" if provider else DNS_SERVER
     if silent in subjects.get("server-silent", ()):
         return silent
     failing = called(provider)

@@ -9,6 +9,7 @@ import shlex
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
+from dnslb.api import legacy_text
 from dnslb.decide import phrases
 from dnslb.decide.alerts.root_causes import DISAGREEMENTS, ZONE_ERRORS, called
 from dnslb.decide.approvals import Question
@@ -31,6 +32,7 @@ from dnslb.model.status import (
     MORE,
     NO_PROVIDER,
     AgentView,
+    AlertFacts,
     Attention,
     ChangeView,
     LoadBalancerView,
@@ -256,9 +258,11 @@ def of_questions(questions: Iterable[Question], settings: Settings) -> list[Atte
     returning: dict[str, set[str]] = {}
     for question in questions:
         id_, change = question.id, question.change
+        facts = AlertFacts(held=(id_,))
         if question.dropped_by is not None:
             text = f"{question.dropped_by} decided to leave {change.key} as it is: {change.reason}"
-            rows.append(Attention.new("info", "dropped", id_, text, f"dnslbctl approve {id_}"))
+            step = legacy_text.approve_step([id_])
+            rows.append(Attention.new("info", "dropped", id_, text, step, facts))
             continue
         if question.kind == "return":
             for address in question.addresses:
@@ -267,16 +271,19 @@ def of_questions(questions: Iterable[Question], settings: Settings) -> list[Atte
                 returning.setdefault(subject, set()).add(address)
             continue
         severity: Severity = "critical" if question.kind == "withdrawal" else "warning"
-        step = f"dnslbctl approve {id_}, or dnslbctl drop {id_} to leave it"
+        step = legacy_text.approve_step([id_], f"or dnslbctl drop {id_} to leave it")
         if question.kind == "configuration":
             step = f"give all voters the same configuration and reload them; or {step}"
         elif question.kind == "wildcard":
             step = f"add the records that must stay to the zone first; or {step}"
-        rows.append(Attention.new(severity, f"held-{question.kind}", id_, change.reason, step))
+        rows.append(
+            Attention.new(severity, f"held-{question.kind}", id_, change.reason, step, facts)
+        )
     for subject, addresses in returning.items():
         text = f"{subject}: {phrases.awaiting_approval(sorted(addresses))}"
-        step = f"dnslbctl approve {subject}, or dnslbctl drop {subject} to leave it so"
-        rows.append(Attention.new("warning", "held-return", subject, text, step))
+        step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to leave it so")
+        facts = AlertFacts(held=(subject,))
+        rows.append(Attention.new("warning", "held-return", subject, text, step, facts))
     return rows
 
 
@@ -315,7 +322,12 @@ def of_zone(zone: Zone, provider: str, now: Now) -> list[Attention]:
         )
     if trouble.failures > 1:
         text += f" (failed {trouble.failures} times)"
-    return [Attention.new(_severity([trouble], now), "zone-error", zone.name, text, _SYNC)]
+    severity = _severity([trouble], now)
+    return [Attention.new(severity, "zone-error", zone.name, text, _SYNC, _facts_of(trouble))]
+
+
+def _facts_of(trouble: FailureStreak) -> AlertFacts:
+    return AlertFacts(provider_error=trouble.error)
 
 
 def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> list[Attention]:
@@ -326,8 +338,8 @@ def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> 
             oldest = next(iter(zones.values()))
             where = f" at {provider}" if provider else ""
             text = f"{len(zones)} zones{where} cannot be read or written: {oldest.error}"
-            severity = _severity([oldest], now)
-            rows.append(Attention.new(severity, ZONE_ERRORS, called(provider), text, _SYNC))
+            severity, facts = _severity([oldest], now), _facts_of(oldest)
+            rows.append(Attention.new(severity, ZONE_ERRORS, called(provider), text, _SYNC, facts))
     return rows
 
 
@@ -381,7 +393,8 @@ def of_unasked(
         severity = _severity((troubles[name] for name in names), now)
         where = f"at {provider}" if provider else "there"
         text = f"{phrases.listed(names, 3)}: nothing is read or written {where}: {error}"
-        rows.append(Attention.new(severity, "zone-unknown", names[0], text, _SYNC))
+        facts = _facts_of(troubles[names[0]])
+        rows.append(Attention.new(severity, "zone-unknown", names[0], text, _SYNC, facts))
     return rows
 
 
@@ -448,7 +461,8 @@ def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[A
             continue
         where = f" in {override.lb}" if override.lb else ""
         text = f"{override.endpoint}{where} is {phrases.spoken(override)}"
-        only = f" --lb {settings.alone(override.lb)}" if override.lb else ""
+        facts = AlertFacts(name=settings.alone(override.lb) if override.lb else "")
+        only = f" --lb {facts.name}" if facts.name else ""
         subject = shlex.quote(override.endpoint)
         if override.expires_wall is None:
             kind, text = f"endless-{override.kind}", f"{text}, without an end"
@@ -456,7 +470,7 @@ def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[A
         else:
             kind, text = f"ending-{override.kind}", f"{text}: then its checks decide again"
             step = f"dnslbctl{only} {override.kind} {subject} --reason ... --for ... prolongs it"
-        rows.append(Attention.new("warning", kind, override.endpoint, text, step))
+        rows.append(Attention.new("warning", kind, override.endpoint, text, step, facts))
     return rows
 
 

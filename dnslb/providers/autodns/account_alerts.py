@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 import trio
 
 from dnslb.errors import ProviderError, ProviderTemporary
-from dnslb.model.status import Severity
+from dnslb.model.status import AlertFacts, Severity
 from dnslb.net.clock import Clock
 from dnslb.net.file_access import dated
 from dnslb.ports import Alerts
@@ -132,7 +132,9 @@ class AccountWatch:
                 self._alerts.clear(REJECTED)
             else:
                 step = await self._next_step()
-                self._alerts.put("critical", REJECTED, SUBJECT, str(rejected.value), step)
+                error = str(rejected.value)
+                facts = AlertFacts(provider_error=error)
+                self._alerts.put("critical", REJECTED, SUBJECT, error, step, facts)
             await rejected.wait_changed(revision)
 
     async def _next_step(self) -> str:
