@@ -1,7 +1,7 @@
-"""TCP connections to one DNS server: pooled, limited in number, used by one task at a time.
+"""A bounded pool of TCP connections to one DNS server; each is used by one task at a time.
 
-A query may be sent twice, an update never. An answer without the key's signature does not count. A
-connection on which an exchange failed or was cancelled is not used again.
+A query may be retried, but an update is never sent twice. If a TSIG key is configured, responses
+without its signature are rejected. A connection is not reused after a failed or cancelled exchange.
 """
 
 from __future__ import annotations
@@ -44,53 +44,56 @@ from dnslb.providers.bind.server import (
 CONNECT_S_MAX = 3.0
 ANSWER_S_MAX = 5.0
 UPDATE_S_MAX = 10.0
-"""How long an update may be under way before its outcome is called unknown."""
+"""The timeout for the response to an update, after which its outcome is unknown."""
 UPDATES_MAX = 16
-"""BIND drops updates, without an answer, when more than 100 wait in all."""
+"""The limit on concurrent updates. BIND silently drops updates once more than 100 are queued."""
 QUERIES_MAX = 8
 AT_ONCE = 20
-"""BIND works on at most 23 questions of one connection at a time."""
+"""The limit on pipelined queries. BIND handles at most 23 at a time on one connection."""
 IDLE_S_MAX = 20.0
-"""BIND closes a connection after 30 s without a request."""
+"""How long an idle connection is kept. BIND closes it after 30 s without a request."""
 LIVELY_S = 2.5
-"""So long after an answer a connection counts as alive without another question. Longer than the
-time between two looks of `ZoneWatch`."""
+"""How long after a response a connection is assumed to be alive without testing it.
+
+This is longer than the polling interval of `ZoneWatch`.
+"""
 
 Connect = Callable[[str, int], Awaitable[Stream]]
 Write = Callable[[int], bytes]
-"""Writes a message under a given id."""
+"""A function that serializes a DNS message with the given message id."""
 T = TypeVar("T")
 
 
 class BrokenOff(Exception):
-    """The connection ended, or no answer came in time; ``str()`` says which."""
+    """The connection closed or timed out during an exchange; the message says which."""
 
 
 class Connection:
-    """``clean``: nothing is left over from an earlier exchange. ``worn``: used before, so the
-    server may have closed it meanwhile."""
+    """One TCP connection to a DNS server."""
 
     def __init__(self, stream: Stream, server: Server) -> None:
         self.server = server
         self._stream = stream
         self._messages = MessageStream(stream)
+        # Whether the connection is reusable: no exchange is unfinished and no data is unread.
         self.clean = True
+        # Whether it has been used before, in which case the server may have closed it since.
         self.worn = False
         self.idle_since_mono = 0.0
 
     @property
     def has_ended(self) -> bool:
-        """Whether the server has closed it while it was idle. Only known of TCP."""
+        """Whether the server closed the connection while it was idle. Only detectable for TCP."""
         stream = self._stream
         return isinstance(stream, trio.SocketStream) and stream.socket.is_readable()
 
     async def exchange(self, wire: bytes, limit_s: float) -> bytes:
-        """Sends one message, its first byte at once, and waits for one. Raises `BrokenOff`."""
+        """Send one message without delay and return the response. Raises `BrokenOff`."""
         (answer,) = await self.exchange_all([wire], limit_s)
         return answer
 
     async def exchange_all(self, wires: Sequence[bytes], limit_s: float) -> list[bytes]:
-        """Sends messages at once, and waits for as many, which may come in another order."""
+        """Pipeline several messages and return their responses, which may be in any order."""
         with _Limited(limit_s):
             await self._send(wires)
             answers = [await self._messages.receive() for _ in wires]
@@ -110,13 +113,15 @@ class Connection:
         await self._messages.send(wires)
 
     async def aclose(self) -> None:
-        """At once: what is left unsaid does not matter."""
+        """Close the connection immediately, discarding any unsent data."""
         await trio.aclose_forcefully(self._stream)
 
 
 class _Limited:
-    """Raises `BrokenOff` when the connection breaks, or when the limit is reached. A class, since a
-    generator costs more than the rest of a short exchange."""
+    """A context manager that turns timeouts and connection errors into `BrokenOff`.
+
+    It is a class because a generator-based one would cost more than the rest of a short exchange.
+    """
 
     __slots__ = ("_limit_s", "_scope")
 
@@ -142,10 +147,13 @@ class _Limited:
 
 
 class ServerLink:
-    """The way to one server, which a reload can replace by another one, or by another key.
+    """The client for one DNS server: pools connections, signs requests and verifies responses.
 
-    ``connect``: how a connection is made, where that is not TCP. ``read_key``: reads the key's file
-    again, for when the server refuses the key; it blocks, and raises `ConfigError`."""
+    A configuration reload can switch it to another server or key.
+
+    ``connect`` replaces the function that opens a TCP connection. ``read_key`` rereads the key file
+    after the server rejects the key; it blocks and may raise `ConfigError`.
+    """
 
     def __init__(
         self,
@@ -164,12 +172,14 @@ class ServerLink:
         self._idle: deque[Connection] = deque()
         self.clock_skew_s: float | None = None
         self.updates_done: Counter[bytes] = Counter()
-        """By zone, as its name is on the wire: so often we raised its serial."""
+        """The number of our successful updates, each of which raised the serial, by wire-format
+        zone name.
+        """
         self.updates_under_way: Counter[bytes] = Counter()
-        """Those that may have raised it already: their answers are not here yet."""
+        """The number of unanswered updates by zone, which may already have raised the serial."""
 
     def move(self, server: Server) -> None:
-        """From now on this one is asked. Nothing happens where that is so already."""
+        """Switch to ``server`` and call `on_move`; do nothing if it is unchanged."""
         if server != self.server:
             self.server = server
             self.on_move()
@@ -178,9 +188,11 @@ class ServerLink:
     async def at_one_server(
         self, error: type[ProviderError] = ProviderTemporary
     ) -> AsyncIterator[None]:
-        """Raises ``error`` at the end if the server has changed meanwhile: what began at one is
-        never taken for the state of the next one. If the server refuses the key, the key's file is
-        read again."""
+        """Raise ``error`` on exit if the server or key was switched inside this context.
+
+        This keeps results from the old server from being attributed to the new one. If the server
+        rejects the key inside the context, the key file is read again.
+        """
         server = self.server
         try:
             yield
@@ -190,7 +202,7 @@ class ServerLink:
         self.check_is(server, error)
 
     def check_is(self, server: Server, error: type[ProviderError] = ProviderTemporary) -> None:
-        """Raises ``error`` if that is no longer the server."""
+        """Raise ``error`` if the link has been switched away from ``server``."""
         now = self.server
         if now is server:
             return
@@ -204,8 +216,11 @@ class ServerLink:
         )
 
     async def _renew_key(self, server: Server, refusal: KeyRefused) -> None:
-        """Signs with what the key's file has by now. Raises `ProviderError` if that helps, or says
-        more than ``refusal``."""
+        """Reread the key file after ``refusal``, and switch to the key if its secret has changed.
+
+        Raises `ProviderTemporary` after a switch, so that the caller starts over, and
+        `ProviderRefusal` if the file is unreadable or has a key with another name.
+        """
         self.check_is(server)
         if self._read_key is None or server.key is None:
             return
@@ -216,7 +231,7 @@ class ServerLink:
         if found == server.key or self.server is not server:
             return
         if found.name != server.key.name:
-            # It may lead into another view, with other records.
+            # A key with another name may select another view, with different records.
             raise ProviderRefusal(
                 f"The key's file has the key {found.name!r} by now: 'dnslbctl reload' uses it. "
                 f"{refusal}"
@@ -225,21 +240,24 @@ class ServerLink:
         self.check_is(server)
 
     async def ask(self, write: Write) -> Response:
-        """The answer to a query, or to an update that changes nothing."""
+        """Send a query, or an update that changes nothing, and return the verified response."""
         async with self._queries, self.checkout() as checkout:
             return await checkout.ask(write)
 
     async def ask_all(self, writes: Sequence[Write]) -> list[Response]:
-        """As `ask`, for up to `AT_ONCE` at once."""
+        """Pipeline up to `AT_ONCE` queries, and return their verified responses in order."""
         async with self._queries, self.checkout() as checkout:
             return await checkout.ask_all(writes)
 
     def checkout(self) -> Checkout:
-        """A connection of one's own for a while: an async context manager."""
+        """Return an async context manager that gives exclusive use of one pooled connection."""
         return Checkout(self)
 
     async def take_connection(self) -> tuple[Connection, bool]:
-        """For `Checkout` alone: a connection, and whether the server answered on it just before."""
+        """Return a pooled or new connection, and whether it is known to be alive.
+
+        Only `Checkout` may call this.
+        """
         now_mono = self._clock.now().mono
         while self._idle and (
             self._idle[0].server is not self.server
@@ -253,7 +271,7 @@ class ServerLink:
         return connection, is_recent and not connection.has_ended
 
     async def connect(self) -> Connection:
-        """A new connection. Raises `ProviderTemporary`."""
+        """Open a new connection. Raises `ProviderTemporary` if the server is unreachable."""
         server = self.server
         try:
             with trio.fail_after(CONNECT_S_MAX):
@@ -265,33 +283,36 @@ class ServerLink:
             raise unreachable(server, _spoken(e)) from e
 
     def check_in(self, connection: Connection) -> None:
-        """Takes a clean connection back."""
+        """Return a reusable connection to the pool."""
         connection.idle_since_mono = self._clock.now().mono
         self._idle.append(connection)
 
     @property
     def signer(self) -> Signer | None:
-        """The key of the server."""
+        """The TSIG signer for this server, or None if no key is configured."""
         return self.server.key.signer if self.server.key else None
 
     @property
     def is_crowded(self) -> bool:
-        """Whether updates wait for one of the places."""
+        """Whether any update is waiting because `UPDATES_MAX` others are in progress."""
         return self.updates.statistics().tasks_waiting > 0
 
     @property
     def idle(self) -> int:
-        """Connections that wait to be used again."""
+        """The number of idle connections in the pool."""
         return len(self._idle)
 
     def sign(self, write: Write, message_id: int | None = None) -> Request:
         if message_id is None:
-            # On TCP with signatures an id needs to be different, not secret.
+            # With TCP and signatures, message ids must be distinct but need not be secret.
             message_id = random.getrandbits(16)
         return sign(write(message_id), self.signer, self._clock.now().wall)
 
     def read(self, wire: bytes, request: Request) -> Response:
-        """Raises `BadMessage`, and `ProviderError` where the server refuses the key."""
+        """Parse and verify the response to ``request``.
+
+        Raises `BadMessage` if it is invalid, and `ProviderError` if the server rejected the key.
+        """
         try:
             answer = read(wire, request)
         except BadMessage as e:
@@ -310,10 +331,10 @@ class ServerLink:
 
 
 class Checkout:
-    """One user of one connection, between `open` and `aclose`. ``is_lively``: the server answered
-    on it just before."""
+    """Exclusive use of one pooled connection, from `open` until `aclose`."""
 
     def __init__(self, link: ServerLink) -> None:
+        # Whether the server responded on this connection recently, so that it is known to be alive.
         self.is_lively = False
         self._link = link
         self._connection: Connection | None = None
@@ -329,8 +350,11 @@ class Checkout:
         await self.aclose()
 
     async def ask(self, write: Write) -> Response:
-        """A question that may be asked twice, since it changes nothing: once more on a new
-        connection, when the server had closed this one. Afterwards it is known to be alive."""
+        """Send a request that changes nothing, and return the verified response.
+
+        If the server had closed a pooled connection, the request is retried once on a new one.
+        Afterwards the connection is known to be alive.
+        """
         link = self._link
 
         async def exchange(connection: Connection) -> Response:
@@ -341,7 +365,7 @@ class Checkout:
         return await self._twice(exchange)
 
     async def ask_all(self, writes: Sequence[Write]) -> list[Response]:
-        """As `ask`, for up to `AT_ONCE` questions that are sent at once."""
+        """Pipeline up to `AT_ONCE` queries; otherwise like `ask`."""
 
         async def exchange(connection: Connection) -> list[Response]:
             pairs = await self._exchange_all(connection, writes)
@@ -350,8 +374,10 @@ class Checkout:
         return await self._twice(exchange)
 
     async def glance(self, writes: Sequence[Write]) -> list[bytes]:
-        """As `ask_all`, but the answers are as they came: nobody has checked whether the server
-        signed them. For hints only."""
+        """Pipeline queries like `ask_all`, but return the raw responses without verifying them.
+
+        Their signatures are not checked, so they may be used only as hints.
+        """
 
         async def exchange(connection: Connection) -> list[bytes]:
             return [wire for _, wire in await self._exchange_all(connection, writes)]
@@ -361,7 +387,7 @@ class Checkout:
     async def ask_and_glance(
         self, writes: Sequence[Write], glance: Write
     ) -> tuple[list[Response], bytes]:
-        """`ask_all`, with a `glance` at one more answer."""
+        """Pipeline the queries ``writes``, plus ``glance``, whose response is not verified."""
 
         async def exchange(connection: Connection) -> tuple[list[Response], bytes]:
             pairs = await self._exchange_all(connection, [*writes, glance])
@@ -373,7 +399,7 @@ class Checkout:
     async def _exchange_all(
         self, connection: Connection, writes: Sequence[Write]
     ) -> list[tuple[Request, bytes]]:
-        """The answers may come in another order; here they are in that of the questions."""
+        """Pipeline requests, and return each with its response, in the order of the requests."""
         first_id = random.getrandbits(16)
         requests = [self._link.sign(w, (first_id + i) & 0xFFFF) for i, w in enumerate(writes)]
         answers = await connection.exchange_all([r.wire for r in requests], ANSWER_S_MAX)
@@ -383,7 +409,10 @@ class Checkout:
         return [(request, by_id[request.id]) for request in requests]
 
     async def _twice(self, exchange: Callable[[Connection], Awaitable[T]]) -> T:
-        """Raises `ProviderError`."""
+        """Run ``exchange``, retrying on a new connection if a reused one turns out closed.
+
+        Raises `ProviderError` on any other failure.
+        """
         server = self._link.server
         while True:
             connection = self._get()
@@ -401,8 +430,10 @@ class Checkout:
             self._connection = await self._link.connect()
 
     async def send(self, request: Request) -> Response:
-        """Sends an update, once, its first byte at once. Raises `OutcomeUnknown` without an
-        answer that can be trusted."""
+        """Send an update immediately and exactly once, and return the verified response.
+
+        Raises `OutcomeUnknown` if no trustworthy response arrives.
+        """
         link, connection = self._link, self._get()
         link.check_is(connection.server)
         link.updates_under_way[request.zone] += 1
@@ -415,7 +446,7 @@ class Checkout:
                 "what stands there has to be read again."
             ) from e
         except (BadMessage, ProviderError) as e:
-            # That a key is refused is said without a signature: anybody could say it afterwards.
+            # Key errors are unsigned and could be forged, so the update may have been applied.
             connection.clean = False
             raise OutcomeUnknown(
                 f"The answer of the server {link.server} to an update was dropped ({e}), so what "
@@ -430,7 +461,7 @@ class Checkout:
         return answer
 
     async def aclose(self) -> None:
-        """Gives the connection back, or closes it when something is left on it; safe to repeat."""
+        """Return the connection to the pool, or close it if it is not reusable. Idempotent."""
         connection, self._connection = self._connection, None
         if connection is None:
             return
@@ -450,23 +481,23 @@ async def _connect_tcp(host: str, port: int) -> Stream:
 
 
 def _with_rcode(why: str, wire: bytes) -> str:
-    """What an answer that is not believed claims is a hint all the same."""
+    """Append the rcode of an unverified response to the message ``why``, as a hint."""
     if not wire[3:]:
         return why
     rcode = dns.rcode.Rcode(wire[3] & 15)
-    # NSD does not sign this.
+    # NSD does not sign its NOTIMP response to an update.
     hint = f": {NO_UPDATES}" if rcode == dns.rcode.NOTIMP else ""
     return f"{why} (and says {dns.rcode.to_text(rcode)}{hint})"
 
 
 def _spoken(error: BaseException) -> str:
-    """The innermost words of an error that may be wrapped or a group."""
+    """Return the message of the innermost cause of a chained or grouped exception."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     cause = error.__cause__
     if isinstance(cause, BaseExceptionGroup | OSError):
         return _spoken(cause)
     if isinstance(error, OSError) and error.strerror:
-        # Trio puts the address before it, which the sentence has already.
+        # Use the bare OS text: trio prepends the address, which our message already has.
         return os.strerror(error.errno) if error.errno and error.errno > 0 else error.strerror
     return str(error) or type(error).__name__

@@ -1,6 +1,6 @@
-"""Notices changes that others make to the zones of a server, by polling SOA records.
+"""Detects external changes to a server's zones by polling their SOA records.
 
-Answers are hints whose signatures are not checked: all that follows is that a zone is read again.
+The responses are only hints and their signatures are not checked: at worst, a zone is read again.
 """
 
 from __future__ import annotations
@@ -32,32 +32,37 @@ from dnslb.providers.bind.connections import AT_ONCE, ServerLink
 from dnslb.providers.bind.reader import Observed
 
 ROUND_S = 2.0
-"""Each zone is looked at once in this time; in more, if there are too many."""
+"""The polling interval for each zone. It gets longer if there are very many zones."""
 QUESTIONS_PER_S = 200
 GIVE_WAY_S = 0.1
 GIVE_WAY_MAX = 20
-"""While updates wait, each `AT_ONCE` questions wait too, but not more often."""
+"""How many times in a row one batch of polls may be postponed for waiting updates."""
 KEPT_S = 10.0
-"""How long a reading counts that was made along with the marker: the controller asks for it soon,
-but there can be thousands of zones."""
+"""How long the records read while acquiring a marker stay usable.
+
+The controller requests them soon, but there can be thousands of zones.
+"""
 PAUSE_S_MAX = 60.0
-"""Between two readings of a zone that others change all the time."""
+"""The longest interval between reads of a zone that is constantly being changed externally."""
 SILENT_S = 10.0
-"""After this time without an answer a person is told; a restart of the server is shorter."""
+"""How long the server may be unresponsive before an alert is raised; longer than a restart takes.
+"""
 _AGAIN = Backoff(first_s=ROUND_S, max_s=5.0, jitter=0.0)
 
 
 class Glance(NamedTuple):
-    """What an answer says of a name. ``zone``: the zone it lies in, as on the wire; empty where
-    none of this server has it, or an alias stands there. ``error``: instead of all this."""
+    """The result of one SOA poll for a name."""
 
     zone: bytes = b""
+    """The name's zone in wire format; empty if the server has no such zone or the name is an alias.
+    """
     serial: int = 0
     error: str = ""
+    """A description of the failure, if the poll failed; the other fields are then unset."""
 
 
 def glance_at(answer: bytes) -> Glance:
-    """Reads the answer to a question for the SOA of a name."""
+    """Parse the response to an SOA query, without verifying its signature."""
     try:
         message = Reader(answer)
         rcode = to_rcode(message.rcode)
@@ -67,7 +72,7 @@ def glance_at(answer: bytes) -> Glance:
             if rtype in (CNAME, DNAME):
                 return Glance()
             if rtype == SOA and message.flags & AUTHORITATIVE:
-                # Five numbers stand at its end, the serial first.
+                # The SOA data ends with five 32-bit numbers, the first of which is the serial.
                 return Glance(owner, int.from_bytes(answer[end - 20 : end - 16], "big"))
         return Glance()
     except BadMessage:
@@ -75,7 +80,7 @@ def glance_at(answer: bytes) -> Glance:
 
 
 class _Kept(NamedTuple):
-    """What was read together with the marker, and when."""
+    """The records that were read while acquiring a zone's marker, and when."""
 
     observed: Observed
     at_mono: float
@@ -83,28 +88,32 @@ class _Kept(NamedTuple):
 
 @dataclass(slots=True)
 class WatchedZone:
-    """What the server said last of one zone.
-
-    ``updates``: how many of ours ``serial`` has in it, and ``updates_before``: how many had been
-    answered when it was asked for. ``elsewhere``: names that lie in another zone, and in which.
-    ``observed``: None as soon as the zone may have changed since.
-    """
+    """The polling state of one zone, which tells our serial increments from external ones."""
 
     apex: bytes
     names: tuple[str, ...] = ()
     turn: int = 0
     serial: int | None = None
     updates: int = 0
+    """The number of our updates that ``serial`` already includes."""
     updates_before: int = 0
+    """The number of our updates that had completed when ``serial`` was queried."""
     error: str = ""
     elsewhere: dict[str, bytes] = field(default_factory=dict)
+    """The managed names that belong to another zone, with that zone."""
     records: Pace = field(default_factory=lambda: Pace(ROUND_S, PAUSE_S_MAX))
+    """Throttles the rereads that are triggered by serial changes."""
     place: Pace = field(default_factory=lambda: Pace(ROUND_S, PAUSE_S_MAX))
+    """Throttles the rereads that are triggered by errors or by a name moving to another zone."""
     observed: _Kept | None = None
+    """Records cached for the next read; cleared as soon as the zone may have changed."""
 
     def note(self, name: str, glance: Glance, before: int, now: int) -> None:
-        """``before``: how many updates of ours had been answered when the question was sent;
-        ``now``: how many had been sent when its answer came."""
+        """Process the result of polling ``name``, and flag the zone if it changed externally.
+
+        ``before`` is the number of our updates that had completed when the query was sent; ``now``
+        is the number that had been sent when the response arrived.
+        """
         if glance.error != self.error:
             self.error = glance.error
             self.place.waits = True
@@ -120,7 +129,7 @@ class WatchedZone:
         self.records.waits |= not self._is_ours(glance.serial, before, now)
 
     def _is_ours(self, serial: int, before: int, now: int) -> bool:
-        """Whether each step of the serial is an update of ours."""
+        """Record a polled serial, and return whether our own updates explain its increase."""
         if self.serial is None:
             self.serial, self.updates, self.updates_before = serial, before, before
             return True
@@ -128,14 +137,14 @@ class WatchedZone:
         ours = 0 <= ahead <= now - self.updates
         self.updates = self.updates + ahead if ours else before
         if before == self.updates_before:
-            # The server had the time to raise the serial for all of them: a step that did not come
-            # must not hide somebody else's.
+            # All our updates should show in the serial by now. Count them as seen, so that a
+            # missing increment cannot hide an external one later.
             self.updates = max(self.updates, before)
         self.serial, self.updates_before = serial, before
         return ours
 
     def is_news(self, mono: float) -> bool:
-        """Whether the zone should be read again now."""
+        """Return whether the zone has changed and is due to be read again."""
         due = [pace.is_due(mono) for pace in (self.records, self.place)]
         return any(due)
 
@@ -145,24 +154,24 @@ class WatchedZone:
 
 
 class Look(NamedTuple):
-    """One question: for ``name`` of ``zone``. ``before``: how many updates of ours had been
-    answered when it was sent."""
+    """One SOA query, for the managed ``name`` in ``zone``."""
 
     zone: str
     watched: WatchedZone
     name: str
     before: int = 0
+    """The number of our updates to the zone that had completed when the query was sent."""
 
     def write(self, message_id: int) -> bytes:
         return query(self.name, "SOA", message_id)
 
 
 class ZoneWatch:
-    """All zones of one server. Until `run` runs, nothing is asked.
+    """Polls all zones of one server for external changes while `run` is active.
 
-    Each question is for the SOA of one of our names, so its answer has the serial of the zone and
-    also says whether the name still lies in it. A serial that our own updates alone have raised is
-    no news.
+    Each poll is an SOA query for one managed name, so the response has the zone's serial and also
+    shows whether the name is still in that zone. Serial increments caused by our own updates are
+    ignored.
     """
 
     def __init__(self, link: ServerLink, clock: Clock) -> None:
@@ -173,32 +182,39 @@ class ZoneWatch:
         self._news: ZoneNews | None = None
 
     def forget(self) -> None:
-        """The zones are on another server now."""
+        """Discard all state after a server switch, and have every zone read again."""
         self._zones.clear()
         if self._news is not None:
             self._news.touched(self._news.zones())
 
     async def begin_reading(self, zone: str, names: Collection[str]) -> None:
-        """Before a reading: whatever changes from now on is news. Raises `ProviderError`."""
+        """Record the zone's serial before a read, so that any later change is detected.
+
+        Raises `ProviderError` if the query fails.
+        """
         look = self.begin(zone, names)
         if self._news is not None and look.watched.serial is None:
             await self._look([look])
 
     def begin(self, zone: str, names: Collection[str]) -> Look:
-        """What `begin_reading` asks, to be sent now, along with other questions; `keep` takes the
-        answer."""
+        """Start watching ``zone``, and return an SOA query for the caller to send immediately.
+
+        This lets the caller pipeline the query with others. Pass its response to `keep`.
+        """
         watched = self._zones.setdefault(zone, WatchedZone(name_wire(zone)))
         watched.names = tuple(sorted(names))
         return self._sent(Look(zone, watched, watched.next_name() or zone))
 
     def keep(self, look: Look, answer: bytes, observed: Observed) -> None:
-        """``observed`` was read when ``answer`` came. It can be used instead of a reading, once,
-        for a short time, and only while nobody else changes the zone."""
+        """Cache the records ``observed``, which were read together with the SOA ``answer``.
+
+        They can replace one read, for a short time, as long as the zone is not changed externally.
+        """
         look.watched.observed = _Kept(observed, self._clock.now().mono)
         self._note(look, answer)
 
     def pop_kept(self, zone: str, names: Collection[str]) -> Observed | None:
-        """What was read of exactly these names, if it still counts."""
+        """Remove and return the cached records if they are current and for exactly ``names``."""
         watched = self._zones.get(zone)
         if watched is None or watched.observed is None:
             return None
@@ -207,7 +223,7 @@ class ZoneWatch:
         return None if is_old or observed.rtypes.keys() != set(names) else observed
 
     async def run(self, news: ZoneNews) -> None:
-        """Until cancelled."""
+        """Poll the zones and report changes and outages to ``news``, until cancelled."""
         self._news = news
         failures, answered_mono = 0, self._clock.now().mono
         while True:
@@ -218,7 +234,7 @@ class ZoneWatch:
                 failures, pause_s, answered_mono = 0, ROUND_S, began_mono
                 news.silent(None)
             except ProviderError as error:
-                # Nothing is known of the zones, so none is touched.
+                # A failed poll says nothing about the zones, so none is reported as changed.
                 failures += 1
                 pause_s = _AGAIN.delay_s(failures, 0.0)
                 if self._clock.now().mono - answered_mono >= SILENT_S:
@@ -233,7 +249,7 @@ class ZoneWatch:
                 self._zones[zone] = WatchedZone(name_wire(zone))
 
     async def _round(self, news: ZoneNews) -> None:
-        """One name of each zone, and others as far as there is time."""
+        """Poll one name of each zone, plus as many other names as the query budget allows."""
         looks = [
             Look(zone, watched, watched.next_name() or zone)
             for zone, watched in self._zones.items()
@@ -251,21 +267,21 @@ class ZoneWatch:
             await trio.sleep(len(part) / QUESTIONS_PER_S)
 
     async def _give_way(self) -> None:
-        """Writes come first, for some seconds."""
+        """Pause polling for up to two seconds while updates are waiting to be sent."""
         for _ in range(GIVE_WAY_MAX):
             if not self._link.is_crowded:
                 return
             await trio.sleep(GIVE_WAY_S)
 
     def _all_names(self) -> Iterator[Look]:
-        """All names in turn, for ever; only to be asked while there are some."""
+        """Cycle through all managed names forever. Must not be advanced while there are none."""
         while True:
             for zone, watched in list(self._zones.items()):
                 for name in watched.names:
                     yield Look(zone, watched, name)
 
     async def _look(self, looks: Sequence[Look]) -> list[str]:
-        """Asks, and returns the zones to be read again."""
+        """Send the SOA queries, and return the zones that have to be read again."""
         async with self._link.checkout() as checkout:
             looks = [self._sent(look) for look in looks]
             answers = await checkout.glance([look.write for look in looks])
@@ -279,7 +295,7 @@ class ZoneWatch:
 
     def _note(self, look: Look, answer: bytes) -> None:
         link, watched = self._link, look.watched
-        # An update that is under way may have raised the serial before its own answer is here.
+        # An update in flight may have raised the serial before its own response arrives.
         now = link.updates_done[watched.apex] + link.updates_under_way[watched.apex]
         watched.note(look.name, glance_at(answer), look.before, now)
         if watched.records.waits or watched.place.waits:

@@ -1,4 +1,4 @@
-"""Updates of a zone (RFC 2136), written as bytes. Pure."""
+"""Builds dynamic update messages (RFC 2136) in wire format. No I/O."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from dnslb.net.dns.wire import (
 )
 
 _POINTER_MAX = 0x3FFF
-_TSIG_ROOM = 400  # key name, algorithm name and MAC at their longest, and the fixed rest
+_TSIG_ROOM = 400  # the largest TSIG record: key name, algorithm name, MAC and fixed fields
 
 
 class MessageTooLarge(ValueError):
-    """More than one DNS message can hold."""
+    """The update does not fit into one DNS message."""
 
 
 @dataclass(frozen=True, slots=True)
 class Prerequisite:
-    """What is believed of one RRset: it holds exactly ``rdatas``; none at all when empty."""
+    """An update prerequisite: the RRset has exactly ``rdatas``, or is absent if they are empty."""
 
     name: str
     rtype: str
@@ -41,14 +41,13 @@ def address_rdata(address: str) -> bytes:
 
 
 def text_rdata(text: str) -> bytes:
-    """One string of at most 255 bytes."""
+    """Encode ``text``, at most 255 ASCII characters, as the rdata of a TXT record."""
     data = text.encode("ascii")
     return bytes([len(data)]) + data
 
 
 class Update:
-    """An update of one zone in the making. It means exactly the prerequisites and changes
-    that it was given (RFC 2136 2.4 and 2.5)."""
+    """A builder for one dynamic update message: prerequisites and changes (RFC 2136 2.4, 2.5)."""
 
     def __init__(self, zone: str) -> None:
         self._zone = zone
@@ -57,34 +56,35 @@ class Update:
         self._written = (0, 0, b"")
 
     def require(self, *prerequisites: Prerequisite) -> None:
-        """The update takes place only if these hold, all of them."""
+        """Add prerequisites, all of which must hold for the update to be applied."""
         self.prerequisites += prerequisites
 
     def delete(self, name: str, rtype: str) -> None:
-        """Removes an RRset, if there is one."""
+        """Add a change that deletes an RRset, if it exists."""
         self._changes.append((name, RTYPES[rtype], ANY, 0, b""))
 
     def discard(self, name: str, rtype: str, rdata: bytes) -> None:
-        """Removes one record of an RRset, if it is there."""
+        """Add a change that deletes one record from an RRset, if it exists."""
         self._changes.append((name, RTYPES[rtype], NONE, 0, rdata))
 
     def replace(self, name: str, rtype: str, ttl: int, rdatas: Iterable[bytes]) -> None:
-        """Puts this RRset in the place of what is there."""
+        """Add changes that replace an RRset with ``rdatas``."""
         self.delete(name, rtype)
         for rdata in rdatas:
             self._changes.append((name, RTYPES[rtype], IN, ttl, rdata))
 
     def to_wire(self, message_id: int) -> bytes:
-        """The whole update. Raises `MessageTooLarge`."""
+        """Serialize the complete update. Raises `MessageTooLarge` if it does not fit."""
         conditions, changes, wire = self._written
         if not wire or (conditions, changes) != (len(self.prerequisites), len(self._changes)):
-            # Kept, since its size is asked for first; there are only ever more of both.
+            # Cached, as the size is checked before sending. Both lists only grow, so lengths
+            # suffice.
             wire = self._to_wire(0, self._changes)
             self._written = (len(self.prerequisites), len(self._changes), wire)
         return message_id.to_bytes(2, "big") + wire[2:]
 
     def to_rehearsal(self, message_id: int) -> bytes:
-        """The prerequisites alone, which change nothing. Raises `MessageTooLarge`."""
+        """Serialize only the prerequisites, as a dry run. May raise `MessageTooLarge`."""
         return self._to_wire(message_id, [])
 
     def _to_wire(self, message_id: int, changes: list[tuple[str, int, int, int, bytes]]) -> bytes:
@@ -108,12 +108,12 @@ def _condition(prerequisite: Prerequisite) -> list[tuple[str, int, int, int, byt
     rtype = RTYPES[prerequisite.rtype]
     if not prerequisite.rdatas:
         return [(prerequisite.name, rtype, NONE, 0, b"")]
-    # The TTL of a prerequisite must be 0, else it is a format error (RFC 2136 3.2.4).
+    # A prerequisite's TTL must be 0; anything else is a format error (RFC 2136 3.2.4).
     return [(prerequisite.name, rtype, IN, 0, rdata) for rdata in prerequisite.rdatas]
 
 
 class _Names:
-    """Bytes in the making, in which a name that stands there already is pointed to."""
+    """A message buffer that writes domain names with DNS name compression."""
 
     def __init__(self, zone: str) -> None:
         self.out = bytearray()

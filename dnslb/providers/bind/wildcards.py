@@ -1,8 +1,8 @@
-"""Finds the wildcards that answer for names without records, by asking the primary.
+"""Finds the wildcards that answer for names without records, by querying the primary server.
 
-A zone transfer may not be allowed, and an answer alone does not show that it came from a wildcard.
-It did if the server answers with records that, by the prerequisites of an update, are not in the
-zone. The server itself applies the rules for empty non-terminals.
+A zone transfer may not be allowed, and a response does not show that it came from a wildcard. It
+did if a query returns records that, according to an update's prerequisites, are not in the zone.
+The server itself applies the rules for empty non-terminals.
 """
 
 from __future__ import annotations
@@ -21,11 +21,14 @@ from dnslb.providers.bind.server import query_error
 from dnslb.providers.bind.update_messages import Prerequisite
 
 _ASKED_TYPES = ("ANY", "A", "AAAA", "MX", "TXT", "SRV", "HTTPS", "CAA")
-"""Some servers answer ANY with one RRset only (RFC 8482), so the usual types are asked for, too."""
+"""The types to query at a wildcard. ANY is not enough: some servers return one RRset (RFC 8482)."""
 
 
 class WildcardFinder:
-    """Looks for wildcards in one zone. Without any, that takes one message for 150 parent names."""
+    """Finds the wildcards of one zone.
+
+    If it has none, this takes one message per 150 parent names.
+    """
 
     def __init__(self, link: ServerLink, reader: ZoneReader, zone: str) -> None:
         self._link = link
@@ -52,7 +55,7 @@ class WildcardFinder:
         return found
 
     async def _in_use(self, names: Sequence[str]) -> set[str]:
-        """Return those of ``names`` that have records of any type, found by halving."""
+        """Return those of ``names`` that have records of any type, found by bisection."""
         if len(names) <= NAMES_AT_ONCE:
             unused = [Prerequisite(name, "ANY") for name in names]
             # A server that does not evaluate our prerequisites would refuse our updates, too.
@@ -64,7 +67,7 @@ class WildcardFinder:
         return await self._in_use(names[:half]) | await self._in_use(names[half:])
 
     async def _answered(self, questions: Sequence[tuple[str, str]]) -> list[set[str]]:
-        """Return, for each name and type, the types that the answer has at that name."""
+        """Query each (name, type), and return the types that each response has at the name."""
         found: list[set[str]] = []
         for start in range(0, len(questions), AT_ONCE):
             part = questions[start : start + AT_ONCE]
@@ -72,8 +75,8 @@ class WildcardFinder:
             for (name, asked), response in zip(part, responses, strict=True):
                 codes = (one.rtype for one in response.answer if one.owner == name_wire(name))
                 rtypes = {dns.rdatatype.RdataType.to_text(code) for code in codes}
-                # A CNAME loop gives SERVFAIL, and a server may refuse ANY. Neither is a reason to
-                # fail the reading, on which the other names depend.
+                # A CNAME loop causes SERVFAIL, and a server may refuse ANY. Neither should fail the
+                # read, which the other names depend on.
                 is_usable = response.rcode in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN)
                 if not (is_usable or asked == "ANY" or "CNAME" in rtypes):
                     raise query_error(self._link.server, self._zone, response.rcode)

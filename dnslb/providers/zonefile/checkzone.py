@@ -1,8 +1,7 @@
-"""Finds out whether name servers load a zone file, by BIND's tools, or by our own reader without
-them.
+"""Checks whether name servers will load a zone file, using BIND's tools or else our own parser.
 
-A new version is checked before it is used. Files as others left them are checked in the background.
-Their errors are shown in the status, and prevent no change of addresses.
+A new version that dnslb writes is checked before it is installed. Files edited by others are
+checked in the background; their errors raise alerts but never block an address change.
 """
 
 from __future__ import annotations
@@ -34,32 +33,33 @@ from dnslb.providers.zonefile.versions import Zones
 
 AT_ONCE_MAX = 2
 TIMEOUT_S = 10.0
-# Of what $GENERATE makes the tools name an address in their memory, which is another each time.
+# Matches the location prefix of an error line. For $GENERATE it has a memory address, which varies.
 _PLACE = re.compile(r"^(?:dns_\w+: |zone \S+: |\$GENERATE: )?(?:buffer-\w+:\d+: )?(?::(\d+): )?")
 _NO_REASON = re.compile(
     r"loading from master file|not loaded due to errors|loaded serial|OK$"
-    # Warnings, for which no zone is refused.
+    # These are warnings, which do not stop a zone from loading.
     r"|.*(?:/(?:MX|SRV) '| GLUE |SPF)"
 )
-# What check-names, check-integrity, max-records-per-type and max-types-per-name allow.
+# Matches errors that check-names, check-integrity or the max-* record limits can be set to allow.
 _BY_SETTING = re.compile(
     r".*(?:\((?:check-names|max-records-per-type|max-types-per-name)\)|has no address records)"
 )
-# gdnsd's dynamic records, and their TTL of the form MAX/MIN: as BIND and our own reader see them.
+# Matches the errors that BIND and our parser report for gdnsd's DYNA/DYNC records and MAX/MIN TTLs.
 _GDNSD = re.compile(r"unknown RR type 'DYN[AC]'|(?:unknown RR type )?'\d+/\d+'")
 
 
 class ZoneError(NamedTuple):
-    """Why a zone is refused, in the words of the tool. ``line``: of the zone file, "" if unknown.
-    ``cure``: what to do, if that is not to correct the file."""
+    """One error that stops a zone file from loading, as reported by the checker."""
 
     line: str
+    """The line number in the zone file, or "" if it is unknown."""
     reason: str
     cure: str = ""
+    """What the operator has to do, if the fix is not to correct the file."""
 
     @property
     def is_by_setting(self) -> bool:
-        """Whether other server software, or another setting, loads the zone all the same."""
+        """Whether other server software, or another setting, would load the zone anyway."""
         return any(pattern.match(self.reason) for pattern in (_BY_SETTING, _GDNSD))
 
     def __str__(self) -> str:
@@ -67,7 +67,7 @@ class ZoneError(NamedTuple):
 
 
 def _errors_in(lines: Iterable[str], path: str) -> list[ZoneError]:
-    """Each reason that the tools give for the file ``path``, once."""
+    """Extract the distinct errors for the file ``path`` from the output of BIND's tools."""
     found: dict[str, ZoneError] = {}
     for line in (line.replace(path, "") for line in lines):
         place = _PLACE.match(line)
@@ -94,8 +94,10 @@ async def _run(
     stdin: bytes = b"",
     cwd: Path | None = None,
 ) -> subprocess.CompletedProcess[bytes] | None:
-    """None if it cannot be run here, or takes too long: then nobody judges, as where it is
-    missing."""
+    """Run a checker program; return None if it cannot be started or times out.
+
+    Callers treat None like a missing program, and skip the check.
+    """
     try:
         with trio.move_on_after(timeout_s):
             return await trio.run_process(
@@ -108,16 +110,20 @@ async def _run(
 
 @dataclass(slots=True)
 class _Bunch:
-    """New files that are checked in one run. ``loaded``: zones that a server would load."""
+    """A batch of new zone files that are checked by one `named-checkconf` run."""
 
     files: dict[str, Path]
     loaded: frozenset[str] = frozenset()
+    """The zones that passed the check."""
     done: trio.Event = field(default_factory=trio.Event)
 
 
 class ZoneCheck:
-    """Asks `named-checkzone` about a new zone file before it is used. If several wait,
-    `named-checkconf` looks at all of them first, which takes 0.3 ms for each instead of 25 ms."""
+    """Validates new zone files with `named-checkzone` before they are installed.
+
+    If several are waiting, one `named-checkconf` run checks them all first, which takes 0.3 ms per
+    file instead of 25 ms.
+    """
 
     def __init__(self) -> None:
         self._limiter = trio.CapacityLimiter(AT_ONCE_MAX)
@@ -131,9 +137,12 @@ class ZoneCheck:
     async def complaint(
         self, zone: str, new: Path, old: Path, directory: Path, *, any_name: bool
     ) -> str | None:
-        """An error in ``new`` that ``old`` does not have. None also if the program is missing or
-        takes too long. ``directory``: where relative names of included files begin. ``any_name``:
-        the server accepts addresses at names that no host can have."""
+        """Return an error that the file ``new`` has and ``old`` does not, or None.
+
+        None is also returned if the checker is missing or times out. ``directory`` is the base for
+        relative $INCLUDE paths. ``any_name`` means that the server accepts addresses at invalid
+        host names.
+        """
         if self._program is None or await self._is_loaded(zone, new, directory):
             return None
         async with self._limiter:
@@ -145,7 +154,7 @@ class ZoneCheck:
         return next((error.reason for error in found if error.reason not in known), None)
 
     async def _is_loaded(self, zone: str, file: Path, directory: Path) -> bool:
-        """False also if nobody was asked, because no other file waits."""
+        """Return whether ``file`` passes a batched check; False if there was no batch to join."""
         if (waiting := self._bunches.get(directory)) is not None and zone not in waiting.files:
             waiting.files[zone] = file
             await waiting.done.wait()
@@ -169,7 +178,7 @@ class ZoneCheck:
         return zone in bunch.loaded
 
     def _close(self, directory: Path, bunch: _Bunch) -> None:
-        """The next file begins another one."""
+        """Stop adding files to ``bunch``, so that the next file starts a new batch."""
         if self._bunches.get(directory) is bunch:
             del self._bunches[directory]
 
@@ -188,44 +197,49 @@ class ZoneCheck:
 
 FILES_MAX = 500
 BYTES_MAX = 4 * 1024 * 1024
-"""Of the files in one run, which then takes about half a second of the processor."""
+"""The maximum total file size of one background check, about half a second of CPU time."""
 OWN_BYTES_MAX = 256 * 1024
-"""For our own reader, which takes 0.3 s for it, beside the event loop."""
+"""The size limit when our own parser does the check, which takes 0.3 s in a thread."""
 IDLE_TIMEOUT_S = 60.0
 _VERDICT = re.compile(r"^zone (\S+)/IN: (loaded serial|not loaded)")
 
 
 class FileVersion(NamedTuple):
-    """A zone file as it is now. ``directory``: where relative names of included files begin.
-    ``serial``: None if it could not be read."""
+    """The current state of a zone file, to be checked in the background."""
 
     path: Path
     directory: Path
+    """The base directory for relative $INCLUDE paths."""
     serial: int | None
+    """The SOA serial, or None if it could not be read."""
     size: int
     signatures: Signatures
 
 
 class BackgroundCheck:
-    """Checks many zone files in one run. With `named-checkconf` each takes 0.3 ms, at the lowest
-    priority; with a `named-checkzone` for each it would take 25 ms."""
+    """Checks many zone files in one low-priority run of `named-checkconf`.
+
+    That takes 0.3 ms per file, compared with 25 ms for a separate `named-checkzone`.
+    """
 
     @property
     def bytes_max(self) -> int:
-        """The limit of one run."""
+        """The maximum total file size for one run."""
         return BYTES_MAX if self.command else OWN_BYTES_MAX
 
     @cached_property
     def command(self) -> list[str]:
-        """Empty if the program is missing."""
+        """The command line for `named-checkconf`, or an empty list if it is not installed."""
         program, nice = _find("named-checkconf"), _find("nice")
         if program is None:
             return []
         return [*([] if nice is None else [nice, "-n", "19"]), program, "-z", "/dev/stdin"]
 
     async def errors(self, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
-        """By zone; none if servers load it. Zones that could not be checked are missing. All
-        ``files`` have the same directory."""
+        """Return the errors of each zone; an empty list means that the zone loads.
+
+        Zones that could not be checked are omitted. All ``files`` must have the same directory.
+        """
         found = await self._errors_within(files)
         good = {zone: file for zone, file in files.items() if found.get(zone) == []}
         found |= await trio.to_thread.run_sync(_by_our_reader, good, crowded_rrsets)
@@ -254,11 +268,11 @@ def _unreadable(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
 def _by_our_reader(
     files: Mapping[str, FileVersion], judge: Callable[..., Iterator[tuple[int, str]]]
 ) -> dict[str, list[ZoneError]]:
-    """``judge``: one of `faults`."""
+    """Check zone files with our own parser. ``judge`` is one of the functions in `lint`."""
     found: dict[str, list[ZoneError]] = {}
     for zone, file in files.items():
         if file.size <= OWN_BYTES_MAX:
-            # If it cannot be read, the next reading of our records reports that.
+            # Skip an unreadable file: the next read of its records reports that.
             with contextlib.suppress(ProviderError):
                 _, data = disk.read_zone_file(file.path)
                 include = partial(_included, file.path)
@@ -272,7 +286,7 @@ def _included(path: Path, name: str) -> str:
 
 
 def _configuration(files: Mapping[str, Path], directory: Path) -> bytes:
-    """With the defaults of a server, which looks nothing up for this."""
+    """Build a named.conf for checking ``files`` with the server's defaults, without lookups."""
     zones = (
         f'zone "{zone}" {{ type master; file {_quoted(path)}; }};\n' for zone, path in files.items()
     )
@@ -285,7 +299,10 @@ def _quoted(path: Path) -> str:
 
 
 def _by_zone(text: str, files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
-    """The last line about a zone says whether it is loaded, and those before it say why not."""
+    """Split the output of `named-checkconf -z` into the errors of each zone.
+
+    The last line about a zone says whether it loaded, and the lines before it give the reasons.
+    """
     found: dict[str, list[ZoneError]] = {}
     lines: list[str] = []
     for line in text.splitlines():
@@ -310,9 +327,9 @@ LOOK_S = 1.0
 PAUSE_S_MAX = 20.0
 AGAIN_S = 60.0
 SHARE_MAX = 0.05
-"""Of the time that may go into checks."""
+"""The maximum fraction of time to spend on background checks."""
 REST_S = 3.0
-"""No check begins so soon after a write, since others mostly follow."""
+"""How long background checks pause after a write, since more writes usually follow."""
 
 
 class _Row(NamedTuple):
@@ -322,11 +339,12 @@ class _Row(NamedTuple):
 
 
 class BrokenFiles:
-    """Shows the zone files that name servers refuse, as others left them: such a zone is lost when
-    its server restarts. No file is checked while zones are written.
+    """Raises alerts for zone files that name servers will refuse to load.
 
-    ``look``: zones → their files, without those that are being replaced. ``ask``: returns what the
-    servers have loaded.
+    Such a zone is lost when its server restarts. Checks pause while zones are being written.
+
+    ``look`` returns the current files of the given zones, omitting any that are being replaced.
+    ``ask`` returns the serials that the name servers have loaded.
     """
 
     def __init__(
@@ -341,12 +359,12 @@ class BrokenFiles:
         self._look = look
         self._ask = ask
         self._clock = clock
-        # Only the event loop has the clock.
+        # New zones are queued here, because other threads cannot read the event loop's clock.
         self._new: dict[str, int | None] = {}
         self._due_mono: dict[str, float] = {}
-        # The serial of a server that has not loaded the errors.
+        # By zone: the serial that a server would have if it had not loaded the faulty file.
         self._serial_before: dict[str, int | None] = {}
-        # The newest serial that proves nothing about a file that this process found at its start.
+        # By zone: the newest serial that does not prove that the file found at startup was loaded.
         self._first_serial: dict[str, int | None] = {}
         self._rows: dict[str, _Row] = {}
         self._shown: set[str] = set()
@@ -354,8 +372,10 @@ class BrokenFiles:
         self._judging = trio.CancelScope()
 
     def add(self, zone: str, serial_before: int | None) -> None:
-        """The file was read for the first time, or others have changed it; before that it had
-        ``serial_before``. May be called from any thread."""
+        """Schedule a check for a file that was read for the first time or changed externally.
+
+        ``serial_before`` is its serial before the change. May be called from any thread.
+        """
         self._new[zone] = serial_before
 
     def note_first_serial(self, zone: str, serial: int | None) -> None:
@@ -366,16 +386,16 @@ class BrokenFiles:
         self._first_serial.setdefault(zone, serial)
 
     def add_again(self, zone: str) -> None:
-        """The file was written again with the same content. May be called from any thread."""
+        """Schedule a check for a file that was rewritten with the same content. Thread-safe."""
         self._new.setdefault(zone, self._serial_before.get(zone))
 
     def make_way(self) -> None:
-        """Stops the check, because a zone is being written."""
+        """Cancel any running check and pause checking, because a zone is being written."""
         self._rests_until_mono = self._clock.now().mono + REST_S
         self._judging.cancel()
 
     async def run(self, alerts: Alerts) -> None:
-        """Works until cancelled."""
+        """Check the scheduled files and update the alerts until cancelled."""
         pause_s = LOOK_S
         while True:
             await trio.sleep(pause_s)
@@ -392,7 +412,7 @@ class BrokenFiles:
         while self._new:
             zone, before = self._new.popitem()
             self._serial_before[zone] = before
-            # Files that people have just edited come first.
+            # Check recently edited files first.
             self._due_mono[zone] = mono if before is None else -math.inf
         if mono < self._rests_until_mono:
             return []
@@ -409,7 +429,7 @@ class BrokenFiles:
         for zone, file in files.items():
             errors = found.get(zone)
             if errors is not None and now.get(zone) != file:
-                continue  # It was changed meanwhile.
+                continue  # The file changed during the check.
             if errors and not await self._are_accepted(zone, file.serial, errors):
                 self._rows[zone] = self._row_of(zone, file.path, errors)
             elif errors is not None:
@@ -419,8 +439,10 @@ class BrokenFiles:
             self._due_mono[zone] = self._clock.now().mono + AGAIN_S
 
     async def _are_accepted(self, zone: str, serial: int | None, errors: list[ZoneError]) -> bool:
-        """Whether a server has loaded the file in spite of these errors: it has the serial of the
-        file, and that is not just a serial that somebody forgot to raise."""
+        """Return whether a name server has loaded the file despite ``errors``.
+
+        It has if it serves the file's serial, unless an older version had that same serial.
+        """
         if self._serial_before[zone] is None and not all(error.is_by_setting for error in errors):
             self._serial_before[zone] = self._first_serial.get(zone, serial)
         if self._ask is None or serial in (None, self._serial_before[zone]):
@@ -462,7 +484,7 @@ class BrokenFiles:
 
 
 def _for_one_run(files: dict[str, FileVersion], bytes_max: int) -> dict[str, FileVersion]:
-    """The first ones; all with the same directory."""
+    """Select the first files that share a directory and together fit into ``bytes_max``."""
     chosen: dict[str, FileVersion] = {}
     size = 0
     for zone, file in files.items():

@@ -1,8 +1,8 @@
-"""Zone files on a disk: reads, replaces and watches whole files, and knows nothing of records.
+"""File-level operations on zone files: locate, read, atomically replace and watch them.
 
-A file is replaced only by a synced one with the same owner, mode and attributes, and only while its
-content is what was read. Errors of the system become `ProviderError` with their cause. Plain
-functions here may block, and run in threads.
+A file is replaced only by a synced copy with the same owner, mode and extended attributes, and only
+if its content is unchanged since it was read. OS errors are converted to `ProviderError`. The
+synchronous functions here may block and must run in threads.
 """
 
 from __future__ import annotations
@@ -51,37 +51,39 @@ _NEEDS_A_PERSON = frozenset(
 )
 _LEFT_OVER = ".dnslb-"
 _LEFT_OVER_AGE_S = 600.0
-# Attributes that only the kernel or an administrator may set are copied if that is allowed.
+# These extended attributes need privileges to set, so a failure to copy them is ignored.
 _GUARDED_ATTRIBUTES = ("security.", "trusted.")
 
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """A file as it was read. ``target``: the file behind its symbolic links. ``signature``: device,
-    inode, size and times, to see cheaply whether it has been touched since."""
+    """The identity and content hash of a file at the time it was read."""
 
     path: Path
     target: Path
+    """The real path, with symbolic links resolved."""
     signature: tuple[int, ...]
+    """Device, inode, size and timestamps, for detecting changes without reading the file."""
     digest: bytes
     modified_wall: float
 
     def looks_the_same(self) -> bool:
-        """Whether the file has not been touched since. Only reads its metadata."""
+        """Return whether the file's metadata is unchanged since this snapshot."""
         return signature_of(self.path) == self.signature
 
 
 def journals_of(snapshot: Snapshot) -> list[Path]:
-    """Where `named` would keep a journal of this file."""
+    """Return the paths at which `named` would keep a journal (.jnl) for this zone file."""
     files = dict.fromkeys((snapshot.path, snapshot.target))
     return [file.with_name(file.name + ".jnl") for file in files]
 
 
 def signature_of(path: Path) -> tuple[int, ...] | None:
-    """None if there is no file, or it cannot be read.
+    """Return a file's device, inode, size and timestamps; None if it cannot be opened.
 
-    Opens the file: only then does an NFS client ask its server. `stat` alone may show what was
-    true a minute ago (nfs(5), "Close-to-open cache consistency")."""
+    The file is opened because only that makes an NFS client ask its server. A plain `stat` can be a
+    minute out of date (nfs(5), "Close-to-open cache consistency").
+    """
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:
@@ -93,14 +95,16 @@ def signature_of(path: Path) -> tuple[int, ...] | None:
 
 
 def _usual_names(zone: str) -> tuple[str, ...]:
-    # Debian's db.local is the zone localhost, so one label proves nothing.
+    # Skip the db forms for single labels: Debian's db.local holds the zone localhost, not local.
     others = (f"db.{zone}", f"{zone}.db") if "." in zone else ()
     return (f"{zone}.zone", *others)
 
 
 class ZoneFiles:
-    """Which file holds a zone: the one in ``named``, else one with a usual name in ``directory``.
-    Everything but `path` may block."""
+    """Maps zones to their files: those in ``named``, or conventional names in ``directory``.
+
+    All methods except `path` may block.
+    """
 
     def __init__(self, directory: Path, named: Mapping[str, Path] | None = None) -> None:
         self._directory = directory
@@ -108,27 +112,32 @@ class ZoneFiles:
         self._found: dict[str, Path] = {}
 
     def path(self, zone: str) -> Path:
-        """Where it was found last, or the first place to look for it."""
+        """Return the zone's last known file, or its default path, without accessing the disk."""
         return self._named.get(zone) or self._found.get(zone) or self._directory / f"{zone}.zone"
 
     def find(self, zone: str) -> Path:
-        """Where it is now, or would be. Raises `ProviderError`."""
+        """Look up the zone's file on disk and return its path, or the default path if it has none.
+
+        Raises `ProviderError` if the directory is unreadable or the file is ambiguous.
+        """
         self._first_of([zone])
         return self.path(zone)
 
     def zone_of(self, name: str) -> str | None:
-        """The longest zone that ``name`` lies in and that has a file, or a broken link. Raises
-        `ProviderError`."""
+        """Return the most specific zone that contains ``name`` and has a file, or None.
+
+        A broken symbolic link counts as a file. Raises `ProviderError` as `find` does.
+        """
         labels = name.split(".")
         return self._first_of([".".join(labels[i:]) for i in range(len(labels))])
 
     def _first_of(self, zones: Sequence[str]) -> str | None:
-        """The first zone that has a file, whose place is remembered."""
+        """Return the first of ``zones`` that has a file, and remember that file's path."""
         with _translated(f"The directory {self._directory}"):
             for zone in zones:
                 if zone in self._named or self._note(zone, self._beside(zone)):
                     return zone
-            # Names of files may have capitals. A look at all of them costs more.
+            # Fall back to file names with capital letters, which needs a slower directory listing.
             capitals: dict[str, list[str]] = {}
             for file in os.listdir(self._directory):
                 if file != file.lower():
@@ -159,8 +168,10 @@ class ZoneFiles:
 
 
 def read_zone_file(path: Path) -> tuple[Snapshot, bytes]:
-    """The content of a zone file. Raises `ProviderError` if it is missing, no regular file, or too
-    large."""
+    """Read a zone file, and return its snapshot and content.
+
+    Raises `ProviderError` if it is missing, not a regular file, or too large.
+    """
     with _translated(f"The zone file {path}", "; if it has another name now, set -file-zones"):
         is_link = stat.S_ISLNK(os.lstat(path).st_mode)
         target = Path(os.path.realpath(path, strict=True)) if is_link else path
@@ -169,7 +180,7 @@ def read_zone_file(path: Path) -> tuple[Snapshot, bytes]:
 
 def _read_file(path: Path, target: Path, what: str) -> tuple[Snapshot, bytes]:
     with _translated(f"The {what} {path}"):
-        # Without O_NONBLOCK, opening a named pipe would block for ever.
+        # Without O_NONBLOCK, opening a named pipe would block forever.
         descriptor = os.open(target, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         try:
             status = os.fstat(descriptor)
@@ -186,9 +197,11 @@ def _read_file(path: Path, target: Path, what: str) -> tuple[Snapshot, bytes]:
 
 
 def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], bytes]:
-    """The file that the zone file ``path`` includes as ``name``: its path, signature and content.
-    `named` looks for relative names in its own ``directory``. That is not known here, but usually
-    it is the directory of the zone file or one above it."""
+    """Read the file that ``path`` includes as ``name``; return its path, signature and content.
+
+    `named` resolves relative names against its ``directory`` option. We do not know that option, so
+    the zone file's directory and its parents are searched.
+    """
     found: dict[tuple[int, int], Path] = {}
     for directory in (path.parent, *path.absolute().parent.parents):
         file = directory / name
@@ -209,8 +222,10 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
 
 
 def lay_beside(snapshot: Snapshot, data: bytes) -> Path:
-    """Writes ``data`` to a synced file beside the zone file, with the same owner, mode and
-    attributes. Returns its path. If it fails, no file is left."""
+    """Write ``data`` to a synced temporary file next to the zone file, and return its path.
+
+    The new file gets the zone file's owner, mode and attributes. On failure it is removed.
+    """
     target = snapshot.target
     with _translated(f"The new version of {snapshot.path}"):
         status = _replaceable_status(snapshot)
@@ -236,12 +251,12 @@ def check_replaceable(snapshot: Snapshot) -> None:
         status = _replaceable_status(snapshot)
         space = os.statvfs(directory)
         free_blocks = space.f_bfree if os.geteuid() == 0 else space.f_bavail
-        # Some network file systems report no blocks at all.
+        # Some network file systems report a total of zero blocks.
         if space.f_blocks and free_blocks * space.f_frsize < status.st_size:
             cause = f"the file system of {directory} has no room for a new version of the zone file"
             raise WriteBlocked(Blocker(cause, "free some disk space"))
         try:
-            # A file without a name: nobody sees it, and it is gone when it is closed.
+            # O_TMPFILE creates an invisible file that disappears when it is closed.
             descriptor = os.open(directory, os.O_WRONLY | os.O_TMPFILE | os.O_CLOEXEC, 0o600)
         except OSError as e:
             if e.errno != errno.EOPNOTSUPP:
@@ -255,7 +270,10 @@ def check_replaceable(snapshot: Snapshot) -> None:
 
 
 def _check_owner_can_be_kept(snapshot: Snapshot, status: os.stat_result) -> None:
-    """Apply the rules of chown(2), for file systems without O_TMPFILE, such as NFS."""
+    """Raise `WriteBlocked` if chown(2) would not let a new file keep the zone file's owner.
+
+    This is the fallback for file systems without O_TMPFILE, such as NFS.
+    """
     parent = os.stat(snapshot.target.parent)
     groups = {os.getegid(), *os.getgroups()}
     if parent.st_mode & stat.S_ISGID:
@@ -269,7 +287,7 @@ def _replaceable_status(snapshot: Snapshot) -> os.stat_result:
     path, target = snapshot.path, snapshot.target
     status = os.stat(target)
     if not os.access(target, os.W_OK):
-        # A new version has the same owner, which only root can give to somebody else.
+        # The new file must keep this owner, and only root can chown to another user.
         is_theirs = os.geteuid() not in (0, status.st_uid)
         cure = "give it to the user that runs dnslb" if is_theirs else "make it writable"
         cause = f"the zone file {path} is read-only for this user"
@@ -294,11 +312,10 @@ def _owner_refusal(snapshot: Snapshot, status: os.stat_result) -> WriteBlocked:
 
 
 def put_in_place(beside: Path, snapshot: Snapshot, data: bytes) -> Snapshot:
-    """Renames ``beside`` over the zone file if that is still the one that was read. Only after a
-    sync of the directory is it certain that the new file survives a power failure.
+    """Rename the temporary file ``beside`` over the zone file, if that has not changed.
 
-    Raises `ProviderConflict` if the file has changed, `OutcomeUnknown` if the new file has
-    vanished.
+    The rename survives a power failure only once the caller has synced the directory. Raises
+    `ProviderConflict` if the zone file has changed, and `OutcomeUnknown` if the new file vanishes.
     """
     current, _ = read_zone_file(snapshot.path)
     if (current.digest, current.target) != (snapshot.digest, snapshot.target):
@@ -314,7 +331,7 @@ def put_in_place(beside: Path, snapshot: Snapshot, data: bytes) -> Snapshot:
 
 
 def sweep(directory: Path) -> None:
-    """Removes old files that processes left beside zone files when they were killed."""
+    """Delete stale temporary files that killed dnslb processes left in ``directory``."""
     with _translated(f"The directory {directory}"):
         before = os.stat(directory).st_mtime - _LEFT_OVER_AGE_S
         with os.scandir(directory) as found:
@@ -326,7 +343,7 @@ def sweep(directory: Path) -> None:
 
 
 def discard(beside: Path) -> None:
-    """Removes a file of `lay_beside` that is not needed. It may be gone already."""
+    """Delete a temporary file created by `lay_beside`, if it still exists."""
     with contextlib.suppress(OSError):
         os.unlink(beside)
 
@@ -337,7 +354,7 @@ def _snapshot(path: Path, target: Path, status: os.stat_result, data: bytes) -> 
 
 
 def _exists(path: Path) -> bool:
-    """Whether there is a file or a broken link. Other errors are raised."""
+    """Return whether ``path`` exists, even as a broken link. Unexpected errors are raised."""
     try:
         os.lstat(path)
     except OSError as e:
@@ -379,14 +396,17 @@ def _keep_attributes(snapshot: Snapshot, status: os.stat_result, descriptor: int
 def _attributes(target: Path) -> list[str]:
     try:
         return os.listxattr(target)
-    except (OSError, AttributeError):  # a file system or an operating system without them
+    except (OSError, AttributeError):  # the file system or OS has no extended attributes
         return []
 
 
 @contextmanager
 def _translated(subject: str, if_missing: str = "") -> Iterator[None]:
-    """Turns errors of the system into `ProviderError`, depending on whether trying again can help.
-    ``if_missing``: what helps if there is no such file."""
+    """Convert `OSError` into `ProviderTemporary` or, if retrying cannot help, `ProviderRefusal`.
+
+    ``subject`` names the file in the message. ``if_missing`` is advice to append if it does not
+    exist.
+    """
     try:
         yield
     except ProviderError:
@@ -398,15 +418,18 @@ def _translated(subject: str, if_missing: str = "") -> Iterator[None]:
         raise kind(f"{subject} cannot be read or written: {e.strerror or e}.") from e
 
 
-# lib/dns/journal.c: 16 bytes of format, then serial and offset of the begin and of the end.
+# BIND's journal header (lib/dns/journal.c): a 16-byte format, then first and last (serial, offset).
 _HEADER = struct.Struct(">16sIIII")
 _FORMATS = (b";BIND LOG V9\n", b";BIND LOG V9.2\n")
-# lib/dns/masterdump.c: the first lines in the styles "relative" and "full".
+# Matches the start of a zone file dumped by BIND, in "relative" or "full" style (masterdump.c).
 _DUMPED = re.compile(r"\$ORIGIN \.\n\$TTL \d+\t; |\S+\.\t+ +\d+ IN SOA\t")
 
 
 def last_serial(journal: Path) -> int | None:
-    """The newest serial in the journal; None if it has none. Raises `OSError`."""
+    """Return the newest serial in a BIND journal, or None if its header is invalid.
+
+    Raises `OSError` if the journal cannot be read.
+    """
     with journal.open("rb") as file:
         header = file.read(_HEADER.size)
     if len(header) < _HEADER.size:
@@ -416,13 +439,14 @@ def last_serial(journal: Path) -> int | None:
 
 
 def refuse_dynamic(path: Path, journal: Path, head: str, serial: int | None) -> None:
-    """Raises `ProviderRefusal` unless the zone is static: the file begins with ``head``, which
-    `named` did not write, and ``serial``, the newest that was seen in it, is as new as the
-    journal.
+    """Raise `ProviderRefusal` if a zone file with a BIND journal appears to be a dynamic zone.
 
-    `named` changes the file of a dynamic zone itself, so an edit would be lost or break the zone.
-    But it also keeps a journal for static zones with ``inline-signing`` or
-    ``ixfr-from-differences``; these are edited as any other file. In doubt the zone is dynamic.
+    `named` rewrites the file of a dynamic zone itself, so an edit would be lost or break the zone.
+    But it also keeps journals for static zones with ``inline-signing`` or
+    ``ixfr-from-differences``, which can be edited normally.
+
+    The zone counts as static only if ``head``, the start of the file, was not written by `named`,
+    and ``serial``, the newest seen in the file, is not older than the journal.
     """
     advice = (
         "Use the provider bind for a dynamic zone; 'rndc sync -clean' removes the journal of one "
@@ -450,26 +474,28 @@ def refuse_dynamic(path: Path, journal: Path, head: str, serial: int | None) -> 
 
 @dataclass(eq=False, slots=True)
 class _Sync:
-    """One sync of a directory, and all who wait for it."""
+    """One fsync of a directory, whose result is shared by all tasks that wait for it."""
 
     has_ended: bool = False
     error: OSError | None = None
 
 
 class DirectorySync:
-    """Makes renames durable: one sync of a directory serves all renames before it began."""
+    """Makes renames durable, batching them so that one directory fsync covers many renames."""
 
     def __init__(self) -> None:
         self._open: dict[Path, _Sync] = {}
         self._turns: dict[Path, trio.Lock] = {}
 
     async def sync(self, directory: Path) -> None:
-        """Returns after a sync that began after this call. Raises `OSError`. Cancelling does not
-        interrupt it, since the renamed file is in place already."""
+        """Wait for an fsync of ``directory`` that starts after this call. Raises `OSError`.
+
+        It cannot be cancelled, because the renamed file is already in place.
+        """
         batch = self._open.setdefault(directory, _Sync())
         with trio.CancelScope(shield=True):
             async with self._turns.setdefault(directory, trio.Lock()):
-                # The first of the waiting tasks does it for all.
+                # The first waiting task performs the fsync for the whole batch.
                 if not batch.has_ended:
                     del self._open[directory]
                     try:
@@ -483,24 +509,26 @@ class DirectorySync:
 
 LOOK_S = 2.5
 LOOK_SHARE_MAX = 0.02
-"""Of the time that may go into looking, so that many zones are looked at less often."""
+"""The maximum fraction of time spent polling files; with many zones, the interval grows."""
 
 Signatures = tuple[tuple[int, ...] | None, ...]
-"""Of all files that make up a zone; None for one that is missing."""
+"""The metadata signatures of a zone's file and its included files; None for a missing file."""
 Look = Callable[[str], tuple[Signatures, Signatures | None]]
-"""Zone → its files as they are now, and as they were last read or written; may block."""
+"""Returns a zone's current file signatures and those from its last read or write. May block."""
 Found = dict[str, Signatures]
 
 
 def size_of(signatures: Signatures) -> int:
-    """The sum, in bytes."""
+    """Return the total size in bytes of the files that ``signatures`` describe."""
     return sum(signature[2] for signature in signatures if signature is not None)
 
 
 class FileWatch:
-    """Notices by their metadata that zone files were replaced or edited. Reports a change once,
-    when the files have stayed the same for one interval: before that, somebody may still be
-    writing. ``in_thread``: runs functions that may block."""
+    """Detects external changes to zone files by polling their metadata.
+
+    Each change is reported once, after the files have been stable for one interval, since an editor
+    may still be writing before that. ``in_thread`` runs blocking functions.
+    """
 
     def __init__(
         self, in_thread: Callable[[Callable[[], Found]], Awaitable[Found]], look: Look, clock: Clock

@@ -1,8 +1,8 @@
-"""Carries out a plan on the text of a zone file. Does no I/O, except in `unservable`.
+"""Applies a plan to the text of a zone file. No I/O, except in `unservable`.
 
-Only lines of RRsets that the plan names, and the digits of the SOA serial, may change. If another
-record takes its owner or TTL from a line that would be removed, one of our lines stays there. If
-none is left for that, the change is refused: the text of others is never changed.
+Only the lines of the planned RRsets and the SOA serial may change. If another record inherits its
+owner or TTL from a line that would be removed, one of our remaining lines is put there instead. If
+none remains, the change is refused: unmanaged text is never modified.
 """
 
 from __future__ import annotations
@@ -38,11 +38,11 @@ _PLAIN = re.compile(
 )
 
 Located = dict[str, list[int]]
-"""Owner name → positions in the row of entries; only names that were asked for."""
+"""The indexes into `ZoneText.entries` of each requested name's records."""
 
 
 class _Uprooted(WriteBlocked):
-    """A record of others would take its owner from another line than before."""
+    """An edit would make an unmanaged record inherit a different owner name."""
 
     def __init__(self, blocker: Blocker, position: int, owner: str) -> None:
         super().__init__(blocker)
@@ -51,8 +51,7 @@ class _Uprooted(WriteBlocked):
 
 
 def locate(zone: ZoneText, names: Collection[str]) -> Located:
-    """The positions of the entries of each of ``names``. The file must have been read for these
-    names."""
+    """Return the entry indexes of each of ``names``, for which ``zone`` must have been parsed."""
     assert zone.names.issuperset(names)
     found: Located = {name: [] for name in names}
     for i, entry in enumerate(zone.entries):
@@ -62,8 +61,11 @@ def locate(zone: ZoneText, names: Collection[str]) -> Located:
 
 
 def rrsets_of(zone: ZoneText, located: Located) -> dict[RRsetKey, RRset]:
-    """The address RRsets at these names. If their TTLs differ, the one that `named` uses counts:
-    the first in the last group of lines of that owner."""
+    """Return the address RRsets at the located names.
+
+    If the records of an RRset have different TTLs, this uses the one that `named` uses: the first
+    TTL in the owner's last group of consecutive lines.
+    """
     values: dict[RRsetKey, set[str]] = {}
     ttls: dict[RRsetKey, int] = {}
     for positions in located.values():
@@ -87,7 +89,7 @@ def rrsets_of(zone: ZoneText, located: Located) -> dict[RRsetKey, RRset]:
 
 
 def cnames_of(zone: ZoneText, located: Located) -> dict[str, str]:
-    """The CNAMEs at these names, owner → target."""
+    """Return the CNAME target of each located name that has one."""
     return {r.owner: r.value for r in _records(zone, located) if r.rtype == "CNAME"}
 
 
@@ -97,8 +99,7 @@ def _records(zone: ZoneText, located: Located) -> Iterable[Entry | Record]:
 
 
 def cut_above(zone: ZoneText, name: str) -> tuple[str, str] | None:
-    """The delegation or DNAME (owner, type) because of which this zone does not answer for
-    ``name``, or None."""
+    """Return the owner and type of the NS or DNAME record that hides ``name``, or None."""
     below = name
     while below != zone.zone and below:
         if (rtype := zone.cuts.get(below)) and not (rtype == "DNAME" and below == name):
@@ -110,11 +111,11 @@ def cut_above(zone: ZoneText, name: str) -> tuple[str, str] | None:
 
 
 def raised_serial(serial: int, above: int | None = None) -> int:
-    """The next serial (RFC 1982), newer than ``above`` too, and never 0, as named counts.
+    """Return the next SOA serial (RFC 1982), which is also newer than ``above`` and never 0.
 
-    Always by one, whether it reads as a date or as seconds: jumping to today's date would leave
-    a hundred changes a day until a date that a person writes is lower, and secondaries
-    stop following.
+    The serial is always incremented by one, even if it looks like a date. Jumping to today's date
+    would allow only a hundred changes a day before a manually written date serial is lower and
+    secondaries stop updating.
     """
     if above is not None and is_newer(above, serial):
         serial = above
@@ -122,16 +123,16 @@ def raised_serial(serial: int, above: int | None = None) -> int:
 
 
 def serial_of(zone: ZoneText) -> int | None:
-    """The SOA serial; None if it is no plain number."""
+    """Return the zone's SOA serial, or None if it is not a plain 32-bit decimal number."""
     text = next(entry.value for entry in zone.entries if entry.rtype == "SOA")
     return int(text) if re.fullmatch(r"[0-9]{1,10}", text) and int(text) < 2**32 else None
 
 
 def revise(zone: ZoneText, plan: Plan, place: str, above: int | None = None) -> ZoneText:
-    """The file with the changes of the plan, and a serial that is also higher than ``above``.
+    """Return the zone text with ``plan`` applied and a new serial, newer than ``above`` too.
 
-    Raises `ProviderConflict` if the file is not as the plan expects, and `ProviderRefusal` if text
-    of others would have to change.
+    ``place`` is the file's path, for messages. Raises `ProviderConflict` if the file differs from
+    what the plan expects, and `ProviderRefusal` if unmanaged text would have to change.
     """
     editor = Editor(zone, {change.key.name for change in plan.changes}, place)
     plan.check(editor.names)
@@ -143,10 +144,10 @@ def revise(zone: ZoneText, plan: Plan, place: str, above: int | None = None) -> 
 
 
 class Editor:
-    """A file, indexed for changes at ``names``. ``place``: its path, for messages.
+    """Plans edits to the records at ``names`` in a parsed zone file, whose path is ``place``.
 
-    Real writes and the readiness check both use it. Trying a change costs time only for the lines
-    around it, so that each of thousands of names can be tried separately.
+    Real writes and the readiness check both use it. Trying a change touches only the surrounding
+    lines, so thousands of names can be tried separately.
     """
 
     def __init__(self, zone: ZoneText, names: Collection[str], place: str) -> None:
@@ -158,23 +159,23 @@ class Editor:
         self.cnames = cnames_of(zone, self.located)
         found = (i for i, entry in enumerate(zone.entries) if entry.stated_ttl == DEFAULT_TTL)
         self.ttl_from = next(found, len(zone.entries))
-        """The position of the first $TTL."""
+        """The index of the entry with the first $TTL directive."""
         self._made_by = {(made.owner, made.rtype): made.by for made in reversed(zone.made)}
 
     def check_file(self) -> None:
-        """Raise `ProviderRefusal` if nothing in the file may be changed."""
+        """Raise `ProviderRefusal` if the file is signed, or its serial cannot be incremented."""
         if self.zone.signed:
             raise WriteBlocked(_signed(self.zone.signed, self.place))
         _with_raised_serial(self.zone, self.zone.entries, self.place, None)
 
     def edit(self, changes: Sequence[Change]) -> _Edit:
-        """Return where the lines of ``changes`` go. Raises as `revise` does."""
+        """Plan the line edits for ``changes``. Raises the same errors as `revise`."""
         for change in changes:
             self._check(change)
         try:
             return self._with_anchors(changes, append=False)
         except ProviderRefusal:
-            # Lines at the end have nobody after them who could inherit from them.
+            # Retry with new lines at the end of the file, where no record can inherit from them.
             return self._with_anchors(changes, append=True)
 
     def line_of(self, position: int) -> int:
@@ -221,7 +222,7 @@ class Editor:
 
 
 def _signed(rtype: str, place: str) -> Blocker:
-    """Explain a file that `dnssec-signzone` made, or that Knot wrote back after signing."""
+    """Return the blocker for a file signed by `dnssec-signzone` or written back by Knot."""
     return Blocker(
         f"{place} holds {rtype} records: it was signed, and a change would break the signatures",
         'use provider = "bind" (dynamic updates), or put back the unsigned file and let the name '
@@ -231,8 +232,11 @@ def _signed(rtype: str, place: str) -> Blocker:
 
 
 class _Edit:
-    """Where each of our lines goes: ``before`` an entry, ``instead`` of it (None: it goes),
-    ``after`` it, or at the end of the file."""
+    """The planned line edits for one zone file, by entry index.
+
+    A line can be inserted ``before`` or ``after`` an entry, replace it (``instead``, where None
+    deletes it), or be appended to the file (``tail``).
+    """
 
     def __init__(self, editor: Editor, located: Located, *, append: bool) -> None:
         self.zone = editor.zone
@@ -246,10 +250,10 @@ class _Edit:
         self._line_of = editor.line_of
         self._ttl_from = editor.ttl_from
         self._stretches: list[tuple[int, int, list[Entry]]] = []
-        """The result of `settle`: the entries that replace those between two positions."""
+        """The result of `settle`: ranges of entry indexes, each with its replacement entries."""
 
     def change(self, change: Change, anchors: Mapping[int, str]) -> None:
-        """Keeps the lines that may stay, uses those that become free, and adds the rest."""
+        """Plan one RRset change: keep matching lines, reuse obsolete ones, and add the rest."""
         key, after = change.key, change.after
         entries, siblings = self.zone.entries, self.located[change.key.name]
         here = [i for i in siblings if entries[i].rtype == key.rtype]
@@ -281,8 +285,10 @@ class _Edit:
             self.tail += added
 
     def _fill(self, free: Sequence[int], key: RRsetKey, ttl: int, todo: list[str]) -> None:
-        """Free lines get one of their former values, else another; those that are left over are
-        removed."""
+        """Reuse the ``free`` lines for the values in ``todo``, and delete those left over.
+
+        A line keeps its former value if that is still needed.
+        """
         for i in free:
             self.instead[i] = None
             value = self.zone.entries[i].value
@@ -294,8 +300,7 @@ class _Edit:
                 self.instead[i] = self._line(i, key, ttl, todo.pop(0))
 
     def _line(self, at: int | None, key: RRsetKey, ttl: int, value: str, note: str = "") -> Entry:
-        """A line that does not depend on others, in the style of the one that it replaces or
-        follows."""
+        """Build a record line with explicit owner and TTL, styled like the entry ``at``."""
         zone = self.zone
         position = len(zone.entries) if at is None else at
         origin = zone.entries[min(position, len(zone.entries) - 1)].origin
@@ -313,10 +318,10 @@ class _Edit:
         return made._replace(stated_ttl=stated)
 
     def settle(self) -> None:
-        """Make each entry take its owner and TTL as before, or raise `ProviderRefusal`.
+        """Ensure that the edits change no record's inherited owner or TTL.
 
-        Address lines at the plan's names get their own owner and TTL if needed. Those of others
-        stay as they are.
+        Address lines at the planned names get an explicit owner and TTL where needed. Other lines
+        are never modified; if one would be affected, `ProviderRefusal` is raised.
         """
         done = 0
         for position in sorted({*self.before, *self.instead, *self.after}):
@@ -340,8 +345,7 @@ class _Edit:
         return tuple(settled)
 
     def _settle(self, position: int, settled: list[Entry]) -> int:
-        """Goes on from ``position`` until all entries inherit the same as before, and returns that
-        position."""
+        """Fix up inheritance from ``position`` on; return the first unaffected index."""
         entries = self.zone.entries
         owner, ttl = self._stated_before(position)
         for i in range(position, len(entries)):
@@ -352,7 +356,7 @@ class _Edit:
                     owner = entry.owner
                 ttl = ttl if entry.stated_ttl is None else entry.stated_ttl
             touched = i in self.instead or i in self.after
-            # Others' records after one of ours begin with a name of their own.
+            # In a block of unmanaged text after one of our records, the first record has an owner.
             states_owner = entries[i].kind != "gap" and not entries[i].inherits_owner
             knows_ttl = i > self._ttl_from or entries[i].stated_ttl is not None
             knows_ttl = knows_ttl or entries[i].borrowed_ttl == ttl
@@ -361,14 +365,14 @@ class _Edit:
         return len(entries)
 
     def _row(self, position: int) -> list[Entry]:
-        """The present entry at ``position``."""
+        """Return the entries that take the place of the entry at ``position`` after the edits."""
         row = [self.before[position]] if position in self.before else []
         kept = self.instead.get(position, self.zone.entries[position])
         row += [kept] if kept is not None else []
         return row + self.after.get(position, [])
 
     def _stated_before(self, position: int) -> tuple[str, int]:
-        """The owner and the TTL that an entry at ``position`` would have inherited."""
+        """Return the owner and TTL that an entry at ``position`` inherits in the original file."""
         owner, ttl = None, None
         for entry in map(self.zone.entries.__getitem__, range(position - 1, -1, -1)):
             if entry.kind != "gap" and owner is None:
@@ -380,6 +384,7 @@ class _Edit:
         return self.zone.zone if owner is None else owner, NO_TTL if ttl is None else ttl
 
     def _rooted(self, position: int, entry: Entry, owner: str, ttl: int) -> Entry:
+        """Return ``entry``, with an explicit owner and TTL if it would inherit wrong ones."""
         lost_owner = entry.inherits_owner and entry.owner != owner
         lost_ttl = entry.borrowed_ttl is not None and entry.borrowed_ttl != ttl
         if not (lost_owner or lost_ttl):
@@ -415,7 +420,7 @@ def _relative(name: str, origin: str) -> str:
 
 
 def _comment(text: str) -> str:
-    """The comment at the end of a record that stands on one line, with the space before it."""
+    """Return the trailing comment of a one-line record, with its leading whitespace."""
     found = re.fullmatch(r"[^;()\"\\\n]*?([ \t]*;[^\r\n]*)\r?\n?", text)
     return found[1] if found else ""
 
@@ -453,9 +458,11 @@ _NOTED = re.compile(f"^{_NOTE.format(f'({CHECK_NAMES}|{_MAX_RECORDS})')}", re.MU
 
 
 def limits_lifted(text: str, changes: Collection[Change] = ()) -> frozenset[str]:
-    """Limits of `named` that the server of the zone file ``text`` does not have. The file shows it
-    by a record, or by a comment of `with_notes`. ``changes``: to the file; those that put back what
-    others removed show it, too."""
+    """Return the default limits of `named` that this zone's server evidently does not enforce.
+
+    The evidence is a record in ``text`` that exceeds the limit, a comment left by `with_notes`, or
+    one of ``changes`` that restores such a record after an external deletion.
+    """
     lifted = set(_NOTED.findall(text))
     back = (c.key.name for c in changes if c.cause == "drift" and c.before is None)
     if any("_" in name for name in back) or _ADDRESS_AT_NO_HOST.search(text):
@@ -464,7 +471,7 @@ def limits_lifted(text: str, changes: Collection[Change] = ()) -> frozenset[str]
 
 
 def limits_passed(plan: Plan) -> frozenset[str]:
-    """Limits of `named` that the file has passed, and may not pass any more after ``plan``."""
+    """Return the limits of `named` that records exceed before ``plan`` but not after it."""
     passed = set()
     for change in plan.changes:
         before, after = (len(one.values) if one else 0 for one in (change.before, change.after))
@@ -476,8 +483,11 @@ def limits_passed(plan: Plan) -> frozenset[str]:
 
 
 def with_notes(revised: ZoneText, plan: Plan) -> ZoneText:
-    """With a comment where the last record goes that shows that the server accepts it, so that what
-    is withdrawn now may return."""
+    """Append a comment to the file if ``plan`` removes the last evidence of a lifted limit.
+
+    The comment records that the server accepts such records, so that a withdrawn address can be
+    published again.
+    """
     gone = limits_passed(plan)
     if gone:
         gone -= limits_lifted(revised.text)
@@ -497,13 +507,15 @@ def refuse_unservable(
     changes: Collection[Change] = (),
     lifted: Collection[str] = (),
 ) -> None:
-    """Raises `ProviderRefusal`, with what to do, if servers would not load a zone that has
-    ``after``. ``text``: the present file ``place``, which has ``before``. ``changes``: to the file.
-    ``lifted``: limits that an earlier version of the file has passed.
+    """Raise `ProviderRefusal` if the RRset ``after`` would stop `named` from loading the zone.
 
-    `named` refuses a whole zone for addresses at a name that no host can have (``check-names``),
-    and for more than 100 records of a type at a name (``max-records-per-type``). Other servers and
-    settings accept them, see `limits_lifted`.
+    By default `named` rejects a whole zone that has an address at an invalid host name
+    (``check-names``), or more than 100 records of one type at a name (``max-records-per-type``).
+    Other servers and settings accept these; see `limits_lifted`.
+
+    ``text`` is the current content of the file ``place``, which has the RRset ``before``.
+    ``changes`` are all planned changes to it. ``lifted`` are the limits that an earlier version of
+    the file exceeded.
     """
     name, count = after.key.name, len(after.values)
     is_odd = "_" in name and before is None and CHECK_NAMES not in lifted
@@ -527,9 +539,10 @@ def refuse_unservable(
 def refuse_many_types(
     zone: ZoneText, revised: ZoneText, names: Collection[str], place: str
 ) -> None:
-    """Raises `ProviderRefusal` if one of ``names`` gets more types of records than `named` loads
-    (``max-types-per-name``). As in `refuse_unservable`, a file that already has more shows that
-    they are accepted."""
+    """Raise `ProviderRefusal` if one of ``names`` would exceed BIND's ``max-types-per-name``.
+
+    If the name already exceeds that limit, the server evidently accepts it.
+    """
     if len(revised.records) + len(revised.made) <= TYPES_MAX:
         return
     types_before, types_after = _types(zone, names), _types(revised, names)
@@ -544,7 +557,7 @@ def refuse_many_types(
 
 
 def _types(zone: ZoneText, names: Collection[str]) -> dict[str, set[str]]:
-    """The types of the records at each of ``names``."""
+    """Return the record types that exist at each of ``names``."""
     types: dict[str, set[str]] = {name: set() for name in names}
     for record in _records(zone, locate(zone, names)):
         types[record.owner].add(record.rtype)
@@ -552,15 +565,18 @@ def _types(zone: ZoneText, names: Collection[str]) -> dict[str, set[str]]:
 
 
 def unservable(files: disk.ZoneFiles, lb: LoadBalancer) -> Iterator[str]:
-    """A sentence for each RRset of ``lb`` that would be refused if all its endpoints lived. Reads a
-    zone file only if the result depends on it."""
+    """Yield an error message for each RRset of ``lb`` that `named` would refuse to load.
+
+    This assumes that all endpoints are healthy. The zone file is read only if the result depends on
+    it.
+    """
     for rtype in lb.rtypes:
         values = tuple(sorted(a for a in lb.addresses if rtype_of(a) == rtype))
         if not values or not ("_" in lb.name or len(values) > RECORDS_MAX):
             continue
         after = RRset(RRsetKey(lb.name, rtype), lb.policy.ttl, values)
         before, text, place = None, "", "the zone file"
-        # Without a file that can be read, nothing shows that more is accepted.
+        # If the file is unreadable, there is no evidence that a limit has been lifted.
         with contextlib.suppress(ProviderError):
             zone, place = _read_records(files, lb.name)
             before, text = rrsets_of(zone, locate(zone, {lb.name})).get(after.key), zone.text

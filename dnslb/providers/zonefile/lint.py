@@ -1,6 +1,6 @@
-"""Finds errors for which name servers refuse a zone file, with our own reader.
+"""Finds errors that stop a zone file from loading, using our own parser.
 
-It checks only the data of addresses, so a file may be refused for other reasons.
+Record data is validated only for addresses, so a file that passes may still be rejected.
 """
 
 from __future__ import annotations
@@ -20,8 +20,10 @@ _BESIDE_CNAME = frozenset({"CNAME", "RRSIG", "NSEC", "SIG", "KEY", "NXT"})
 def faults_of(
     text: str, zone: str, place: str, include: Include | None = None
 ) -> Iterator[tuple[int, str]]:
-    """Line and reason, for machines without BIND's tools. Raises `ProviderRefusal` if the file
-    cannot be read."""
+    """Yield the line number and reason of each error; the fallback if BIND's tools are missing.
+
+    Raises `ProviderRefusal` if the file cannot be parsed.
+    """
     whole = parse_all(text, zone, place, include)
     aliases = {entry.owner for entry in whole.entries if entry.rtype == "CNAME"}
     aliases |= {record.owner for record in whole.made if record.rtype == "CNAME"}
@@ -33,8 +35,11 @@ def faults_of(
 def crowded_rrsets(
     text: str, zone: str, place: str, include: Include | None = None
 ) -> Iterator[tuple[int, str]]:
-    """Line and reason if an RRset has more records, or a name more types of them, than `named`
-    loads. BIND's tools do not count them. Raises `ProviderRefusal` if the file cannot be read."""
+    """Yield the line number and reason wherever a name exceeds BIND's record or type limit.
+
+    `named` enforces these limits, but BIND's check tools do not. Raises `ProviderRefusal` if the
+    file cannot be parsed.
+    """
     if not _may_be_crowded(text):
         return
     whole = parse_all(text, zone, place, include)
@@ -55,8 +60,7 @@ def crowded_rrsets(
 
 
 def _may_be_crowded(text: str) -> bool:
-    """A quick look, since parsing takes a hundred times as long: whether many lines belong to one
-    name."""
+    """Return whether any name has over 100 lines; a pre-check 100 times faster than parsing."""
     if text.count("\n") < RECORDS_MAX:
         return False
     lines: Counter[str] = Counter()

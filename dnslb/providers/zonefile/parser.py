@@ -1,8 +1,8 @@
-"""A zone file (RFC 1035) as a sequence of entries: records at the wanted names, and text of others.
+"""Parses a zone file (RFC 1035) into records at the requested names and blocks of other text.
 
-Records of others are never judged. Where name servers differ, this follows `named` (BIND 9.18:
-lib/isc/lex.c, lib/dns/master.c). Pure: text in, values out; one character is one byte. The joined
-texts of the entries are the file.
+Other records are never validated. Where name servers differ, the parser follows `named` (BIND 9.18:
+lib/isc/lex.c, lib/dns/master.c). It does no I/O. Input is decoded as Latin-1, so one character is
+one byte, and joining the texts of all entries reproduces the file exactly.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ INCLUDES_DEEP_MAX = 8
 TTL_MAX = 2**31 - 1
 ADDRESS_TYPES = ("A", "AAAA")
 NO_TTL = -1
-"""In `Entry.borrowed_ttl`: nothing before it states a TTL."""
+"""A value of `Entry.borrowed_ttl`: no earlier record has a TTL to inherit."""
 DEFAULT_TTL = -2
-"""In `Entry.stated_ttl`: $TTL is in force, so nothing after it borrows one."""
+"""A value of `Entry.stated_ttl`: a $TTL directive is in effect, so later records use that."""
 
 _CUT_TYPES = frozenset({"NS", "DNAME"})
 _SIGNED_TYPES = frozenset({"RRSIG", "NSEC", "NSEC3", "ZONEMD"})
@@ -36,19 +36,19 @@ _GENERIC_TYPES = {
 }
 _CLASSES = ("IN", "CLASS1")
 
-# \s would match bytes of UTF-8 names, too: 0x85 and 0xA0 are spaces in Latin-1.
-# Atomic groups: possessive quantifiers of groups go wrong in Python 3.11.2, that of Debian 12.
+# These patterns avoid \s, which would match the bytes 0x85 and 0xA0 within UTF-8 names. They use
+# atomic groups, because possessive quantifiers on groups are broken in Python 3.11.2 (Debian 12).
 _QUOTED = r'"(?>(?:[^"\\\r\n]++|\\.)*)"'
 _GROUP = rf'\((?>(?:[^;()"\\]++|{_QUOTED}|\\.|;[^\n]*+)*)\)'
 _REST = rf'(?>(?:[^;()"\\\r\n]++|{_QUOTED}|\\[^\r\n]?+|;[^\n]*+|{_GROUP})*)(?:\r\n?+|\n|\Z)'
 _TTL = r"(?>(?:(\d[0-9A-Za-z]*+)[ \t]++)?)"
 _ENTRY = re.compile(
-    # Blank lines and comments: no group.
+    # Blank lines and comments, which set no capture group.
     r"(?>(?:[ \t]*+(?>(?:;[^\n]*+)?)(?:\r\n?+|\n))+)"
-    # A record in plain form: its name (1), TTL (2 or 3) and type (4).
+    # A record in simple form, with its name (group 1), TTL (2 or 3) and type (4).
     r'|(?>([^ \t\r\n;()"\\$][^ \t\r\n;()"\\]*+)?)[ \t]++'
     rf'{_TTL}(?>(?:(?i:IN|CLASS1)[ \t]++)?){_TTL}([A-Za-z][0-9A-Za-z-]*+)(?=[ \t;("]){_REST}'
-    # Any other entry (5), and the first character of one whose end takes a closer look (6).
+    # Any other entry (group 5), or the first character of one that needs the slow path (6).
     rf"|((?!\Z){_REST})|(.)",
     re.DOTALL,
 )
@@ -63,39 +63,43 @@ _BYTE_ORDER_MARK = "\xef\xbb\xbf"
 _UTF_16_MARKS = ("\xff\xfe", "\xfe\xff")
 
 Include = Callable[[str], str]
-"""The name of an included file → its text; raises `ProviderRefusal`."""
+"""Returns the text of an included file, given its name. Raises `ProviderRefusal` on failure."""
 
 
 class Record(NamedTuple):
-    """A record that has no line of its own in the file. ``by``: what makes it."""
+    """A record that comes from $GENERATE or $INCLUDE, and so has no line in the zone file."""
 
     owner: str
     rtype: str
     ttl: int
     value: str
     by: str
+    """The record's source, for messages: "$GENERATE" or the included file."""
 
 
 class Entry(NamedTuple):
-    """One record, or a stretch of other text: ``others`` with records in it, or a ``gap``.
+    """One piece of a zone file: a parsed record, or a block of text that is passed through.
 
-    ``owner`` without final dot, in lower case. ``value``: of A and AAAA the address in canonical
-    form, of CNAME the target, of SOA the serial. ``origin``: what relative names after it are
-    relative to. Where no $TTL is in force a record without a TTL may have that of the last one
-    that states its own: ``borrowed_ttl`` is what this entry takes from before it, ``stated_ttl``
-    what it leaves to those after it. (`named` takes the SOA minimum for all where the SOA record
-    has no TTL; others differ.)
+    Without a $TTL directive, a record that has no TTL inherits the last explicit one;
+    ``borrowed_ttl`` and ``stated_ttl`` track this. (If the SOA record has no TTL either, `named`
+    uses the SOA minimum for all; other servers differ.)
     """
 
     text: str
     kind: Literal["record", "others", "gap"]
+    """"others" is a block with unparsed records; "gap" is a block without any record."""
     owner: str = ""
+    """The owner name, in lower case and without a trailing dot."""
     rtype: str = ""
     ttl: int = 0
     value: str = ""
+    """The canonical address for A and AAAA, the target for CNAME, or the serial for SOA."""
     origin: str = ""
+    """The $ORIGIN that is in effect after this entry."""
     borrowed_ttl: int | None = None
+    """The TTL that this entry inherits from earlier records, if any."""
     stated_ttl: int | None = None
+    """The TTL that later records inherit from this entry, if any."""
 
     @property
     def inherits_owner(self) -> bool:
@@ -103,22 +107,20 @@ class Entry(NamedTuple):
 
 
 class ZoneText(NamedTuple):
-    """A whole file, read for ``names``: each record there is an entry of its own.
-
-    ``made``: the A, AAAA and CNAME records that $GENERATE and $INCLUDE put at these names.
-    ``cuts``: owner and type of the delegations and DNAMEs. ``signed``: a type that says that the
-    file was signed before it was put here, or "". ``servers``: the hosts in the NS records of the
-    zone itself.
-    """
+    """A parsed zone file, in which each record at ``names`` is a separate entry."""
 
     zone: str
     names: frozenset[str]
     entries: tuple[Entry, ...]
     made: tuple[Record, ...]
+    """The A, AAAA and CNAME records that $GENERATE and $INCLUDE add at ``names``."""
     newline: str
     cuts: Mapping[str, str]
+    """The record type (NS or DNAME) at each name that is delegated or redirected."""
     signed: str
+    """A record type that shows that the file is already signed, or ""."""
     servers: tuple[str, ...] = ()
+    """The host names in the zone's own NS records."""
 
     @property
     def text(self) -> str:
@@ -129,7 +131,7 @@ class ZoneText(NamedTuple):
         return [entry for entry in self.entries if entry.kind == "record"]
 
     def line_of(self, position: int) -> int:
-        """The line on which the first record of the entry at ``position`` begins."""
+        """Return the line number of the first record in the entry at ``position``."""
         text = self.entries[position].text
         gap = _ENTRY.match(text)
         before = sum(entry.text.count("\n") for entry in self.entries[:position])
@@ -143,14 +145,20 @@ def parse(
     names: Collection[str] = (),
     include: Include | None = None,
 ) -> ZoneText:
-    """Reads a zone file for ``names``. Raises `ProviderRefusal` with ``place`` and line when the
-    file has not exactly one SOA record at ``zone``, or cannot be understood at these names."""
+    """Parse a zone file, with a separate entry for each record at ``names``.
+
+    Raises `ProviderRefusal`, naming the file ``place`` and the line, if the file does not have
+    exactly one SOA record at ``zone`` or if a record at these names is invalid.
+    """
     return _whole(_Scan(zone, frozenset(names), place, include), text)
 
 
 def parse_all(text: str, zone: str, place: str, include: Include | None = None) -> ZoneText:
-    """Reads a zone file with an entry for each record, whose ``value`` is its data as written.
-    Lines without a type remain in entries of the kind ``others``. Raises `ProviderRefusal`."""
+    """Parse a zone file, with an entry for every record and its raw data as the ``value``.
+
+    Lines without a record type stay in entries of the kind ``others``. Raises `ProviderRefusal` if
+    the file cannot be parsed.
+    """
     return _whole(_RecordScan(zone, _AnyName(), place, include), text)
 
 
@@ -185,7 +193,7 @@ def _whole(scan: _Scan, text: str) -> ZoneText:
 
 
 def parse_line(line: str, origin: str, zone: str, place: str) -> Entry:
-    """The meaning of a line for one record, with relative names below ``origin``."""
+    """Parse a single record line, resolving relative names against ``origin``."""
     words = [line[start:end] for start, end in word_spans(line)]
     name = _absolute(words[0], f"{origin}.") if words else "."
     scan = _Scan(zone, frozenset({name[:-1]}), place, None, f"{origin}.")
@@ -196,16 +204,19 @@ def parse_line(line: str, origin: str, zone: str, place: str) -> Entry:
 
 
 def word_spans(text: str) -> list[tuple[int, int]]:
-    """Where the words of an entry stand, comments and parentheses left out."""
+    """Return the span of each word in an entry, skipping comments and parentheses."""
     return [m.span() for m in _WORD.finditer(text) if m[0][0] != ";"]
 
 
 class _Scan:
-    """One pass over a text. Names have their final dot in here, so a name can be looked up as it is
-    written."""
+    """The state of one pass over the text of a zone file.
+
+    Names keep their trailing dot in this class, so that absolute names can be looked up as they are
+    written.
+    """
 
     notes_owners = False
-    """Whether ``owners`` is filled, which slows the scan down."""
+    """Whether to collect all owner names in ``owners``, which slows the scan down."""
 
     def __init__(
         self,
@@ -237,14 +248,14 @@ class _Scan:
         self._wanted = names if isinstance(names, _AnyName) else frozenset(wanted)
         self._text = ""
         self._after_generate = False
-        # The stretch of other text that is being passed over.
+        # The state of the current block of pass-through text.
         self._from = 0
         self._has_records = False
         self._borrowed_ttl: int | None = None
         self._stated_ttl: int | None = None
 
     def read(self, text: str) -> None:
-        """Reads the whole ``text``."""
+        """Scan the whole ``text``, appending to ``entries``."""
         if text.startswith(_UTF_16_MARKS):
             self.refuse_utf_16()
         self._text = text
@@ -254,8 +265,10 @@ class _Scan:
         self._end_stretch(len(text))
 
     def _read_on(self, position: int) -> int:
-        """Reads from ``position`` to an entry whose end the pattern does not find, and that one;
-        returns where it has come to. This loop runs for every record of a large zone."""
+        """Scan from ``position`` through the next entry that needs the slow path; return its end.
+
+        This is the hot loop, which runs for every record of a large zone.
+        """
         wanted, owner, notes_owners = self._wanted, self.owner, self.notes_owners
         suffix = "." + self._origin.removeprefix(".")
         is_ours = owner in wanted
@@ -289,7 +302,7 @@ class _Scan:
         return len(self._text)
 
     def _end_of_entry(self, start: int) -> int:
-        """Of one with parentheses in parentheses, or with a string over several lines."""
+        """Find the end of an entry that has nested parentheses or a multi-line string."""
         opened: list[int] = []
         for piece in _PIECE.finditer(self._text, start):
             match piece[0][0]:
@@ -306,14 +319,14 @@ class _Scan:
         return len(self._text)
 
     def _check_quoted(self, start: int, quoted: str) -> None:
-        """A forgotten quotation mark must not hide records of ours in a string."""
+        """Reject an unclosed quotation mark that would hide managed records inside a string."""
         lines = re.split(r"\r\n?|\n", quoted)
         hidden = (_absolute(m[0], self._origin) for m in map(_WORD.match, lines[1:]) if m)
         if quoted == '"' or not self._wanted.isdisjoint(hidden):
             self._refuse(start, "this quotation mark is not closed on its line")
 
     def refuse_utf_16(self) -> NoReturn:
-        """Windows writes such files."""
+        """Raise the error for a file saved as UTF-16, as some Windows editors do."""
         raise ProviderRefusal(
             f"{self.place} is saved as UTF-16, which name servers do not read: save it as UTF-8"
         )
@@ -325,7 +338,7 @@ class _Scan:
     # ------------------------------------------------------------------------- single entries
 
     def _add_record(self, start: int, end: int, ttl: str | None, rtype: str, data: int) -> None:
-        """One that may matter. ``data``: where its data begins, after the type."""
+        """Process a record that may be relevant. ``data`` is the offset after its type."""
         rtype = _GENERIC_TYPES.get(rtype.upper(), rtype.upper())
         owner = self.owner[:-1]
         if self.notes_owners:
@@ -373,14 +386,17 @@ class _Scan:
         self._has_records = False
 
     def _check_owner(self, start: int) -> None:
-        """After $GENERATE some servers repeat its last name, and `named` the one before it."""
+        """Reject a record that inherits its owner after $GENERATE, because servers disagree.
+
+        Some use the last generated name, while `named` uses the owner before the directive.
+        """
         if self._text[start] not in " \t":
             self._after_generate = False
         elif self._after_generate:
             self._refuse(start, "this can be read in two ways; begin the line with its name")
 
     def _count_ttl(self, own: int | None) -> tuple[int | None, int | None]:
-        """What a record with this TTL of its own borrows, and what it leaves to others."""
+        """Return the TTLs that a record with the explicit TTL ``own`` inherits and passes on."""
         if not self.may_borrow:
             return None, DEFAULT_TTL
         if own is None:
@@ -422,7 +438,7 @@ class _Scan:
             self._refuse(start, f"this is no valid {rtype} record: {' '.join(words)[:80]}")
 
     def _read_other(self, start: int, end: int) -> None:
-        """A directive, or a record in another than the plain form."""
+        """Process a directive, or a record that is not in the simple form."""
         text = self._text[start:end]
         spans = word_spans(text)
         words = [text[a:b] for a, b in spans]
@@ -443,7 +459,7 @@ class _Scan:
     # ----------------------------------------------------------------------------- directives
 
     def _read_directive(self, start: int, words: list[str]) -> None:
-        """Unknown directives stay as they are, as text of others."""
+        """Process a $ directive. Unknown directives are passed through unchanged."""
         match words[0].upper():
             case "$ORIGIN" if len(words) > 1:
                 self._origin = _absolute(words[1], self._origin)
@@ -457,7 +473,7 @@ class _Scan:
                 pass
 
     def _follow(self, start: int, words: list[str]) -> None:
-        """Looks for records at our names in an included file. Nothing is ever written there."""
+        """Scan an included file for records at the requested names. It is never written to."""
         file = _unquoted(words[1])
         if self._include is None or self._depth == INCLUDES_DEEP_MAX:
             self._refuse(start, f"$INCLUDE {file} is not followed")
@@ -484,7 +500,7 @@ class _Scan:
         self.may_borrow = inner.may_borrow
 
     def _generate(self, start: int, words: list[str]) -> None:
-        """$GENERATE range name [TTL] [class] type data"""
+        """Process the directive ``$GENERATE range name [TTL] [class] type data``."""
         self._after_generate = True
         at, ttl = _type_at(words, 3)
         if at >= len(words):
@@ -507,38 +523,40 @@ class _Scan:
             self._refuse(start, f"this $GENERATE cannot be followed: {e}")
 
     def _may_make(self, template: str) -> bool:
-        """Whether a name of ours can come of this template, whatever its numbers are."""
+        """Return whether this $GENERATE template could produce one of the requested names."""
         parts = re.split(r"\$(?:\{[^}]*\})?", _absolute(template, self._origin))
         pattern = re.compile("[-0-9a-f.]*".join(map(re.escape, parts)))
         return any(pattern.fullmatch(wanted) for wanted in self._wanted)
 
 
 class _AnyName(frozenset[str]):
-    """Contains every name, and lists none."""
+    """An empty set whose membership test is always true, to select every name."""
 
     def __contains__(self, name: object) -> bool:
         return True
 
 
 class _OwnerScan(_Scan):
-    """A scan that notes the name and type of every record."""
+    """A scan that also collects the name and type of every record."""
 
     notes_owners = True
 
 
 class _RecordScan(_Scan):
-    """Makes an entry of each record, without checking it."""
+    """A scan that creates an entry for every record, without validating its data."""
 
     def _check_owner(self, start: int) -> None:
-        """Which name a server takes here does not matter."""
+        """Accept any owner: the ambiguity after $GENERATE does not matter for linting."""
 
     def _value(self, start: int, rtype: str, words: list[str]) -> str:
         return words[2] if rtype == "SOA" and len(words) > 2 else " ".join(words)
 
 
 def _type_at(words: list[str], first: int) -> tuple[int, str | None]:
-    """Where the type of a record stands, and its TTL, if any: both TTL and class may be missing,
-    and come in any order."""
+    """Return the index of a record's type in ``words``, and its TTL if it has one.
+
+    The TTL and the class are both optional, and may come in either order.
+    """
     ttl = None
     at = first
     while at < min(first + 2, len(words)):
@@ -551,8 +569,11 @@ def _type_at(words: list[str], first: int) -> tuple[int, str | None]:
 
 
 def _to_seconds(ttl: str) -> int | None:
-    """None where this is no TTL. `named` takes one that is too large as 0, and none that is longer
-    than this (lib/dns/ttl.c)."""
+    """Parse a TTL such as "300" or "1h30m" into seconds; return None if it is invalid.
+
+    Like `named` (lib/dns/ttl.c), treat a value that is too large as 0, and reject more than 63
+    characters.
+    """
     if len(ttl) > 63 or not _TTL_FORM.fullmatch(ttl):
         return None
     total = sum(int(n) * _SECONDS[unit.lower()] for n, unit in _TTL_PART.findall(ttl))
@@ -564,7 +585,7 @@ def _unquoted(word: str) -> str:
 
 
 def _absolute(word: str, origin: str) -> str:
-    """A name as written → in lower case, with its final dot, escapes only where they matter."""
+    """Return a zone file name in absolute, lower-case form, with only the necessary escapes."""
     name = _unquoted(word)
     if name == "@":
         return origin
@@ -582,7 +603,7 @@ def _unescaped(found: re.Match[str]) -> str:
 
 
 def _to_value(rtype: str, words: list[str]) -> str:
-    """Raises `InvalidValue` or `ValueError`."""
+    """Return the canonical form of a record's data; raise `InvalidValue` or `ValueError`."""
     if words[:1] == ["\\#"]:
         import dns.exception  # noqa: PLC0415 - lazy: hardly any file needs it
         import dns.rdata  # noqa: PLC0415
@@ -610,8 +631,11 @@ _PLACE = re.compile(
 def expand(
     numbers: str, template: str, rtype: str, data: str, origin: str
 ) -> Iterator[tuple[str, str]]:
-    """Owner (without final dot) and value of each record that a $GENERATE directive makes, as
-    `named` reads it; ``origin`` with its final dot. Raises `ValueError` with a reason."""
+    """Yield the owner and value of each record that a $GENERATE directive produces in `named`.
+
+    ``origin`` has a trailing dot; the yielded owners do not. Raises `ValueError` for an invalid
+    directive.
+    """
     found = _RANGE.fullmatch(numbers)
     if found is None:
         raise ValueError(f"'start-stop[/step]' was expected, not {numbers[:40]!r}")
@@ -630,8 +654,10 @@ def expand(
 
 
 def _filled_in(template: str, number: int) -> str:
-    """``template`` for one number. What is added to it also applies to a later ``$`` that names
-    no such offset."""
+    """Substitute ``number`` into a $GENERATE template.
+
+    An offset given in one placeholder also applies to later placeholders that have none.
+    """
     offset = 0
 
     def fill(found: re.Match[str]) -> str:

@@ -1,7 +1,7 @@
-"""Finds out whether `named` may read a zone file. It usually runs as another user, and would only
-report the problem when it has to load the file again.
+"""Checks whether the running `named` has permission to read a zone file.
 
-Uses what Linux shows to everybody of processes. In doubt the file can be read.
+`named` usually runs as another user, and would report the problem only when it next loads the file.
+The check uses the world-readable data in /proc. If in doubt, the file is assumed to be readable.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import NamedTuple
 
 _READS_ALL = 1 << 1 | 1 << 2
-"""CAP_DAC_OVERRIDE, CAP_DAC_READ_SEARCH"""
+"""The capabilities that bypass file permissions: CAP_DAC_OVERRIDE and CAP_DAC_READ_SEARCH."""
 _ACCESS_LIST = "system.posix_acl_access"
 
 
 class Server(NamedTuple):
-    """A running `named`, and its rights."""
+    """The user and group ids of a running `named` process."""
 
     user: int
     groups: frozenset[int]
@@ -34,9 +34,12 @@ class Server(NamedTuple):
 
 
 def running_servers(processes: Path = Path("/proc")) -> Iterator[Server]:
-    """Those of this machine that may not read everything. It cannot see into other containers."""
+    """Yield the local `named` processes that are subject to file permissions.
+
+    Processes in other containers are not considered.
+    """
     for process in processes.glob("[0-9]*"):
-        # It may end meanwhile.
+        # The process may exit while we read its /proc entry.
         with contextlib.suppress(OSError, KeyError, ValueError):
             if (process / "comm").read_text() != "named\n":
                 continue
@@ -45,19 +48,22 @@ def running_servers(processes: Path = Path("/proc")) -> Iterator[Server]:
                 key: value.split() for key, _, value in (line.partition(":") for line in lines)
             }
             if len(about["NSpid"]) == 1 and not int(about["CapEff"][0], 16) & _READS_ALL:
-                # The last one of each is that for files.
+                # The fourth Uid and Gid fields are the ids used for file system access.
                 groups = frozenset(map(int, [about["Gid"][3], *about["Groups"]]))
                 yield Server(int(about["Uid"][3]), groups)
 
 
 def who_cannot_read(servers: Iterable[Server], file: Path) -> Server | None:
-    """A server that finds ``file`` and may not read it, unless another server may."""
+    """Return a `named` process that can reach ``file`` but not read it, or None.
+
+    The result is also None if any other of ``servers`` can read it.
+    """
     refused = None
     try:
         target = Path(os.path.realpath(file, strict=True))
         for server in servers:
             if not all(_may(server, parent, stat.S_IXOTH) for parent in target.parents):
-                continue  # Its zones are elsewhere.
+                continue  # It cannot enter the directory, so it must be serving other files.
             if _may(server, target, stat.S_IROTH):
                 return None
             refused = server
@@ -67,7 +73,7 @@ def who_cannot_read(servers: Iterable[Server], file: Path) -> Server | None:
 
 
 def _may(server: Server, path: Path, right: int) -> bool:
-    """``right``: the permission bit for others."""
+    """Return whether ``server`` has the permission ``right``, given as an S_I*OTH mode bit."""
     status = os.stat(path)
     if server.user == status.st_uid:
         right <<= 6

@@ -1,4 +1,4 @@
-"""The readiness check of a zone file: tries withdrawals on its text, and discards them. Pure."""
+"""The readiness check for zone files: dry-runs withdrawals on the file's text. No I/O."""
 
 from __future__ import annotations
 
@@ -12,11 +12,14 @@ from dnslb.providers.readiness import at_names, refused_changes, trial_withdrawa
 from dnslb.providers.zonefile.edit import Editor
 
 ADDRESSES_TRIED_MAX = 8
-"""For each RRset. Whether a line can be removed depends on its neighbours, so each is tried."""
+"""The number of addresses per RRset to try withdrawing.
+
+They are tried individually, because whether a line can be removed depends on its neighbours.
+"""
 
 
 def text_blockers(editor: Editor) -> dict[RRsetKey, Blocker]:
-    """Return the RRsets at the editor's names that could not fail over, because of the text."""
+    """Return the RRsets that could not fail over because of how the zone file is written."""
     try:
         editor.check_file()
     except ProviderRefusal as refusal:

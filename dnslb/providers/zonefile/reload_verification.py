@@ -1,8 +1,8 @@
-"""Finds out whether name servers have loaded what was written to a zone file.
+"""Verifies that name servers have loaded what dnslb wrote to a zone file.
 
-A server that refuses one record still answers the old zone, and loses all of it at its next
-restart. So a change that could be refused is watched until a server has loaded it, and is taken
-back if none does.
+A server that rejects one record keeps serving the old zone, and loses the whole zone at its next
+restart. So a change that might be rejected is watched until a server has loaded it, and rolled back
+if none does.
 """
 
 from __future__ import annotations
@@ -23,31 +23,37 @@ from dnslb.providers.zonefile.versions import Zones
 
 LOAD_S_MAX = 10.0
 LOAD_BYTES_PER_S = 1 << 20
-"""What a server may take to load a file, both together."""
+"""A server gets `LOAD_S_MAX` to load a zone file, plus the file's size at this rate."""
 KIND = "not-loaded"
 ROW_S_MAX = 600.0
 _AGAIN = Backoff(first_s=0.02, max_s=1.0, jitter=0.2)
 
 
 RiskyChange = tuple[RRsetKey, int | None]
-"""What a server may refuse: an RRset that begins to exist, or changes its TTL, with that TTL; or
-one that ceases to exist, with None."""
+"""A change that a server might reject, as an RRset and its new TTL.
+
+The RRset is created or changes its TTL; if it is deleted, the TTL is None.
+"""
 Ask = Callable[[str], Awaitable[Collection[ServerSerial]]]
-"""Zone → the word of each of its servers; none where nobody can be asked."""
+"""Queries the name servers of a zone for their serials; returns nothing if there are none to query.
+"""
 Serials = Mapping[str, int]
-"""By server; a server that signs the zone counts its own, mostly ahead of the file's."""
+"""SOA serials by server. A server that signs the zone has its own, usually ahead of the file's."""
 
 
 class ServedCheck:
-    """Uses the servers of this machine that had loaded the version before. Others may be
-    secondaries that are late."""
+    """Checks whether a name server loads a new zone file, by polling SOA serials.
+
+    Only local servers that had loaded the previous version count against the file, since others may
+    be lagging secondaries.
+    """
 
     def __init__(self, ask: Ask, clock: Clock) -> None:
         self._ask = ask
         self._clock = clock
 
     async def judges(self, zone: str, serial: int) -> Serials:
-        """The servers of this machine that have loaded the file with ``serial``."""
+        """Return the serial of each local server that has loaded the file with ``serial``."""
         return {
             one.server: one.serial
             for one in await self._ask(zone)
@@ -55,9 +61,11 @@ class ServedCheck:
         }
 
     async def why_unserved(self, zone: str, serial: int, size: int, judges: Serials) -> str | None:
-        """Returns as soon as a server has loaded the new file, which has ``serial`` and ``size``
-        bytes. Returns a sentence if the servers had enough time and did not. None also if they do
-        not answer any more, which says nothing of the file."""
+        """Wait until a server has loaded the new file, which has ``serial`` and ``size`` bytes.
+
+        Returns an error message if the servers in ``judges`` do not load it in time. Returns None
+        on success, and also if they stop responding, which says nothing about the file.
+        """
         if not judges:
             return None
         end_mono = self._clock.now().mono + LOAD_S_MAX + size / LOAD_BYTES_PER_S
@@ -76,8 +84,10 @@ class ServedCheck:
 
 
 class RefusalRows:
-    """An alert for each zone of which something was taken back. It is tried again within five
-    minutes, so an alert that is not renewed ends by itself."""
+    """Maintains an alert for each zone in which a change was rolled back.
+
+    The change is retried within five minutes, so an alert that is not renewed expires by itself.
+    """
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -91,7 +101,7 @@ class RefusalRows:
             self._alerts.put("critical", KIND, zone, sentence, step)
 
     def clear(self, zone: str, risky: frozenset[RiskyChange]) -> None:
-        """The servers have loaded ``risky`` now: these RRsets, perhaps with another TTL."""
+        """Clear the zone's alert if the changes ``risky``, now loaded, cover a rejected RRset."""
         refused, _ = self._refused.get(zone, (frozenset(), 0.0))
         if {key for key, _ in refused} & {key for key, _ in risky}:
             self._end(zone)
@@ -126,14 +136,16 @@ def risky_changes(plan: Plan) -> frozenset[RiskyChange]:
 
 
 def _may_be_refused(change: Change) -> bool:
-    """New addresses in an existing RRset cannot be refused, since servers have loaded others
-    there."""
+    """Return whether the change creates or deletes an RRset, or changes its TTL.
+
+    Changing only the addresses is safe, since servers have already loaded others at that name.
+    """
     before, after = change.before, change.after
     return before is None or after is None or before.ttl != after.ttl
 
 
 def to_take_back(plan: Plan, why: str) -> TakeBack:
-    """The plan that undoes those changes of ``plan`` that may be refused. The others stay."""
+    """Build the rollback of the risky changes in ``plan``; plain address changes are kept."""
     undo = []
     for change in filter(_may_be_refused, plan.changes):
         before, after = change.before, change.after
@@ -144,9 +156,9 @@ def to_take_back(plan: Plan, why: str) -> TakeBack:
 
 
 OURS_S = 15.0
-"""After a reload a server should have loaded the file by then."""
+"""The time that a server gets to load a file after dnslb has written and reloaded it."""
 OTHERS_S = 60.0
-"""People may edit first, and reload later."""
+"""The time allowed after an external edit, since the operator may reload the zone later."""
 LOOK_S = 5.0
 AGAIN_S = 15.0
 AT_ONCE_MAX = 8
@@ -159,10 +171,13 @@ class _Due(NamedTuple):
 
 
 class LoadedWatch:
-    """Raises an alert if no server of this machine has loaded a file as it is now. One server that
-    has loaded it is enough: others that lag are reported elsewhere.
-    ``file_of``: zone → its file, for people. ``waits``: whether the zone is still to be
-    reloaded, or its file cannot be read; both are told elsewhere."""
+    """Raises an alert if no name server has loaded the current version of a zone file.
+
+    One server with the current version is enough; lagging servers are reported elsewhere.
+
+    ``file_of`` returns a zone's file, for messages. ``waits`` returns whether the zone has a
+    pending reload or an unreadable file, both of which have their own alerts.
+    """
 
     def __init__(
         self,
@@ -180,24 +195,24 @@ class LoadedWatch:
         self._due: dict[str, _Due] = {}
         self._expected: dict[str, int] = {}
         self._told: set[str] = set()
-        # Only the event loop has the clock.
+        # New serials are queued here, because other threads cannot read the event loop's clock.
         self._new: dict[str, tuple[int, float]] = {}
 
     def expect(self, zone: str, serial: int, within_s: float) -> None:
-        """The file has ``serial`` now. May be called from any thread."""
+        """Expect servers to load ``serial`` within ``within_s`` seconds. Thread-safe."""
         if self._expected.get(zone) != serial:
             self._expected[zone] = serial
             self._new[zone] = serial, within_s
 
     async def run(self, alerts: Alerts) -> None:
-        """Looks until cancelled, and longer at what is not loaded."""
+        """Check the expected serials until cancelled, rechecking zones that are not loaded."""
         limiter = trio.CapacityLimiter(AT_ONCE_MAX)
         while True:
             await trio.sleep(LOOK_S)
             mono = self._clock.now().mono
             while self._new:
                 zone, (serial, within_s) = self._new.popitem()
-                # An alert has to end as soon as it is not true any more.
+                # If the zone has an alert, check immediately so that it clears without delay.
                 wait_s = 0.0 if zone in self._told else within_s
                 self._due[zone] = _Due(serial, mono + wait_s)
             ours = self._zones()
@@ -214,7 +229,7 @@ class LoadedWatch:
         async with limiter:
             answers = await self._ask(zone)
         if self._due.get(zone) != due:
-            return  # It was changed meanwhile.
+            return  # The file changed during the query.
         late = next((one for one in answers if one.speaks and is_own(one.address)), None)
         if any(one.serial is not None and not is_newer(due.serial, one.serial) for one in answers):
             late = None

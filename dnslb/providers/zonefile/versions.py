@@ -1,7 +1,7 @@
-"""Remembers the versions of zone files across restarts: which one secondaries may have, and which
-one the reload command has loaded.
+"""Remembers the versions of zone files across restarts.
 
-What is not remembered costs one more reload, so the file is written late and without a sync.
+For each zone it stores the newest serial that secondaries may have, and the content that was last
+reloaded. Losing this data costs only one extra reload, so it is saved lazily and without fsync.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from dnslb.net.file_access import read_file
 from dnslb.ports import Alerts
 
 Zones = Callable[[], Collection[str]]
-"""Those that this instance keeps now."""
+"""Returns the zones that this instance currently manages."""
 BYTES_MAX = 64 * 1024 * 1024
 SAVE_S = 2.0
 
@@ -30,20 +30,26 @@ log = logging.getLogger(__name__)
 
 
 class _Version(NamedTuple):
-    """``digest``: of the content that first had ``serial``, the newest one. ``loaded``: see
-    `Versions.note_loaded`. ``first``: the serial when dnslb first saw the file. ``lifted``: see
-    `limits_passed` in `edit.py`."""
+    """What is remembered about one zone file."""
 
     serial: int
+    """The newest serial seen in the file."""
     digest: str
+    """The hash of the content that first had ``serial``."""
     loaded: str = ""
+    """Identifies the last successful reload; see `Versions.note_loaded`."""
     first: int | None = None
+    """The serial that the file had when dnslb first read it."""
     lifted: Sequence[str] = ()
+    """The limits of `named` that the file has exceeded in the past; see `edit.limits_passed`."""
 
 
 class Versions:
-    """``path``: a file in a directory that this process alone uses; None: nothing outlives the
-    process. All but `load` and `run` may be called from any thread."""
+    """The store of zone file versions, persisted at ``path`` or, if that is None, in memory only.
+
+    No other process may use the file. All methods except `load` and `run` may be called from any
+    thread.
+    """
 
     def __init__(self, path: Path | None = None) -> None:
         self._path = path
@@ -53,7 +59,7 @@ class Versions:
         self._is_saved = True
 
     def load(self) -> None:
-        """Reads the file, the first time only. Blocks."""
+        """Load the stored versions on the first call; later calls do nothing. This blocks."""
         with self._turn:
             if self._is_loaded or self._path is None:
                 return
@@ -71,22 +77,23 @@ class Versions:
         return None if known is None else known.serial
 
     def serials(self, zone: str) -> tuple[int, int] | None:
-        """The first one that the file is known to have had, and the newest."""
+        """Return the first and the newest serial seen in the zone's file, or None if unknown."""
         known = self._by_zone.get(zone)
         if known is None:
             return None
         return known.serial if known.first is None else known.first, known.serial
 
     def unproven_serial(self, zone: str, serial: int, digest: str) -> int:
-        """Return a serial that servers may have loaded with other content than this version's.
+        """Return a serial that servers may have from other content than this version's.
 
-        That is ``serial`` itself, unless it was seen to rise together with this very content."""
+        That is ``serial`` itself, unless we saw it increase together with exactly this content.
+        """
         known = self._by_zone.get(zone)
         is_recorded = known is not None and (known.serial, known.digest) == (serial, digest)
         return known.first if known and is_recorded and known.first is not None else serial
 
     def note(self, zone: str, serial: int, digest: str) -> None:
-        """The file has this version now."""
+        """Record the file's current version, if its serial is the newest seen so far."""
         known = self._by_zone.get(zone)
         if known is None:
             self._put(zone, _Version(serial, digest, first=serial))
@@ -94,14 +101,14 @@ class Versions:
             self._put(zone, known._replace(serial=serial, digest=digest))
 
     def is_ignored(self, zone: str, serial: int, digest: str) -> bool:
-        """Whether secondaries that have the newest version would not take this one."""
+        """Return whether secondaries would ignore this version because its serial is not newer."""
         known = self._by_zone.get(zone)
         if known is None or is_newer(serial, known.serial):
             return False
         return serial != known.serial or digest != known.digest
 
     def note_loaded(self, zone: str, loaded: str) -> None:
-        """``loaded``: stands for the content, and for the command that has loaded it."""
+        """Record a successful reload; ``loaded`` is a hash of the content and the command."""
         known = self._by_zone.get(zone)
         if known is not None and known.loaded != loaded:
             self._put(zone, known._replace(loaded=loaded))
@@ -111,7 +118,7 @@ class Versions:
         return known is not None and known.loaded == loaded
 
     def note_lifted(self, zone: str, limits: Collection[str]) -> None:
-        """The file has passed these limits: whoever makes it anew may leave out what shows that."""
+        """Record that the file exceeded ``limits``, in case it is regenerated without them."""
         known = self._by_zone.get(zone)
         if known is not None and not set(limits) <= set(known.lifted):
             self._put(zone, known._replace(lifted=sorted({*known.lifted, *limits})))
@@ -125,7 +132,7 @@ class Versions:
         self._is_saved = False
 
     async def run(self) -> None:
-        """Saves what is new, until cancelled."""
+        """Save changes periodically until cancelled."""
         while True:
             await trio.sleep(SAVE_S)
             await self.save()
@@ -143,13 +150,18 @@ class Versions:
 KIND = "serial-not-raised"
 LOOK_S = 5.0
 GRACE_S = 12.0
-"""The next write raises the serial, and it mostly comes sooner."""
+"""The delay before alerting. The next write increments the serial, and usually comes sooner."""
 
 
 class IgnoredFiles:
-    """Raises an alert if a file has other content without a higher serial, and dnslb does not raise
-    that: it may not (`drift`, a pause), or has no record there. ``look``: zone → the serial that
-    secondaries may have, if they ignore the present file. ``file_of``: zone → its file."""
+    """Raises an alert if a zone file's content changed without a higher serial.
+
+    This happens when dnslb cannot increment the serial itself, because of the `drift` setting or a
+    pause, or because it has no record in the zone.
+
+    ``look`` returns the serial that makes secondaries ignore a zone's current file, or None.
+    ``file_of`` returns a zone's file.
+    """
 
     def __init__(
         self,

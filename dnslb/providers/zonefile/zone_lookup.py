@@ -1,4 +1,4 @@
-"""Finds the zones of many names in one thread: a change of threads costs more than an answer."""
+"""Batches zone lookups into one thread call, since a thread switch costs more than a lookup."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class _Question:
 
 
 class ZoneSearch:
-    """``in_thread``: runs a function in a thread."""
+    """Batches concurrent name-to-zone lookups. ``in_thread`` runs a function in a worker thread."""
 
     def __init__(
         self, in_thread: Callable[[Callable[[], dict[str, Found]]], Awaitable[dict[str, Found]]]
@@ -30,7 +30,7 @@ class ZoneSearch:
         self._next: _Question | None = None
 
     async def find(self, name: str, find: Find) -> str | None:
-        """As ``find``, together with what others ask for in the same turn of the event loop."""
+        """Return ``find(name)``, batched with other lookups from the same event loop iteration."""
         question = self._next
         if question is not None:
             question.names[name] = None
@@ -45,7 +45,7 @@ class ZoneSearch:
                 if self._next is question:
                     self._next = None
                 question.is_over.set()
-        if name not in question.found:  # who asked for all of them was cancelled
+        if name not in question.found:  # the task that ran the batch was cancelled
             return await self.find(name, find)
         if isinstance(found := question.found[name], ProviderError):
             raise found
