@@ -2,6 +2,8 @@
 
 A worker first receives a `ProviderClass`, then one task at a time, and returns one `Answer` per
 task. A write takes two tasks, `PlanChange` and `Change`. Only `ProviderClass` contains secrets.
+
+The tags are explicit because a running daemon may start a worker from an upgraded installation.
 """
 
 from __future__ import annotations
@@ -48,11 +50,11 @@ class Metadata(msgspec.Struct, frozen=True):
     proxied: bool = False
 
 
-class ListZones(msgspec.Struct, frozen=True, tag=True):
+class ListZones(msgspec.Struct, frozen=True, tag="ListZones"):
     """The task to list all zones. The worker responds with `Zones`."""
 
 
-class ReadZone(msgspec.Struct, frozen=True, tag=True):
+class ReadZone(msgspec.Struct, frozen=True, tag="ReadZone"):
     """The task to read the records at ``names``. The worker responds with `Stands`."""
 
     zone: str
@@ -61,7 +63,7 @@ class ReadZone(msgspec.Struct, frozen=True, tag=True):
     """The record metadata from earlier reads, by name."""
 
 
-class PlanChange(msgspec.Struct, frozen=True, tag=True):
+class PlanChange(msgspec.Struct, frozen=True, tag="PlanChange"):
     """The task to plan ``edits`` to the zone that was read last.
 
     The worker responds with `Planned`.
@@ -70,7 +72,7 @@ class PlanChange(msgspec.Struct, frozen=True, tag=True):
     edits: tuple[Edit, ...]
 
 
-class TryEdits(msgspec.Struct, frozen=True, tag=True):
+class TryEdits(msgspec.Struct, frozen=True, tag="TryEdits"):
     """The task to find the edits that `PlanChange` would refuse.
 
     The worker responds with `Tried`.
@@ -79,7 +81,7 @@ class TryEdits(msgspec.Struct, frozen=True, tag=True):
     edits: tuple[Edit, ...]
 
 
-class Change(msgspec.Struct, frozen=True, tag=True):
+class Change(msgspec.Struct, frozen=True, tag="Change"):
     """The task to apply the most recent plan. The worker responds with `Changed`."""
 
 
@@ -94,13 +96,13 @@ class Order(msgspec.Struct, frozen=True):
     """The seconds after which the kernel kills the worker, whatever it is doing."""
 
 
-class Zones(msgspec.Struct, frozen=True, tag=True):
+class Zones(msgspec.Struct, frozen=True, tag="Zones"):
     """The result of `ListZones`: normalized zone names, without those that dnslb cannot manage."""
 
     zones: frozenset[str]
 
 
-class Stands(msgspec.Struct, frozen=True, tag=True):
+class Stands(msgspec.Struct, frozen=True, tag="Stands"):
     """The result of `ReadZone`: the zone's records and their metadata."""
 
     contents: Contents
@@ -110,7 +112,7 @@ class Stands(msgspec.Struct, frozen=True, tag=True):
     """The number of HTTP requests that the provider class made for this task."""
 
 
-class Tried(msgspec.Struct, frozen=True, tag=True):
+class Tried(msgspec.Struct, frozen=True, tag="Tried"):
     """The result of `TryEdits`: the RRsets whose edits would be refused, with the reasons."""
 
     blockers: tuple[tuple[RRsetKey, Blocker], ...]
@@ -118,15 +120,15 @@ class Tried(msgspec.Struct, frozen=True, tag=True):
     """The number of HTTP requests that the provider class made for this task."""
 
 
-class Planned(msgspec.Struct, frozen=True, tag=True):
+class Planned(msgspec.Struct, frozen=True, tag="Planned"):
     """The result of `PlanChange`: the plan contains exactly the requested edits."""
 
 
-class Changed(msgspec.Struct, frozen=True, tag=True):
+class Changed(msgspec.Struct, frozen=True, tag="Changed"):
     """The result of `Change`: the provider class applied the plan without reporting an error."""
 
 
-class Failed(msgspec.Struct, frozen=True, tag=True):
+class Failed(msgspec.Struct, frozen=True, tag="Failed"):
     """The result of a task that failed."""
 
     kind: Kind
