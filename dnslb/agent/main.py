@@ -20,7 +20,7 @@ import trio
 
 from dnslb import __version__
 from dnslb.agent.agent import Agent, Link, ResolvedUpstream
-from dnslb.agent.options import HELP, Options, read_options
+from dnslb.agent.options import HELP_PAGE, Options, read_options
 from dnslb.agent.upstream import Upstream
 from dnslb.config.arguments import asks_for_help
 from dnslb.config.errors import Findings
@@ -46,7 +46,7 @@ log = logging.getLogger(__name__)
 def run(argv: Sequence[str]) -> int:
     """Runs an agent with the arguments after ``dnslb agent``; returns its exit code."""
     if asks_for_help(argv):
-        print(HELP)
+        print(HELP_PAGE.render())
         return 0
     findings = Findings()
     options = read_options(argv, socket.gethostname(), findings)

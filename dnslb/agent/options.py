@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Literal
 from urllib.parse import urlsplit
 
-from dnslb.config.arguments import option_lines, read_arguments
+from dnslb.config.arguments import read_arguments
 from dnslb.config.errors import Findings, FromFlag
 from dnslb.config.flag_types import (
     PATH,
@@ -22,6 +22,7 @@ from dnslb.config.flag_types import (
     repeated,
     word,
 )
+from dnslb.config.help_page import HelpPage
 from dnslb.config.setting_values import Given, Values, read_value
 from dnslb.errors import InvalidValue
 from dnslb.net.listeners import split_address
@@ -142,32 +143,35 @@ _IGNORED: dict[str, Flag[Any]] = {
         for name in ("log_backtrace_at", "log_dir", "stderrthreshold", "v", "vmodule")
     },
 }
-HELP = f"""\
-usage: dnslb agent -upstream URL [-upstream URL ...] -ca FILE -crt FILE -key FILE [flags]
-
-Checks what a healthd announces, and tells it what it saw. Flags work with one dash or two.
-
-{option_lines(FLAGS.values())}
-  -help                 this text
-
-The log goes to standard error. healthagent's -logtostderr, -v and the like change nothing."""
+HELP_PAGE = HelpPage(
+    "agent",
+    "--upstream URL --ca FILE --crt FILE --key FILE [OPTIONS]",
+    "run a remote health check agent",
+    "Fetch the list of health checks from dnslb (or the Go healthd), run them from this host, and "
+    "report the results over mutual TLS. The log goes to standard error. The Go healthagent's "
+    "logging flags, such as -logtostderr and -v, are accepted and ignored.",
+    ("dnslb agent --upstream https://lb:8443 --ca ca.crt --crt a.crt --key a.key",),
+    tuple(FLAGS.values()),
+)
 
 
 def read_options(arguments: Sequence[str], host_name: str, findings: Findings) -> Options:
     """Notes all mistakes at once. What was wrong has its default."""
     given = read_arguments(arguments, {**FLAGS, **_IGNORED}, findings)
+    # A mistyped flag must not also be reported as missing.
+    reports_missing = not findings.are_fatal
     given.setdefault(Options.name.name, Given((host_name,), FromFlag(Options.name.name)))
     upstreams = given.get(Options.upstreams.name)
-    if upstreams is None:
+    if upstreams is None and reports_missing:
         findings.error("", "no upstream is given: expected -upstream https://host[:port]")
-    elif (count := len(set(upstreams.raw))) > UPSTREAMS_MAX:
+    elif upstreams is not None and (count := len(set(upstreams.raw))) > UPSTREAMS_MAX:
         findings.error("", f"{count} upstreams are given: expected at most {UPSTREAMS_MAX}")
     values = Values()
     for name, one in given.items():
         if name in FLAGS and (one.raw[-1] or name not in MAY_BE_EMPTY):
             read_value(FLAGS[name], one, values, {}, findings)
     for flag, what in _FILES:
-        if not values.is_given(flag):
+        if reports_missing and not values.is_given(flag):
             findings.error("", f"no {what} is given: expected -{flag.name} FILE")
     urls = values[Options.upstreams]
     return values.make(Options, upstreams=tuple(dict.fromkeys(urls)))

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.help_pages import ADOPT
 from dnslb.cli.markers import (
-    ALL,
     WORK_S_MAX,
     act_on,
     counted,
@@ -19,21 +19,16 @@ from dnslb.cli.markers import (
     survey_markers,
     take,
 )
+from dnslb.cli.options import ALL, FROM_OWNER
 from dnslb.cli.provider_access import ask, load, provider_of, with_provider
-from dnslb.config.arguments import asks_for_help
-from dnslb.config.flag_types import TEXT, Flag
 from dnslb.errors import DnslbError
 
-FROM: Flag[str | None] = Flag("from", TEXT.called("OWNER"), None, "the owner id in the marker")
-USAGE = "dnslb adopt ZONE|--all -cfg F [--from OWNER] [flags of the daemon]"
+USAGE = ADOPT.usage
 
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     """0 when the zone is not another's afterwards. Raises `DnslbError`."""
-    if asks_for_help(argv):
-        print(f"usage: {USAGE}")
-        return 0
-    wanted = split(argv, (FROM, ALL), USAGE)
+    wanted = split(argv, (FROM_OWNER, ALL), USAGE)
     if means_all(wanted, USAGE):
         return _adopt_all(wanted, environ)
     zone = read_zone(wanted.one_word("zone", USAGE))
@@ -53,7 +48,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         f"{zone} out of its configuration. Where writes are fenced its next one is refused; "
         "elsewhere it may write once more."
     )
-    typed = wanted[FROM]
+    typed = wanted[FROM_OWNER]
     if typed is None:
         typed = ask("To take the zone over, type the owner id in its marker", "--from OWNER")
     if typed != held.owner_id:
@@ -85,7 +80,7 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
         "Is an instance with that owner id still running? Stop it first. Where writes are fenced "
         "its next one is refused; elsewhere it may write once more."
     )
-    typed = wanted[FROM]
+    typed = wanted[FROM_OWNER]
     if typed is None:
         typed = ask("To take its zones over, type the owner id", "--from OWNER")
     if typed not in owners:

@@ -6,9 +6,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from dnslb.config.arguments import scan
+from dnslb.config.arguments import scan, spelling, unknown_flag_error
 from dnslb.config.config import FLAGS_BY_NAME
-from dnslb.config.errors import Findings, FromFlag, found, similar
+from dnslb.config.errors import ConfigProblems, Findings, FromFlag, Problem, found
 from dnslb.config.flag_types import Flag
 from dnslb.config.setting_values import Given, Values, read_value
 from dnslb.errors import DnslbError
@@ -26,16 +26,22 @@ class Arguments:
     flags: tuple[str, ...]
     _values: Values
     _times: Mapping[str, int]
+    _unknown: tuple[Problem, ...]
 
     def __getitem__(self, option: Flag[T]) -> T:
         return self._values[option]
+
+    def refuse_unknown(self) -> None:
+        """Raise `ConfigProblems` for the unknown flags that ``leaves_mistakes`` let through."""
+        if self._unknown:
+            raise ConfigProblems(self._unknown)
 
     def refuse_repeated(self) -> None:
         """For verbs that write files. Raises `DnslbError` if an option has two values, of which
         only one could count."""
         for name, times in self._times.items():
             if times > 1:
-                raise DnslbError(f"-{name} is given {times} times; once was expected")
+                raise DnslbError(f"{spelling(name)} is given {times} times; give it only once")
 
     def one_word(self, what: str, usage: str) -> str:
         """The verb's only word. Raises `DnslbError`."""
@@ -61,25 +67,26 @@ def split(
     own = {option.name: option for option in options}
     known = {**FLAGS_BY_NAME, **own} if of_daemon else own
     words, flags = list[str](), list[str]()
+    unknown: list[Problem] = []
     texts: dict[str, list[str]] = {}
     for argument in scan(argv, known):
-        written = argument.written[0].partition("=")[0]
         if argument.name in own:
             if argument.value == "" and takes_empty:
                 continue
             if not argument.value:
-                raise DnslbError(f"{written} needs a value; usage: {usage}")
+                raise DnslbError(f"{argument.written_name} needs a value; usage: {usage}")
             texts.setdefault(argument.name, []).append(argument.value)
-        elif argument.flag is not None or leaves_mistakes:
+        elif argument.flag is not None or (leaves_mistakes and not argument.name):
             flags += argument.written
         elif not argument.name:
             words += argument.written
+        elif leaves_mistakes:
+            unknown.append(Problem("command line", unknown_flag_error(argument, known)))
         else:
-            hint = similar(argument.name, known, "-")
-            raise DnslbError(f"there is no flag {written[:80]!r}{hint}; usage: {usage}")
+            raise DnslbError(unknown_flag_error(argument, known, f"; usage: {usage}"))
     values, findings = Values(), Findings()
     for name, given in texts.items():
         read_value(own[name], Given(tuple(given), FromFlag(name)), values, {}, findings)
     findings.raise_if_fatal()
     times = {name: len(given) for name, given in texts.items() if own[name].kind.split is None}
-    return Arguments(tuple(words), tuple(flags), values, times)
+    return Arguments(tuple(words), tuple(flags), values, times, tuple(unknown))

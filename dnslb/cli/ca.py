@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
-from typing import Literal, NamedTuple, get_args
+from typing import NamedTuple
 
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
@@ -22,15 +22,11 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from dnslb.cli.certificate_profile import DAYS, Role
 from dnslb.errors import DnslbError, LocalError
 from dnslb.net.file_access import read_file
 from dnslb.net.tls import INSTANCE_PREFIX, ROLE_PREFIX
 
-Role = Literal["member", "operator", "viewer", "agent"]
-ROLES: tuple[Role, ...] = get_args(Role)
-CA_DAYS = 3650
-DAYS = 825
-"""The longest validity of a server's certificate that all clients accept."""
 BEGUN_S = 3600.0
 """A certificate is valid from this long before it was made: clocks differ."""
 FILE_BYTES_MAX = 65_536

@@ -6,8 +6,8 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.help_pages import FENCE_RESET
 from dnslb.cli.markers import (
-    ALL,
     WORK_S_MAX,
     act_on,
     counted,
@@ -19,14 +19,12 @@ from dnslb.cli.markers import (
     reset,
     survey_markers,
 )
+from dnslb.cli.options import ALL, YES
 from dnslb.cli.provider_access import ask, load, provider_of, with_provider
-from dnslb.config.arguments import asks_for_help
-from dnslb.config.flag_types import SWITCH, Flag
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_shown_name
 
-YES: Flag[bool] = Flag("yes", SWITCH, False, "do not ask")
-USAGE = "dnslb fence reset ZONE|--all -cfg F [--yes] [flags of the daemon]"
+USAGE = FENCE_RESET.usage
 AFTER_RESET = (
     "Without it {} nobody's, and the next instance that writes there takes it, whose ever it is. "
     "One that finds a newer writer of its owner id there resigns at its next write; a single one "
@@ -36,9 +34,6 @@ AFTER_RESET = (
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     """0 when the zone has no marker afterwards. Raises `DnslbError`."""
-    if asks_for_help(argv):
-        print(f"usage: {USAGE}")
-        return 0
     if argv[:1] != ["reset"]:
         raise DnslbError(f"expected fence reset; usage: {USAGE}")
     wanted = split(argv[1:], (YES, ALL), USAGE)

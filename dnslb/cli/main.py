@@ -12,7 +12,6 @@ import importlib
 import os
 import sys
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
 
 from dnslb import __version__
 from dnslb.config.errors import ConfigProblems, found, similar
@@ -37,106 +36,30 @@ def cli() -> None:
     sys.exit(run(sys.argv[1:]))
 
 
-_HELP = ("-h", "-help", "--help", "help")
+_HELP = frozenset(("-h", "-help", "--help", "help"))
 _VERSION = ("-version", "--version", "version")
-WRITING = (
-    "Flags have one dash or two; -flag value and -flag=value are the same. Each can also",
-    "be an environment variable (its name in capitals, '-' as '_') or a key of the TOML",
-    "file that -cfg names; a flag goes before the environment, that before the file.",
-    "Durations are seconds, or such as 250ms, 1.5s, 2h. A secret may also be env:NAME or",
-    "file:PATH.",
-)
-"""How flags are written."""
 _OUTPUT_LOST = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)
 
 
-class Verb(NamedTuple):
-    """``module``: its ``run`` takes the arguments, and returns the exit code. ``also``: usage and
-    meaning of a second form."""
-
-    usage: str
-    meaning: str
-    module: str
-    also: tuple[str, str] | None = None
-
-
-VERBS: dict[str, Verb] = {
-    "init": Verb(
-        "init NAME... [-o F]",
-        "write a configuration for names as DNS has them",
-        "dnslb.cli.init.main",
-    ),
-    "check": Verb(
-        "check -cfg F [--offline]",
-        "find mistakes in a configuration, and try its endpoints",
-        "dnslb.cli.check.main",
-        ("check provider [--canary NAME]", "ask the provider too, and try it with a canary"),
-    ),
-    "plan": Verb(
-        "plan -cfg F [--json]",
-        "show what would change in DNS now, and change nothing",
-        "dnslb.cli.plan",
-        ("plan -cfg F --apply ID", "have the running dnslb do exactly what was shown"),
-    ),
-    "replay": Verb(
-        "replay -cfg F [--since TIME]",
-        "show what another configuration would have changed in DNS",
-        "dnslb.cli.replay",
-        ("replay --journal DIR", "see whether this release decides as a journal says"),
-    ),
-    "simulate": Verb(
-        "simulate -cfg F --down X",
-        "show what would happen without an endpoint, site or agent",
-        "dnslb.cli.simulate",
-    ),
-    "demo": Verb(
-        "demo [--duration S] [--plain]",
-        "see endpoints die and return, on this machine alone",
-        "dnslb.cli.demo.main",
-        ("demo --cluster", "the same with three members, whose leader dies"),
-    ),
-    "agent": Verb(
-        "agent [flags]",
-        "a health agent that reports to this program or to healthd",
-        "dnslb.agent.main",
-    ),
-    "adopt": Verb(
-        "adopt ZONE -cfg F [--from OWNER]",
-        "take a zone (--all: every zone) over from another owner",
-        "dnslb.cli.adopt",
-    ),
-    "fence": Verb(
-        "fence reset ZONE -cfg F [--yes]",
-        "remove a lost marker of a zone (--all: of every zone)",
-        "dnslb.cli.fence_reset",
-    ),
-    "notify": Verb(
-        "notify test -cfg F",
-        "send an example to whom [notify] names",
-        "dnslb.cli.notify_command",
-    ),
-    "config": Verb(
-        "config convert F.yaml [-o F.toml]",
-        "turn a configuration of the Go program into TOML",
-        "dnslb.cli.config_convert",
-    ),
-    "pki": Verb(
-        "pki init|issue",
-        "make a CA, and certificates with roles",
-        "dnslb.cli.pki",
-    ),
-    "cluster": Verb(
-        "cluster new ID=HOST ... -cfg F",
-        "make one file for each host of a new cluster",
-        "dnslb.cli.cluster.main",
-        ("cluster join FILE", "set this host up with its file"),
-    ),
-    "raft": Verb(
-        "raft recover -cfg F [--dead ID]",
-        "make a new cluster of the one member that is left",
-        "dnslb.cli.raft_recover",
-    ),
+VERBS = {
+    "run": None,
+    "init": "dnslb.cli.init.main",
+    "check": "dnslb.cli.check.main",
+    "plan": "dnslb.cli.plan",
+    "simulate": "dnslb.cli.simulate",
+    "replay": "dnslb.cli.replay",
+    "demo": "dnslb.cli.demo.main",
+    "agent": "dnslb.agent.main",
+    "cluster": "dnslb.cli.cluster.main",
+    "pki": "dnslb.cli.pki",
+    "adopt": "dnslb.cli.adopt",
+    "fence": "dnslb.cli.fence_reset",
+    "notify": "dnslb.cli.notify_command",
+    "config": "dnslb.cli.config_convert",
+    "raft": "dnslb.cli.raft_recover",
+    "completion": "dnslb.cli.completion",
 }
+"""The module of each command; None for the daemon. Its ``run(argv)`` returns the exit code."""
 
 
 def run(argv: Sequence[str]) -> int:
@@ -188,21 +111,30 @@ def _report_problems(problems: ConfigProblems) -> None:
 
 def _dispatch(argv: list[str]) -> int:
     first = argv[0] if argv else ""
-    if first in _HELP:
-        print(_help_text())
-        return 0
+    if first == "__complete":
+        from dnslb.cli.completion import print_candidates  # noqa: PLC0415 - lazy: only for shells
+
+        return print_candidates(argv[1:])
+    if _HELP.intersection(argv):
+        from dnslb.cli.help_index import requested_help  # noqa: PLC0415 - lazy: only for the help
+
+        if (text := requested_help(argv)) is not None:
+            print(text)
+            return 0
     if first in _VERSION:
         print(f"dnslb {__version__}")
         return 0
     if not first or first.startswith("-"):
         return _run_daemon(argv)
-    verb = VERBS.get(first)
-    if verb is None:
-        hint = similar(first, VERBS) or "; a running dnslb is looked at and steered with dnslbctl"
+    if first not in VERBS:
+        hint = similar(first, VERBS) or (
+            "; see 'dnslb --help', or use dnslbctl to inspect or control a running daemon"
+        )
         if first.endswith(".toml"):
-            hint = f"; to run the daemon with that file: dnslb -cfg {first}"
-        raise DnslbError(f"expected flags or one of {', '.join(VERBS)}, {found(first)}{hint}")
-    return _load(verb.module)(argv[1:])
+            hint = f"; to run the daemon with that file: dnslb run --config {first}"
+        raise DnslbError(f"expected a command, {found(first)}{hint}")
+    module = VERBS[first]
+    return _run_daemon(argv[1:]) if module is None else _load(module)(argv[1:])
 
 
 def _run_daemon(argv: Sequence[str]) -> int:
@@ -229,23 +161,3 @@ def _run_daemon(argv: Sequence[str]) -> int:
 def _load(module: str) -> Callable[[Sequence[str]], int]:
     run_verb: Callable[[Sequence[str]], int] = importlib.import_module(module).run
     return run_verb
-
-
-def _help_text() -> str:
-    """Usage, verbs and all flags."""
-    from dnslb.config.reference import help_lines  # noqa: PLC0415 - lazy: only the help needs it
-
-    rows = [row for verb in VERBS.values() for row in (verb[:2], verb.also) if row]
-    width = max(len(usage) for usage, _ in rows) + 2
-    verbs = [f"  dnslb {usage:{width}}{meaning}" for usage, meaning in rows]
-    return "\n".join(
-        [
-            "dnslb keeps only living endpoints published in DNS.",
-            "",
-            "  dnslb [flags]" + " " * (width - 7) + "run the daemon",
-            *verbs,
-            "",
-            *WRITING,
-            *help_lines(),
-        ]
-    )

@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from functools import partial
 
 from dnslb.cli.arguments import Arguments
+from dnslb.cli.options import ALL
 from dnslb.cli.provider_access import each_provider, with_provider
 from dnslb.config.config import Config
-from dnslb.config.flag_types import SWITCH, Flag
 from dnslb.daemon.publish.provider_bundle import Publication
 from dnslb.errors import DnslbError, InvalidValue, ProviderConflict, ProviderError, ProviderRefusal
 from dnslb.model.lease import NOBODYS_EPOCH, FencingToken, Takeover
@@ -22,7 +22,6 @@ from dnslb.model.names import marker_name, plain_name, to_shown_name
 from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 
-ALL: Flag[bool] = Flag("all", SWITCH, False, "every zone of the configuration")
 Found = FencingToken | str | None
 """A token, a sentence about a record that is no token, or no marker at all."""
 

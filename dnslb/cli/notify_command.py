@@ -6,23 +6,20 @@ import os
 import sys
 from collections.abc import Sequence
 
+from dnslb.cli.help_pages import NOTIFY_TEST
 from dnslb.cli.provider_access import load_given
-from dnslb.config.arguments import asks_for_help
 from dnslb.config.config import Config
 from dnslb.config.errors import found
 from dnslb.errors import DnslbError
 
-USAGE = "usage: dnslb notify test -cfg F [flags of the daemon]"
+USAGE = NOTIFY_TEST.usage
 
 
 def run(argv: Sequence[str]) -> int:
     """0 if all was taken. Raises `DnslbError`."""
     verb, *arguments = argv or [""]
-    if asks_for_help(argv) or asks_for_help(arguments):
-        print(USAGE)
-        return 0
     if verb != "test":
-        raise DnslbError(f"expected notify test, {found(verb)}; {USAGE}")
+        raise DnslbError(f"expected notify test, {found(verb)}; usage: {USAGE}")
     config = load_given(arguments, os.environ)
     notify = config.notify
     if notify is None:

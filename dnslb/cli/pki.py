@@ -12,72 +12,27 @@ from typing import Any
 
 from dnslb.cli.arguments import Arguments, split
 from dnslb.cli.ca import (
-    CA_DAYS,
-    DAYS,
-    ROLES,
     Authority,
     CertificateRequest,
     Files,
-    Role,
     make_authority,
 )
-from dnslb.config.arguments import asks_for_help, option_lines
+from dnslb.cli.certificate_profile import CA_DAYS
+from dnslb.cli.help_pages import PKI_INIT, PKI_ISSUE
+from dnslb.cli.options import DEFAULT_PKI_DIRECTORY, HOSTS, PKI_DIRECTORY, ROLE, VALID_DAYS
 from dnslb.config.errors import found, similar
-from dnslb.config.flag_types import HOST, NAME, PATH, Flag, choice, integer, repeated
+from dnslb.config.flag_types import NAME, Flag
 from dnslb.config.value_parsing import is_open_to_all, open_to_all
 from dnslb.errors import DnslbError
 from dnslb.net.clock import wall_s
 
 _HOSTS_MAX = 64
-_DIRECTORY = Path("pki")
-ROLE: Flag[Role | None] = Flag(
-    "role",
-    choice(*ROLES).called("ROLE"),
-    None,
-    "member    an instance of dnslb; NAME is its -instance-id\n"
-    "operator  a person who may look and steer\n"
-    "viewer    a person who may look\n"
-    "agent     a health agent; NAME is its -name",
-)
-HOSTS: Flag[tuple[str, ...]] = Flag(
-    "host",
-    repeated(HOST),
-    (),
-    "a name or address at which a member is reached; repeat it for several",
-)
-DIRECTORY: Flag[Path] = Flag(
-    "dir",
-    PATH.called("DIR"),
-    _DIRECTORY,
-    f"where the CA is, and where all files go (default: {_DIRECTORY})",
-)
-VALID_DAYS: Flag[int | None] = Flag(
-    "days",
-    integer(1, CA_DAYS),
-    None,
-    f"how long it is valid (default: {DAYS}, a CA {CA_DAYS})",
-)
-OPTIONS = (ROLE, HOSTS, DIRECTORY, VALID_DAYS)
-USAGE = {
-    "init": "dnslb pki init [-dir DIR] [-days N]",
-    "issue": f"dnslb pki issue NAME -role {'|'.join(ROLES)} [-host HOST ...] [-dir DIR] [-days N]",
-}
-HELP = f"""\
-usage: {USAGE["init"]}
-       {USAGE["issue"]}
-
-Flags work with one dash or two.
-
-{option_lines(OPTIONS)}
-
-No file is overwritten. To renew a pair, move both of its files away and issue it again."""
+OPTIONS = (ROLE, HOSTS, PKI_DIRECTORY, VALID_DAYS)
+USAGE = {"init": PKI_INIT.usage, "issue": PKI_ISSUE.usage}
 
 
 def run(argv: Sequence[str]) -> int:
     """0 when the files are written. Raises `DnslbError`."""
-    if asks_for_help(argv):
-        print(HELP)
-        return 0
     verbs: dict[str, Callable[[Arguments], None]] = {"init": _init, "issue": _issue}
     verb = argv[0] if argv else ""
     if verb not in verbs:
@@ -97,18 +52,18 @@ def _init(given: Arguments) -> None:
             raise DnslbError(
                 f"pki init takes no -{option.name}: a CA has none; usage: {USAGE['init']}"
             )
-    directory = given[DIRECTORY]
+    directory = given[PKI_DIRECTORY]
     files = make_authority(directory, given[VALID_DAYS] or CA_DAYS, wall_s())
     print(f"{files.cert} is for everybody: each member, agent and person needs it.")
     print(f"{files.key} stays here: anybody who has it can make members.")
     print(f"This CA is valid until {files.ends:%Y-%m-%d}. Next, for each instance:")
-    where = "" if directory == _DIRECTORY else f" -dir {directory}"
+    where = "" if directory == DEFAULT_PKI_DIRECTORY else f" -dir {directory}"
     print(f"  dnslb pki issue INSTANCE-ID -role member -host HOST{where}")
 
 
 def _issue(given: Arguments) -> None:
     request = _request(given, given.one_word("name", USAGE["issue"]))
-    directory = given[DIRECTORY]
+    directory = given[PKI_DIRECTORY]
     authority = Authority(directory, wall_s())
     if is_open_to_all(directory / "ca.key"):
         print(f"dnslb: warning: {open_to_all(directory / 'ca.key')}", file=sys.stderr)

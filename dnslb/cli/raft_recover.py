@@ -11,14 +11,14 @@ import secrets
 import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
-from pathlib import Path
 
 from dnslb.cli.arguments import split
+from dnslb.cli.help_index import render
+from dnslb.cli.help_pages import RAFT_RECOVER
+from dnslb.cli.options import DEAD, FROM_SNAPSHOT
 from dnslb.cli.provider_access import ask, load, with_provider
 from dnslb.cli.raft_restore import restore_from
-from dnslb.config.arguments import asks_for_help
 from dnslb.config.config import Config
-from dnslb.config.flag_types import PATH, TEXT, Flag, repeated
 from dnslb.daemon import factory
 from dnslb.daemon.publish.provider_bundle import Publication
 from dnslb.election.raft.log import BrokenLog, Configuration, Journal, Member
@@ -29,45 +29,30 @@ from dnslb.errors import DnslbError, LocalError, StoreError
 from dnslb.model.lease import next_epoch
 from dnslb.net.clock import Clock, wall_s
 
-DEAD: Flag[tuple[str, ...]] = Flag("dead", repeated(TEXT), (), "a member that is lost for good")
-FROM: Flag[Path | None] = Flag("from", PATH, None, "a snapshot to make the cluster of")
-USAGE = "dnslb raft recover -cfg F [--dead ID ... | --from FILE] [-dry-run] [flags of the daemon]"
+USAGE = RAFT_RECOVER.usage
 MARKERS_S_MAX = 15.0
 """How long a recovery waits for the provider."""
-HELP = f"""\
-usage: {USAGE}
-
-For when so many members are lost for good that the rest cannot elect a leader. Run it on the
-member that is left, while its daemon is stopped, as the user that it runs as and with its own
-configuration. It shows what the member's directory holds, and makes a new cluster of this member
-alone once every other member was declared dead: --dead for each of them, or typed at the
-terminal. -dry-run only shows.
-
-While a majority can still be started, start it instead: that loses nothing.
-
-If no member is left, --from makes a new cluster of a file that dnslbctl raft snapshot save wrote,
-on a machine that is no member."""
 
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     """0 if the directory is that of a new cluster, or with -dry-run if it could be made one. Raises
     `DnslbError`."""
-    if not argv or asks_for_help(argv):
-        print(HELP)
+    if not argv:
+        print(render(RAFT_RECOVER))
         return 0
     if argv[0] != "recover":
         raise DnslbError(
             f"expected raft recover, found {argv[0][:80]!r}; usage: {USAGE}. The commands for a "
             "cluster that runs are dnslbctl raft's."
         )
-    wanted = split(argv[1:], (DEAD, FROM), USAGE)
+    wanted = split(argv[1:], (DEAD, FROM_SNAPSHOT), USAGE)
     if wanted.words:
         raise DnslbError(f"raft recover takes no {wanted.words[0][:80]!r}; usage: {USAGE}")
     dead = wanted[DEAD]
     config = load(wanted.flags, environ)
     if config.raft is None:
         raise DnslbError(f"raft recover is for -election raft, not {config.election}")
-    if (snapshot := wanted[FROM]) is not None:
+    if (snapshot := wanted[FROM_SNAPSHOT]) is not None:
         return restore_from(config, snapshot, lambda: _newest_marker(config))
     directory = config.raft.directory
     if (sentence := why_no_store(directory)) is not None:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from dnslb.api.codec import Malformed, to_time
 from dnslb.cli.arguments import Arguments, split
+from dnslb.cli.help_pages import REPLAY
+from dnslb.cli.options import EXACT, JOURNAL, JSON, SINCE
 from dnslb.cli.provider_access import load
-from dnslb.config.arguments import asks_for_help
-from dnslb.config.flag_types import PATH, SWITCH, TEXT, Flag
 from dnslb.control.why import parse_at
 from dnslb.decide.phrases import plural
 from dnslb.errors import DnslbError
@@ -25,14 +25,7 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.net.clock import wall_s
 
-SINCE: Flag[str | None] = Flag("since", TEXT.called("TIME"), None, "from when on")
-JOURNAL: Flag[Path | None] = Flag("journal", PATH.called("DIR"), None, "the copy of a journal")
-JSON: Flag[bool] = Flag("json", SWITCH, False, "for programs")
-EXACT: Flag[bool] = Flag("exact", SWITCH, False, "compare each decision, byte for byte")
-USAGE = (
-    "dnslb replay -cfg F [--since TIME] [--json] [flags of the daemon], or "
-    "dnslb replay --journal DIR [--since TIME] [--json|--exact]"
-)
+USAGE = REPLAY.usage
 _DEFAULT_SINCE = "24h"
 _WARM_UP_S = 600.0
 """The replay begins this much earlier, since waiting times begin anew with it."""
@@ -40,9 +33,6 @@ _WARM_UP_S = 600.0
 
 def run(argv: Sequence[str]) -> int:
     """0 if the same would have been done, 2 if not. Raises `DnslbError`."""
-    if asks_for_help(argv):
-        print(f"usage: {USAGE}")
-        return 0
     wanted = split(argv, (SINCE, JOURNAL, JSON, EXACT), USAGE)
     if wanted.words:
         raise DnslbError(f"replay: {wanted.words[0][:80]!r} was not expected; usage: {USAGE}")

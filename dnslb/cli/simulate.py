@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from dnslb.cli.arguments import split
+from dnslb.cli.help_pages import SIMULATE
+from dnslb.cli.options import DOWN
 from dnslb.cli.provider_access import load
-from dnslb.config.arguments import asks_for_help
-from dnslb.config.flag_types import TEXT, Flag, repeated
 from dnslb.decide.phrases import plural
 from dnslb.errors import DnslbError
 from dnslb.journal.failover_time import Noticing, Span, Writing, one_after_the_other, writing
@@ -17,19 +17,12 @@ from dnslb.journal.queries import Past
 from dnslb.journal.reader import explained
 from dnslb.net.clock import wall_s
 
-DOWN: Flag[tuple[str, ...]] = Flag("down", repeated(TEXT), (), "what goes down")
-USAGE = (
-    "dnslb simulate -cfg F --down ENDPOINT|site:NAME|agent:NAME [--down ...] [flags of the daemon]"
-)
-
+USAGE = SIMULATE.usage
 _WRITES_SINCE_S = 86_400.0
 
 
 def run(argv: Sequence[str]) -> int:
     """0 if DNS would stay as it is, 2 if it would change. Raises `DnslbError`."""
-    if asks_for_help(argv):
-        print(f"usage: {USAGE}")
-        return 0
     wanted = split(argv, (DOWN,), USAGE)
     subjects = wanted[DOWN]
     if not subjects:

@@ -6,14 +6,17 @@ a value only after ``=``. The name of a configuration file may stand alone, wher
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from dnslb.config.errors import Findings, FromFlag, found, lookalike, similar
+from dnslb.config.errors import Findings, FromFlag, closest, found, lookalike
 from dnslb.config.flag_types import Flag
 from dnslb.config.setting_values import Given
 
 FILES = (".toml", ".yaml", ".yml")
+CONFIG_FLAG = "cfg"
+_CONFIG_ALIASES = ("config", "c")
+"""Other names of ``-cfg``, on the command line only: ``CONFIG`` is too common a variable."""
 
 
 class Argument(NamedTuple):
@@ -26,18 +29,42 @@ class Argument(NamedTuple):
     flag: Flag[Any] | None = None
     value: str | None = None
 
+    @property
+    def written_name(self) -> str:
+        """The flag as it was typed, with its dashes and without its value."""
+        return self.written[0].partition("=")[0]
+
+
+def spelling(name: str) -> str:
+    """Return a flag as help and advice show it: ``--port``, ``--config``, ``-o``."""
+    if name == CONFIG_FLAG:
+        return "--config"
+    return f"-{name}" if len(name) == 1 else f"--{name}"
+
+
+def _resolve_alias(name: str, flags: Collection[str]) -> str:
+    return CONFIG_FLAG if name in _CONFIG_ALIASES and CONFIG_FLAG in flags else name
+
+
+def unknown_flag_error(argument: Argument, flags: Collection[str], otherwise: str = "") -> str:
+    """Describe an unknown flag. The text ends with a suggestion, or else with ``otherwise``."""
+    meant = closest(argument.name, [*flags, "config"] if CONFIG_FLAG in flags else flags)
+    hint = f"; did you mean {spelling(meant)}?" if meant else otherwise
+    return f"unknown flag {argument.written_name[:80]!r}{hint}"
+
 
 def scan(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Iterator[Argument]:
     """``flags``: those that are known, by name."""
     rest = list(argv)
     while rest:
         text = rest.pop(0)
-        if "cfg" in flags and text.lower().endswith(FILES) and not text.startswith("-"):
+        if CONFIG_FLAG in flags and text.lower().endswith(FILES) and not text.startswith("-"):
             text = f"-cfg={text}"
         name, equals, value = text.lstrip("-").partition("=")
         if not name or text.startswith("---") or not text.startswith("-"):
             yield Argument((text,))
             continue
+        name = _resolve_alias(name, flags)
         flag = flags.get(name)
         if equals or (flag is not None and flag.kind.is_switch):
             yield Argument((text,), name, flag, value if equals else "true")
@@ -51,7 +78,7 @@ def _is_next(text: str, flag: Flag[Any] | None, flags: Mapping[str, Flag[Any]]) 
     """Whether this is the next flag, and no value of ``flag``. A value may begin with a dash."""
     if not text.startswith("-"):
         return False
-    return flag is None or text.lstrip("-").partition("=")[0] in flags
+    return flag is None or _resolve_alias(text.lstrip("-").partition("=")[0], flags) in flags
 
 
 def read_arguments(
@@ -59,24 +86,35 @@ def read_arguments(
 ) -> dict[str, Given]:
     """What was given for each of ``flags``, by name. Reads on after a mistake."""
     texts: dict[str, list[str]] = {}
+    origins: dict[str, FromFlag] = {}
     before: Argument | None = None
     for argument in scan(argv, flags):
         name, flag, value = argument.name, argument.flag, argument.value
         if not name:
             _refuse_word(argument.written[0], before, findings)
         elif flag is None:
-            hint = similar(name, flags, "-")
-            findings.error("command line", f"there is no flag {f'-{name[:80]}'!r}{hint}")
+            findings.error("command line", unknown_flag_error(argument, flags))
         elif value is None:
-            findings.error(f"-{name}", f"needs a value: expected {flag.kind.expected}")
+            findings.error(
+                _origin(argument).place(), f"needs a value: expected {flag.kind.expected}"
+            )
         else:
             given = texts.setdefault(name, [])
             if given and flag.kind.split is None:
-                findings.warn(f"-{name}", "is given more than once: the last one counts")
+                findings.warn(
+                    _origin(argument).place(), "is given more than once: the last one counts"
+                )
                 given.clear()
             given.append(value)
+            origins[name] = _origin(argument)
         before = argument
-    return {name: Given(tuple(given), FromFlag(name)) for name, given in texts.items()}
+    return {name: Given(tuple(given), origins[name]) for name, given in texts.items()}
+
+
+def _origin(argument: Argument) -> FromFlag:
+    """Return how errors name a flag: ``-name``, or the alias exactly as it was typed."""
+    written = argument.written_name
+    return FromFlag(written[1:] if written.lstrip("-") in _CONFIG_ALIASES else argument.name)
 
 
 def _refuse_word(text: str, before: Argument | None, findings: Findings) -> None:
@@ -104,14 +142,3 @@ def expand_abbreviations(argv: Sequence[str], names: Collection[str]) -> list[st
 
 def asks_for_help(argv: Sequence[str]) -> bool:
     return argv[:1] == ["help"] or any(one in ("-h", "-help", "--help") for one in argv)
-
-
-def option_lines(options: Iterable[Flag[Any]]) -> str:
-    """What each option means, for the help."""
-    heads = {f"-{option.name} {option.kind.word}".rstrip(): option for option in options}
-    width = max(map(len, heads)) + 3
-    return "\n".join(
-        f"  {head if i == 0 else '':{width}}{line}"
-        for head, option in heads.items()
-        for i, line in enumerate(option.meaning.splitlines())
-    )

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
+from dnslb.config.opposites import are_opposites
 from dnslb.errors import ConfigError
 
 PROBLEMS_MAX = 1000
@@ -177,12 +178,19 @@ def key_text(path: Iterable[str | int]) -> str:
     return text
 
 
-def similar(word: str, words: Iterable[str], prefix: str = "") -> str:
-    """``; did you mean ...?`` or nothing."""
-    import difflib  # noqa: PLC0415 - lazy: only mistakes pay for it
+def closest(word: str, words: Iterable[str]) -> str | None:
+    """Return the known word that ``word`` is probably a typo of, but never its opposite."""
+    import difflib  # noqa: PLC0415 - lazy: only errors need it
 
-    close = difflib.get_close_matches(word[:_FOUND_LENGTH_MAX], list(words), n=1, cutoff=0.6)
-    return f"; did you mean {prefix}{close[0]}?" if close else ""
+    word = word[:_FOUND_LENGTH_MAX]
+    close = difflib.get_close_matches(word, list(words), n=1, cutoff=0.6)
+    return close[0] if close and not are_opposites(word, close[0]) else None
+
+
+def similar(word: str, words: Iterable[str]) -> str:
+    """Return ``; did you mean ...?`` for a likely typo, or an empty string."""
+    meant = closest(word, words)
+    return f"; did you mean {meant}?" if meant else ""
 
 
 class Origin(Protocol):

@@ -78,6 +78,8 @@ class Kind(Generic[T]):
     is_switch: bool = False
     is_secret: bool = False
     is_table: bool = False
+    choices: tuple[str, ...] = ()
+    """All valid values, if they are a few fixed words. Shell completion offers them."""
 
     def called(self, word: str) -> Kind[T]:
         """The same with another word in the help."""
@@ -121,7 +123,7 @@ def choice(*words: str) -> Kind[str]:
             raise ValueError
         return text
 
-    return Kind("|".join(words), f"{', '.join(words[:-1])} or {words[-1]}", read)
+    return Kind("|".join(words), f"{', '.join(words[:-1])} or {words[-1]}", read, choices=words)
 
 
 def integer(low: int, high: int) -> Kind[int]:

@@ -25,12 +25,14 @@ if TYPE_CHECKING:
 def gather(argv: Sequence[str], environ: Mapping[str, str], findings: Findings) -> Values:
     """The effective value of each flag; the document stands there for its tables."""
     by_flag = read_arguments(argv, FLAGS_BY_NAME, findings)
+    is_malformed = findings.are_fatal
     by_variable = {
         flag.name: Given((text,), FromVariable(flag.variable))
         for flag in FLAGS
         if (text := environ.get(flag.variable))
     }
-    values = Values()
+    # Any setting may be the one that a mistyped flag meant, so none is reported as missing.
+    values = Values(broken={flag.name for flag in FLAGS} if is_malformed else set())
     named = {**by_variable, **by_flag}
     if (cfg := named.get("cfg")) is not None:
         read_value(Config.source, cfg, values, environ, findings)

@@ -1,4 +1,4 @@
-"""Describes all settings, for ``dnslb help`` and for `docs/reference/configuration.md`."""
+"""Describes all settings, for ``dnslb run --help`` and for `docs/reference/configuration.md`."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 
 from dnslb.config.config import FLAGS
 from dnslb.config.flag_types import SHARE, SWITCH, Flag
+from dnslb.config.help_page import option_head
 from dnslb.config.table_keys import (
     LB_KEYS,
     CheckKeys,
@@ -65,9 +66,9 @@ def help_lines(width: int = 80) -> list[str]:
 
     lines = []
     for title, members in sections():
-        lines += ["", f"{title}:"]
+        lines += ["", f"{title.replace(' -', ' --')}:"]
         for flag in members:
-            lines.append(f"  -{flag.name} {flag.kind.word}".rstrip())
+            lines.append(f"  {option_head(flag)}")
             text = f"{flag.meaning} (default: {default_text(flag)})"
             lines += textwrap.wrap(text, width, initial_indent=" " * 8, subsequent_indent=" " * 8)
     return lines

@@ -179,7 +179,7 @@ def test_one_more_host_and_new_certificates(folder: Path, capsys: Captured) -> N
         ("new ../a=127.0.0.1 -cfg dnslb.toml", "expected ID=HOST"),
         ("new a=127.0.0.1 -cfg none.toml", "none.toml cannot be read: No such file"),
         ("new a=127.0.0.1 -cfg keys/tsig.key", "is no TOML file"),
-        ("new a=127.0.0.1 -cfg dnslb.toml -debug", "there is no flag '-debug'"),
+        ("new a=127.0.0.1 -cfg dnslb.toml -debug", "unknown flag '-debug'"),
         ("nwe", "did you mean new?"),
         ("add d=127.0.0.4", "pki has no cluster"),
         ("renew", "pki has no cluster"),

@@ -230,7 +230,7 @@ def test_a_member_that_runs_is_left_alone(verb: Verb) -> None:
         (("--dead",), "--dead needs a value"),
         (("--dead=",), "--dead needs a value"),
         (("b", *BOTH), "raft recover takes no 'b'"),
-        (("--yes", *BOTH), "there is no flag '--yes'"),
+        (("--yes", *BOTH), "unknown flag '--yes'"),
     ],
 )
 def test_wrong_words_change_nothing(verb: Verb, argv: tuple[str, ...], told: str) -> None:

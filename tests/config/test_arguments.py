@@ -74,9 +74,9 @@ def test_what_is_given_twice_and_counts_once_is_warned_of() -> None:
         (("--",), "command line: expected a flag, found '--'"),
         (("",), "command line: expected a flag, found nothing"),
         (("-=1",), "command line: expected a flag, found '-=1'"),
-        (("-bogus=1",), "command line: there is no flag '-bogus'"),
-        (("-agnet", "x"), "command line: there is no flag '-agnet'; did you mean -agent?"),
-        (("-Port=1",), "command line: there is no flag '-Port'; did you mean -port?"),
+        (("-bogus=1",), "command line: unknown flag '-bogus'"),
+        (("-agnet", "x"), "command line: unknown flag '-agnet'; did you mean --agent?"),
+        (("-Port=1",), "command line: unknown flag '-Port'; did you mean --port?"),
     ],
 )
 def test_mistakes_leave_the_rest_readable(argv: tuple[str, ...], told: str) -> None:

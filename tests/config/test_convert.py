@@ -387,7 +387,7 @@ def test_with_a_mistake_nothing_is_written(tmp_path: Path, capsys: Captured) -> 
         (("show",), "expected config convert, found 'show'"),
         (("convert",), "expected one file, found nothing"),
         (("convert", "a", "b"), "expected one file, found 'b'"),
-        (("convert", "-x", "a"), "there is no flag '-x'"),
+        (("convert", "-x", "a"), "unknown flag '-x'"),
         (("convert", "a", "-o"), "-o needs a value"),
         (("convert", "a", "-o=x", "-o=y"), "-o is given 2 times"),
         (("convert", "a", "-owner-id", "x y"), "-owner-id: expected 1 to 63 letters"),
@@ -403,4 +403,4 @@ def test_a_wrong_call_is_told(words: tuple[str, ...], told: str, capsys: Capture
 def test_help() -> None:
     with contextlib.redirect_stdout(io.StringIO()) as shown:
         assert run(["config", "convert", "--help"]) == 0
-    assert "usage: dnslb config convert F.yaml" in shown.getvalue()
+    assert "usage: dnslb config convert FILE.yaml" in shown.getvalue()

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from dnslb.config.config import FLAGS, FLAGS_BY_NAME
 from dnslb.config.errors import Findings
+from dnslb.config.help_page import option_head
 from dnslb.config.loadbalancers import Reading
 from dnslb.config.reference import flag_tables, help_lines, loadbalancer_table, sections
 from dnslb.config.table_keys import GUARD_KEYS, LB_KEYS
@@ -51,7 +52,7 @@ def test_the_help_fits_a_terminal_and_names_every_flag() -> None:
     lines = help_lines()
     assert max(map(len, lines)) <= 80
     for flag in FLAGS:
-        assert any(line.split()[:1] == [f"-{flag.name}"] for line in lines)
+        assert f"  {option_head(flag)}" in lines
 
 
 def test_the_contract_of_flags() -> None:

@@ -14,7 +14,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.ca import Authority, CertificateRequest, Role, make_authority
+from dnslb.cli.ca import Authority, CertificateRequest, make_authority
+from dnslb.cli.certificate_profile import Role
 from dnslb.config.config import RaftConfig, TlsPaths
 from dnslb.config.flag_types import Address
 from dnslb.control.handlers import Handlers

@@ -11,7 +11,8 @@ import pytest
 import trio
 import trio.testing
 
-from dnslb.cli.ca import Authority as OwnAuthority, CertificateRequest, Role, make_authority
+from dnslb.cli.ca import Authority as OwnAuthority, CertificateRequest, make_authority
+from dnslb.cli.certificate_profile import Role
 from dnslb.net.http.server_connection import Refusal
 from dnslb.net.tls import TlsFiles, client_context
 from dnslb.sources.receiver import refusals

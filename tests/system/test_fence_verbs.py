@@ -135,7 +135,7 @@ def test_what_is_no_marker_is_shown_and_only_reset(verbs: Verbs) -> None:
         (["adopt", "a..b"], "'a..b' is no DNS name"),
         (["adopt", "www.example.org"], "is no zone there: that name lies in example.org"),
         (["adopt", "example.com"], "is no zone there: the provider knows nothing of it"),
-        (["adopt", ZONE, "--form", "x"], "there is no flag '--form'; did you mean -from?"),
+        (["adopt", ZONE, "--form", "x"], "unknown flag '--form'; did you mean --from?"),
         (["fence"], "expected fence reset; usage: dnslb fence reset ZONE"),
         (["fence", "rest", ZONE], "expected fence reset"),
         (["fence", "reset", "example.com", "--yes"], "is no zone there"),

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Any
 
 from dnslb.cli.arguments import split
 from dnslb.cli.check.startup import try_start
-from dnslb.config.arguments import asks_for_help
+from dnslb.cli.help_pages import CHECK
+from dnslb.cli.options import JSON, OFFLINE
 from dnslb.config.config import Config
 from dnslb.config.errors import ConfigProblems, Problem, key_text
-from dnslb.config.flag_types import SWITCH, Flag
 from dnslb.config.load import load_config
 from dnslb.config.value_parsing import format_duration
 from dnslb.decide.phrases import listed
@@ -32,14 +32,12 @@ from dnslb.model.loadbalancer import UP_AFTER_S
 if TYPE_CHECKING:
     from dnslb.cli.check.endpoints import Trial
 
-JSON: Flag[bool] = Flag("json", SWITCH, False, "for programs")
-OFFLINE: Flag[bool] = Flag("offline", SWITCH, False, "send nothing over the network")
 PLACES_SHOWN_MAX = 5
 HOMELESS_MAX = 5
 """Looking for a file that is not there means to look through the whole directory."""
 LIST_WARNINGS_MAX = 20
 DEAD_MAX = 10
-USAGE = "dnslb check [-cfg F] [flags of the daemon] [--offline] [--json]"
+USAGE = CHECK.usage
 
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
@@ -51,13 +49,11 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         from dnslb.cli.check import provider  # noqa: PLC0415
 
         return provider.run(argv[1:], environ)
-    if asks_for_help(argv):
-        print(f"usage: {USAGE}")
-        return 0
     given = split(argv, (JSON, OFFLINE), USAGE, leaves_mistakes=True)
     config: Config | None
     trial: Trial | None = None
     try:
+        given.refuse_unknown()
         config = load_config(given.flags, environ)
         found = (*try_start(config), *_unservable_names(config))
         warnings = (*config.warnings, *_names_without_zone(config), *_unusable_lists(config))

@@ -14,7 +14,8 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from dnslb.cli.ca import CA_DAYS, Authority, CertificateRequest, make_authority, write_new
+from dnslb.cli.ca import Authority, CertificateRequest, make_authority, write_new
+from dnslb.cli.certificate_profile import CA_DAYS
 from dnslb.cli.cluster import host_file
 from dnslb.cli.cluster.host_config import ETC, STATE, check_settings, compose, read_common
 from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile

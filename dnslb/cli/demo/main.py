@@ -35,9 +35,9 @@ from dnslb.cli.demo.environment import (
 )
 from dnslb.cli.demo.members import Member, Members, free_ports, members
 from dnslb.cli.demo.scenario import OF_ENDPOINTS, OF_MEMBERS, Demo, Script, perform
-from dnslb.config.arguments import asks_for_help, expand_abbreviations, option_lines
-from dnslb.config.flag_types import SWITCH, Flag, Kind
-from dnslb.config.value_parsing import EXPECTED_DURATION, parse_duration
+from dnslb.cli.help_pages import DEMO
+from dnslb.cli.options import CLUSTER, DURATION_S, PLAIN
+from dnslb.config.arguments import asks_for_help, expand_abbreviations
 from dnslb.errors import DnslbError
 from dnslb.net.clock import mono_s
 
@@ -48,33 +48,17 @@ _SEEN = frozenset({"verdict", "agent"})
 """What of the event log belongs into the story."""
 _WITHOUT_EFFECT = "nothing changes"
 """So ends what is said of each endpoint while a new agent has not reported yet."""
-
-DURATION_S: Flag[float] = Flag(
-    "duration",
-    Kind("S", EXPECTED_DURATION, parse_duration),
-    60.0,
-    "how long it goes on (default: 60)",
-)
-PLAIN: Flag[bool] = Flag("plain", SWITCH, False, "no colours, for pipes")
-CLUSTER: Flag[bool] = Flag("cluster", SWITCH, False, "three members, whose leader dies")
-OPTIONS = (DURATION_S, PLAIN, CLUSTER)
-USAGE = "dnslb demo [--duration S] [--plain] [--cluster]"
-HELP = f"""\
-usage: {USAGE}
-
-See endpoints die and return, on this machine alone.
-
-{option_lines(OPTIONS)}"""
+USAGE = DEMO.usage
 
 
 def run(argv: Sequence[str]) -> int:
     """Exit code 0 at the end of the demo, or after Ctrl-C. Raises `DnslbError`."""
     # Releases up to 0.2.0 parsed this command, and no other, with argparse.
-    argv = expand_abbreviations(argv, ["help", *(option.name for option in OPTIONS)])
+    argv = expand_abbreviations(argv, ["help", *(option.name for option in DEMO.options)])
     if asks_for_help(argv):
-        print(HELP)
+        print(DEMO.render())
         return 0
-    given = split(argv, OPTIONS, USAGE, of_daemon=False)
+    given = split(argv, DEMO.options, USAGE, of_daemon=False)
     if given.words:
         raise DnslbError(f"demo: {given.words[0][:80]!r} was not expected; usage: {USAGE}")
     script = OF_MEMBERS if given[CLUSTER] else OF_ENDPOINTS

@@ -19,6 +19,7 @@ from dnslb.cli.arguments import split
 from dnslb.cli.async_runner import run_verb
 from dnslb.cli.cluster.host_file import SECRETS
 from dnslb.cli.cluster.install_files import is_unwritten
+from dnslb.cli.help_pages import INIT
 from dnslb.cli.init.debian_package import (
     check_file,
     is_for_service,
@@ -37,53 +38,28 @@ from dnslb.cli.init.provider_read import FOR_NOW
 from dnslb.cli.init.render import about_owner, compose, remark
 from dnslb.cli.init.survey import Wanted, find_sites, visit_sites
 from dnslb.cli.init.zone_location import Chosen, is_address
-from dnslb.config.arguments import asks_for_help, option_lines, scan
+from dnslb.cli.options import INIT_OWNER_ID, OUTPUT
+from dnslb.config.arguments import scan
 from dnslb.config.config import FLAGS_BY_NAME, Config
 from dnslb.config.errors import ConfigProblems
-from dnslb.config.flag_types import PATH, SECRET, TEXT, Flag
+from dnslb.config.flag_types import PATH, SECRET
 from dnslb.config.load import load_config
 from dnslb.errors import DnslbError, InvalidValue
 from dnslb.model.names import to_name
 
-FILE: Flag[Path | None] = Flag(
-    "o",
-    PATH.called("FILE"),
-    None,
-    "write the configuration there; never over a file that exists",
-)
-OWNER_ID: Flag[str | None] = Flag(
-    "owner-id",
-    TEXT.called("ID"),
-    None,
-    "marks in the zone what is ours (without it: the name of the zone)",
-)
-USAGE = "dnslb init NAME[:PORT]... [-o FILE] [flags of a provider]"
-HELP = f"""\
-usage: {USAGE}
-
-Prints a configuration for names that are in DNS, and shows what dnslb would change: nothing, if all
-is well. It looks for their zones on this machine, then asks their name servers, and tries each
-server of the names as a visitor would.
-
-  NAME:PORT      no web site: its clients use this port, as in mail.example.org:25
-{option_lines((FILE, OWNER_ID))}
-
-With -provider and its flags, you say yourself where the zones are kept. Next: dnslb -cfg FILE"""
+USAGE = INIT.usage
 NAMES_MAX = 100
 
 
 def run(argv: Sequence[str]) -> int:
     """Return the exit code of ``dnslb plan``. Raises `DnslbError`, also for an unready name."""
-    if asks_for_help(argv):
-        print(HELP)
-        return 0
-    given = split(argv, (FILE, OWNER_ID), USAGE)
+    given = split(argv, INIT.options, USAGE)
     if not given.words:
         raise DnslbError(f"which names? For example dnslb init www.example.org; usage: {USAGE}")
     if len(given.words) > NAMES_MAX:
         raise DnslbError(f"at most {NAMES_MAX} names at once; {len(given.words)} were given")
     wanted = tuple(dict.fromkeys(map(_read, given.words)))
-    path = given[FILE]
+    path = given[OUTPUT]
     if path is not None and os.path.lexists(path) and not is_unwritten(path):
         raise DnslbError(f"{path} is there already, and nothing is written over it")
     if path is not None and not path.absolute().parent.is_dir():
@@ -97,7 +73,7 @@ def run(argv: Sequence[str]) -> int:
         sites[0] = replace(sites[0], place=with_acceptance(sites[0].place))
     if all(site.standing.alias for site in sites):
         raise DnslbError("; ".join(map(remark, sites)))
-    text = compose(sites, given[OWNER_ID])
+    text = compose(sites, given[INIT_OWNER_ID])
     if path is None:
         print(text, end="", flush=True)
     else:

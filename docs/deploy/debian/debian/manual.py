@@ -11,7 +11,8 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from dnslb import __version__
-from dnslb.cli.main import VERBS, WRITING
+from dnslb.cli.help_index import PAGES as HELP_PAGES, SUMMARY
+from dnslb.config.help_page import HelpPage, option_head
 from dnslb.config.reference import default_text, option_default, sections
 from dnslb.config.table_keys import LB_KEYS
 from dnslbctl import cli, help_text, raft_usage
@@ -40,20 +41,31 @@ def page(name: str, number: int, meaning: str, body: Iterable[str]) -> str:
     return "\n".join([title, ".SH NAME", f"{text(name)} \\- {text(meaning)}", *body, ""])
 
 
+def dnslb_command(command: HelpPage) -> Iterator[str]:
+    yield from (f".SS {text(command.name)}", f".B {text(command.usage)}")
+    for paragraph in command.description.split("\n\n"):
+        yield from (".PP", text(paragraph))
+    if command.takes_daemon_flags:
+        yield from (".PP", "The flags of the daemon are listed under FLAGS.")
+    for option in command.options:
+        first, *others = option.meaning.splitlines()
+        yield from item(option_head(option), first)
+        for line in others:
+            yield from (".br", text(line))
+    yield from block(["Example:", *(f"  {example}" for example in command.examples)])
+
+
 def dnslb() -> Iterator[str]:
-    yield from (".SH SYNOPSIS", ".B dnslb", "[flags]", ".br", ".B dnslb", "COMMAND [arguments]")
+    yield from (".SH SYNOPSIS", ".B dnslb", "COMMAND [OPTIONS]", ".br", ".B dnslb", "[FLAGS]")
     yield from (".SH DESCRIPTION", "Without a command, dnslb runs the daemon.")
-    yield from (".SH COMMANDS",)
-    for verb in VERBS.values():
-        yield from item(*verb[:2])
-        if verb.also:
-            yield from item(*verb.also)
-    yield from (".SH FLAGS", *map(text, WRITING))
+    yield ".SH COMMANDS"
+    for command in HELP_PAGES.values():
+        yield from dnslb_command(command)
+    yield ".SH FLAGS"
     for title, flags in sections():
         yield f".SS {text(title)}"
         for flag in flags:
-            head = f"-{flag.name} {flag.kind.word}".rstrip()
-            yield from item(head, f"{flag.meaning} (default: {default_text(flag)})")
+            yield from item(option_head(flag), f"{flag.meaning} (default: {default_text(flag)})")
     yield from (".SH SEE ALSO", ".BR dnslbctl (1),", ".BR dnslb.toml (5)")
 
 
@@ -78,9 +90,12 @@ def dnslbctl() -> Iterator[str]:
 
 
 def dnslb_toml() -> Iterator[str]:
-    yield from (".SH DESCRIPTION", "The file that the flag \\-cfg of dnslb names, in the format")
+    yield from (
+        ".SH DESCRIPTION",
+        "The file that the flag \\-\\-config of dnslb names, in the format",
+    )
     yield "TOML. The package has it at /etc/dnslb/dnslb.toml."
-    yield "dnslb check finds its mistakes, and systemctl reload dnslb puts it in force."
+    yield "dnslb check validates it, and systemctl reload dnslb applies it."
     reference = Path("docs/reference/configuration.md").read_text()
     example, *_ = re.findall(r"(?s)```toml\n(.*?)```", reference)
     yield from (".SH EXAMPLE", *block(example.splitlines()))
@@ -97,7 +112,7 @@ def dnslb_toml() -> Iterator[str]:
 
 
 PAGES = (
-    page("dnslb", 1, "keeps only living endpoints published in DNS", dnslb()),
+    page("dnslb", 1, SUMMARY, dnslb()),
     page("dnslbctl", 1, "shows and steers a running dnslb", dnslbctl()),
     page("dnslb.toml", 5, "the configuration of dnslb", dnslb_toml()),
 )

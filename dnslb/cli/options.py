@@ -1,0 +1,163 @@
+"""The options of all ``dnslb`` commands except the daemon and the agent.
+
+They are declared apart from the commands so that help and completion need no slow imports.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from dnslb.cli.certificate_profile import CA_DAYS, DAYS, ROLES, Role
+from dnslb.config.flag_types import (
+    HOST,
+    NAME,
+    PATH,
+    SWITCH,
+    TEXT,
+    Flag,
+    Kind,
+    choice,
+    integer,
+    repeated,
+)
+from dnslb.config.value_parsing import EXPECTED_DURATION, parse_duration
+
+_FILE, _DIRECTORY = PATH.called("FILE"), PATH.called("DIR")
+DEFAULT_PKI_DIRECTORY = Path("pki")
+
+CONFIG: Flag[Path | None] = Flag("cfg", _FILE, None, "the configuration file of the daemon")
+"""For the help only: commands leave this flag to `load_config`."""
+JSON: Flag[bool] = Flag("json", SWITCH, False, "print the result as JSON")
+
+# init, config convert
+OUTPUT: Flag[Path | None] = Flag(
+    "o", _FILE, None, "write to FILE instead of standard output; never overwrites a configuration"
+)
+INIT_OWNER_ID: Flag[str | None] = Flag(
+    "owner-id",
+    TEXT.called("ID"),
+    None,
+    "owner id for the ownership marker (default: the one in the zone's marker, else the zone name)",
+)
+CONVERT_OWNER_ID: Flag[str | None] = Flag(
+    "owner-id",
+    NAME.called("ID"),
+    None,
+    "owner id for the ownership marker (default: derived from the configured names)",
+)
+
+# check, plan, simulate, replay
+OFFLINE: Flag[bool] = Flag(
+    "offline", SWITCH, False, "skip the health checks; send nothing over the network"
+)
+CANARY: Flag[str | None] = Flag(
+    "canary",
+    TEXT.called("NAME"),
+    None,
+    "also write, time and delete a test record at NAME, which must be unused",
+)
+APPLY: Flag[str | None] = Flag(
+    "apply", TEXT.called("ID"), None, "have the running dnslb apply exactly the plan with this ID"
+)
+DOWN: Flag[tuple[str, ...]] = Flag(
+    "down",
+    repeated(TEXT.called("TARGET")),
+    (),
+    "what fails: an endpoint, site:NAME or agent:NAME; repeatable",
+)
+SINCE: Flag[str | None] = Flag(
+    "since",
+    TEXT.called("TIME"),
+    None,
+    "where to start: 15m (ago), 03:12 (UTC) or an RFC 3339 time "
+    "(default: 24h; with --journal, its beginning)",
+)
+JOURNAL: Flag[Path | None] = Flag(
+    "journal",
+    _DIRECTORY,
+    None,
+    "replay a copied journal; without --config, with the configuration recorded in it",
+)
+EXACT: Flag[bool] = Flag(
+    "exact", SWITCH, False, "compare every decision byte for byte, not only DNS changes"
+)
+
+# demo
+DURATION_S: Flag[float] = Flag(
+    "duration",
+    Kind("S", EXPECTED_DURATION, parse_duration),
+    60.0,
+    "how long to run, in seconds (default: 60)",
+)
+PLAIN: Flag[bool] = Flag("plain", SWITCH, False, "no colours or line wrapping")
+CLUSTER: Flag[bool] = Flag("cluster", SWITCH, False, "show failures of the cluster's leader")
+
+# adopt, fence reset, raft recover
+ALL: Flag[bool] = Flag("all", SWITCH, False, "act on all configured zones instead of ZONE")
+FROM_OWNER: Flag[str | None] = Flag(
+    "from", TEXT.called("OWNER"), None, "the current owner id; replaces the confirmation prompt"
+)
+YES: Flag[bool] = Flag("yes", SWITCH, False, "do not ask for confirmation")
+DEAD: Flag[tuple[str, ...]] = Flag(
+    "dead",
+    repeated(TEXT.called("ID")),
+    (),
+    "confirm that this member is permanently lost; repeatable",
+)
+FROM_SNAPSHOT: Flag[Path | None] = Flag(
+    "from", _FILE, None, "restore a snapshot from 'dnslbctl raft snapshot save'"
+)
+DRY_RUN: Flag[bool] = Flag("dry-run", SWITCH, False, "show what would be done, and change nothing")
+"""For the help only, like `CONFIG`."""
+
+# pki
+ROLE: Flag[Role | None] = Flag(
+    "role",
+    choice(*ROLES).called("ROLE"),
+    None,
+    "member: a dnslb instance; NAME is its --instance-id\n"
+    "operator: a dnslbctl user who may run all commands\n"
+    "viewer: a dnslbctl user with read-only access\n"
+    "agent: a health check agent; NAME is its --name",
+)
+HOSTS: Flag[tuple[str, ...]] = Flag(
+    "host", repeated(HOST), (), "a host name or IP address of the member; repeatable"
+)
+PKI_DIRECTORY: Flag[Path] = Flag(
+    "dir",
+    _DIRECTORY,
+    DEFAULT_PKI_DIRECTORY,
+    f"directory of the CA and its certificates (default: {DEFAULT_PKI_DIRECTORY})",
+)
+VALID_DAYS: Flag[int | None] = Flag(
+    "days", integer(1, CA_DAYS), None, f"lifetime in days (default: {DAYS}; for a CA, {CA_DAYS})"
+)
+
+# cluster
+SHARED_CONFIG: Flag[Path | None] = Flag(
+    "cfg",
+    _FILE,
+    None,
+    "the configuration that all members share; remembered for later cluster commands",
+)
+AGENTS: Flag[tuple[str, ...]] = Flag(
+    "agent", repeated(TEXT.called("ID=HOST")), (), "a host that only runs health checks; repeatable"
+)
+CLUSTER_DIRECTORY: Flag[Path] = Flag(
+    "dir",
+    _DIRECTORY,
+    DEFAULT_PKI_DIRECTORY,
+    f"directory of the CA and the host inventory (default: {DEFAULT_PKI_DIRECTORY})",
+)
+LISTEN: Flag[str | None] = Flag(
+    "listen",
+    TEXT.called("HOST[:PORT]"),
+    None,
+    "the local address of this host, if it is behind NAT",
+)
+INSTALL_DIRECTORY: Flag[Path | None] = Flag(
+    "dir",
+    _DIRECTORY,
+    None,
+    "install into DIR instead of /etc/dnslb and /var/lib/dnslb, and do not start the service",
+)

@@ -1,0 +1,87 @@
+"""The help of one command, from which ``--help``, the manual page and completion are generated."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Iterator, Sequence
+from typing import Any, Literal, NamedTuple
+
+from dnslb.config.arguments import CONFIG_FLAG, spelling
+from dnslb.config.config import FLAGS_BY_NAME
+from dnslb.config.flag_types import Flag
+
+COLUMNS = 80
+_HEAD_WIDTH_MAX = 22
+DAEMON_FLAGS_NOTE = "The flags of the daemon are accepted, too; see 'dnslb run --help'."
+
+
+class HelpPage(NamedTuple):
+    """The usage, description, options and examples of a command."""
+
+    name: str
+    """The words after ``dnslb``, such as ``cluster join``."""
+    synopsis: str
+    """What follows the name in the usage line."""
+    summary: str
+    """One line for lists of commands."""
+    description: str
+    """Paragraphs, separated by blank lines."""
+    examples: tuple[str, ...]
+    options: tuple[Flag[Any], ...] = ()
+    takes_daemon_flags: bool = False
+    positionals: Literal["none", "names", "files"] = "none"
+    """The kind of positional arguments that the command takes."""
+
+    @property
+    def usage(self) -> str:
+        return f"dnslb {self.name} {self.synopsis}"
+
+    @property
+    def flags(self) -> dict[str, Flag[Any]]:
+        """All flags that the command accepts, by name."""
+        own = {option.name: option for option in self.options}
+        return {**FLAGS_BY_NAME, **own} if self.takes_daemon_flags else own
+
+    def render(self, listing: Sequence[str] = ()) -> str:
+        """Return the help text.
+
+        ``listing`` has further lines to show after the options, such as the subcommands.
+        """
+        # No-break spaces keep each [--option VALUE] on one line.
+        usage = f"usage: {self.usage}".replace(" ", "\xa0").replace("\xa0[", " [")
+        lines = [line.replace("\xa0", " ") for line in wrap(usage, "", " " * 9)]
+        for paragraph in self.description.split("\n\n"):
+            lines += ["", *wrap(paragraph)]
+        if self.options:
+            rows = [(option_head(option), option.meaning) for option in self.options]
+            lines += ["", "Options:", *two_columns(rows)]
+        lines += listing
+        lines += ["", "Examples:" if len(self.examples) > 1 else "Example:"]
+        return "\n".join([*lines, *(textwrap.indent(one, "  ") for one in self.examples)])
+
+
+def option_head(option: Flag[Any]) -> str:
+    """Return the spellings of an option with its placeholder, such as ``--since TIME``."""
+    if option.name == CONFIG_FLAG:
+        return "-c, --config FILE"
+    return f"{spelling(option.name)} {option.kind.word}".rstrip()
+
+
+def wrap(text: str, first: str = "", others: str = "") -> list[str]:
+    """Wrap text to the terminal width with the given indents, without splitting flag names."""
+    return textwrap.wrap(
+        text, COLUMNS, initial_indent=first, subsequent_indent=others, break_on_hyphens=False
+    )
+
+
+def two_columns(rows: Sequence[tuple[str, str]]) -> Iterator[str]:
+    """Yield the lines of an aligned list of terms and their explanations."""
+    width = min(max(len(head) for head, _ in rows), _HEAD_WIDTH_MAX) + 4
+    for head, text in rows:
+        first = f"  {head}  ".ljust(width)
+        if len(first) > width:
+            yield first.rstrip()
+            first = " " * width
+        for line in text.splitlines():
+            yield from wrap(line, first, " " * width)
+            first = " " * width

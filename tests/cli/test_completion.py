@@ -1,0 +1,73 @@
+"""Shell completion for `dnslb`: the candidates, and the script in a real bash."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.completion import candidates
+from dnslb.cli.main import run
+from tests.patience import PATIENCE_S
+
+
+@pytest.mark.parametrize(
+    ("line", "offered"),
+    [
+        ("c", "check cluster config completion"),
+        ("cluster re", "renew remove"),
+        ("fence ", "reset"),
+        ("help pki ", "init issue"),
+        ("check pro", "provider"),
+        ("check --off", "--offline"),
+        ("check provider --ca", "--canary"),
+        ("--conf", "--config"),
+        ("run -elect", "-election"),
+        ("run -c ", ":files"),
+        ("plan --config=", ":files"),
+        ("run --election ", "singleton k8s raft"),
+        ("run --provider=p", "--provider=powerdns"),
+        ("run --port ", ""),
+        ("pki issue a --role o", "operator"),
+        ("pki init --", "--dir --days --help"),
+        ("agent --upstream-mode ", "first all"),
+        ("cluster join ", ":files"),
+        ("completion ", "bash zsh fish"),
+        ("nonsense ", ""),
+    ],
+)
+def test_candidates_match_the_command_line(line: str, offered: str) -> None:
+    assert [one.partition("\t")[0] for one in candidates(line.split(" "))] == offered.split()
+
+
+def test_bash_completes_commands_values_and_files(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "my file.toml").touch()
+    assert run(["completion", "bash"]) == 0
+    code = f"""
+        {capsys.readouterr().out}
+        dnslb() {{ {sys.executable} -c 'from dnslb.cli.main import cli; cli()' "$@"; }}
+        for COMP_LINE in 'dnslb sim' 'dnslb run --election=r' 'dnslb check --config=my'; do
+            COMP_POINT=${{#COMP_LINE}}; _dnslb; printf '%s\\n' "${{COMPREPLY[@]}}"
+        done
+    """
+    done = subprocess.run(
+        ["bash", "-c", code],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=PATIENCE_S,
+        check=True,
+    )
+    assert (done.stdout.splitlines(), done.stderr) == (["simulate", "raft", "my file.toml"], "")
+
+
+@pytest.mark.parametrize("words", [[], ["tcsh"], ["bash", "zsh"]])
+def test_completion_needs_one_known_shell(
+    words: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["completion", *words]) == 1
+    assert "bash|zsh|fish" in capsys.readouterr().err

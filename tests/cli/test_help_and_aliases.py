@@ -1,0 +1,158 @@
+"""Help pages, `dnslb run`, the aliases of -cfg, and errors for mistyped flags and keys."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from dnslb.cli.help_index import PAGES, find_page
+from dnslb.cli.main import VERBS, run
+from dnslb.config.arguments import scan, spelling
+from dnslb.config.config import FLAGS, Config
+from dnslb.config.errors import similar
+from dnslb.daemon import process
+
+Captured = pytest.CaptureFixture[str]
+
+
+@pytest.fixture(autouse=True)
+def empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for flag in FLAGS:
+        monkeypatch.delenv(flag.variable, raising=False)
+
+
+def test_overview_fits_one_screen_and_lists_every_command(capsys: Captured) -> None:
+    assert run(["--help"]) == 0
+    lines = capsys.readouterr().out.splitlines()
+    assert len(lines) <= 23  # the prompt needs a line, too
+    assert max(map(len, lines)) <= 80
+    assert {line.split()[0] for line in lines if line.startswith("  ")} == set(VERBS)
+
+
+@pytest.mark.parametrize("name", PAGES)
+def test_command_help_has_description_options_and_example(name: str, capsys: Captured) -> None:
+    assert run([*name.split(), "--help"]) == 0
+    text = capsys.readouterr().out
+    assert run(["help", *name.split()]) == 0
+    assert capsys.readouterr().out == text
+    assert text.startswith(f"usage: dnslb {name}")
+    assert PAGES[name].description.split(". ")[0] in " ".join(text.split()) + "."
+    assert f"dnslb {name}" in text.partition("\nExample")[2]
+    for option in PAGES[name].options:
+        assert spelling(option.name) in text
+    assert max(map(len, text.splitlines())) <= 80
+
+
+@pytest.mark.parametrize("name", PAGES)
+def test_examples_use_only_flags_that_the_command_accepts(name: str) -> None:
+    for example in PAGES[name].examples:
+        words = shlex.split(example.partition("dnslb ")[2])
+        page, rest = find_page(words)
+        assert page is not None
+        assert [one.written for one in scan(rest, page.flags) if one.name and not one.flag] == []
+
+
+def test_run_help_lists_every_flag_with_two_dashes(capsys: Captured) -> None:
+    assert run(["run", "--help"]) == 0
+    words = capsys.readouterr().out.split()
+    assert [flag.name for flag in FLAGS if spelling(flag.name) not in words] == []
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["run --config a.conf", "run -c a.conf", "--config=a.conf", "-c a.conf", "run -cfg a.conf"],
+)
+def test_every_spelling_starts_the_daemon_with_the_file(
+    line: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("a.conf").write_text('election = "singleton"\ninstance-identifier = "from-file"')
+    started: list[str] = []
+
+    def run_process(config: Config, reload: object) -> int:
+        started.append(config.instance_id)
+        return 0
+
+    monkeypatch.setattr(process, "run_process", run_process)
+    monkeypatch.setattr("dnslb.daemon.logs.set_up_logging", lambda **_: None)
+    assert run(line.split()) == 0
+    assert started == ["from-file"]
+
+
+@pytest.mark.parametrize("alias", ["--config", "-c"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        "check",
+        "check provider",
+        "plan",
+        "replay",
+        "simulate --down x",
+        "adopt a.example",
+        "fence reset a.example",
+        "notify test",
+        "raft recover",
+        "cluster new a=192.0.2.1",
+    ],
+)
+def test_commands_accept_the_aliases_of_cfg(command: str, alias: str, capsys: Captured) -> None:
+    assert run([*command.split(), alias, "missing.conf"]) == 1
+    assert "missing.conf" in (error := capsys.readouterr().err)
+    assert "No such file" in error
+
+
+def test_config_is_neither_a_variable_nor_a_key(
+    monkeypatch: pytest.MonkeyPatch, capsys: Captured
+) -> None:
+    monkeypatch.setenv("CONFIG", "missing.toml")
+    monkeypatch.setenv("C", "missing.toml")
+    assert run(["check", "--election=singleton"]) == 0
+    Path("a.toml").write_text('election = "singleton"\nconfig = "b.toml"')
+    assert run(["check", "a.toml"]) == 1
+    assert "a.toml:2: config:" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("line", "meant"),
+    [
+        ("--confg a.toml", "--config"),
+        ("run --electon singleton", "--election"),
+        ("plan --jsno", "--json"),
+        ("agent --upsteam https://192.0.2.1", "--upstream"),
+        ("adopt a.example --form x", "--from"),
+    ],
+)
+def test_mistyped_flag_gives_one_error(line: str, meant: str, capsys: Captured) -> None:
+    assert run(line.split()) == 1
+    [error] = capsys.readouterr().err.splitlines()
+    assert error.endswith(f"did you mean {meant}?")
+
+
+def test_check_suggests_its_own_options(capsys: Captured) -> None:
+    assert run(["check", "--ofline"]) == 1
+    error, total = capsys.readouterr().err.splitlines()
+    assert error.endswith("did you mean --offline?")
+    assert total == "1 error, 0 warnings"
+
+
+@pytest.mark.parametrize(
+    ("typed", "known"),
+    [
+        ("max-published", "min-published"),
+        ("maximum_published", "min-published"),
+        ("min-withdraw", "max-withdraw"),
+        ("when-all-up", "when-all-down"),
+        ("warn-above", "warn-below"),
+        ("up-before", "up-after"),
+        ("raft-secure", "raft-insecure"),
+        ("no-debug", "debug"),
+        ("online", "offline"),
+        ("downstream", "upstream"),
+        ("live-codes", "dead-codes"),
+    ],
+)
+def test_an_opposite_is_never_suggested(typed: str, known: str) -> None:
+    assert similar(typed, [known]) == ""
+    assert similar(known[:-2] + known[-1], [known]) == f"; did you mean {known}?"
