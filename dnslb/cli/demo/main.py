@@ -38,6 +38,7 @@ from dnslb.cli.demo.scenario import OF_ENDPOINTS, OF_MEMBERS, Demo, Script, perf
 from dnslb.cli.help_pages import DEMO
 from dnslb.cli.options import CLUSTER, DURATION_S, PLAIN
 from dnslb.config.arguments import asks_for_help, expand_abbreviations
+from dnslb.decide.phrases import NO_MAJORITY
 from dnslb.errors import DnslbError
 from dnslb.net.clock import mono_s
 
@@ -46,8 +47,6 @@ REMOVALS_MAX = 40
 _TOLD = frozenset({"applied", "held", "write-failed", "zone-error", "frozen"})
 _SEEN = frozenset({"verdict", "agent"})
 """What of the event log belongs into the story."""
-_WITHOUT_EFFECT = "nothing changes"
-"""So ends what is said of each endpoint while a new agent has not reported yet."""
 USAGE = DEMO.usage
 
 
@@ -161,7 +160,8 @@ class _Audience:
         async for entry in member.follow_log():
             fields = entry.get("fields")
             message = str(entry.get("msg"))
-            if not isinstance(fields, dict) or message.endswith(_WITHOUT_EFFECT):
+            # No endpoint has a majority while a new agent has not reported yet.
+            if not isinstance(fields, dict) or NO_MAJORITY in message:
                 continue
             if (kind := fields.get("event")) in told:
                 self._demo.screen.said(member.name, str(kind), message)
