@@ -78,9 +78,7 @@ JOURNAL: Flag[Path | None] = Flag(
     None,
     "replay a copied journal; without --config, with the configuration recorded in it",
 )
-EXACT: Flag[bool] = Flag(
-    "exact", SWITCH, False, "compare every decision byte for byte, not only DNS changes"
-)
+EXACT: Flag[bool] = Flag("exact", SWITCH, False, "compare every decision, not only DNS changes")
 
 # demo
 DURATION_S: Flag[float] = Flag(

@@ -15,6 +15,7 @@ from dnslb.cli.provider_access import load
 from dnslb.control.why import parse_at
 from dnslb.decide.phrases import plural
 from dnslb.errors import DnslbError
+from dnslb.journal.decision_filter import DecisionFilter
 from dnslb.journal.files import DIRECTORY, files_in
 from dnslb.journal.queries import Past
 from dnslb.journal.reader import explained
@@ -90,12 +91,15 @@ def _instant(since: str) -> float:
 
 def _replay_exactly(directory: Path) -> int:
     """Compares every decision, up to the first that differs."""
-    count = 0
+    count, is_reworded = 0, False
+    old, new = DecisionFilter(), DecisionFilter()
     left_out: list[LeftOut] = []
     for part in replay(directory):
         if isinstance(part, LeftOut):
             left_out.append(part)
-        elif part.again != part.recorded:
+            continue
+        recorded, again = old.decisions(part.recorded), new.decisions(part.again)
+        if again != recorded:
             print(f"{to_time(part.wall)}: differs, after {plural(count, 'decision')} alike")
             for line in part.recorded:
                 if line not in part.again:
@@ -104,8 +108,8 @@ def _replay_exactly(directory: Path) -> int:
                 if line not in part.recorded:
                     print(f"+ {line.decode()}")
             return 2
-        else:
-            count += len(part.again)
+        count += len(part.again)
+        is_reworded |= part.again != part.recorded
     for file in left_out:
         print(f"dnslb: left out: {file.path.name}: {file.why}", file=sys.stderr)
     if not count:
@@ -113,7 +117,8 @@ def _replay_exactly(directory: Path) -> int:
             "the beginning of no process is in this journal; without --exact, its changes of DNS "
             "are compared"
         )
-    print(f"{plural(count, 'decision')} would have been the same, byte for byte")
+    how = "apart from their wording" if is_reworded else "byte for byte"
+    print(f"{plural(count, 'decision')} would have been the same, {how}")
     return 0
 
 

@@ -75,7 +75,10 @@ def test_what_lacks_its_beginning_is_named_and_compared_by_its_changes(tmp_path,
     newest = files_in(tmp_path)[-1]
     with pytest.raises(DnslbError, match=f"cannot be read.*{newest}"):
         command.run(["--journal", str(newest)])
-    newest.write_text(newest.read_text().replace("5 of 5 addresses", "4 of 5 addresses"))
+    newest.write_text(newest.read_text().replace("5 of 5 addresses", "all five addresses"))
+    assert command.run(["--journal", str(tmp_path), "--exact"]) == 0
+    assert "apart from their wording" in capsys.readouterr().out
+    newest.write_text(newest.read_text().replace('"living":5', '"living":4'))
     assert command.run(["--journal", str(tmp_path), "--exact"]) == 2
 
 

@@ -1,0 +1,79 @@
+"""Reduces a journal's output lines to decisions, which can be compared across rewordings."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from msgspec import structs
+
+from dnslb.journal.line_format import (
+    AnyLine,
+    Changed,
+    EndpointLine,
+    Heard,
+    Listed,
+    Logged,
+    Shown,
+    Unlisted,
+    from_bytes,
+    to_bytes,
+)
+
+
+class DecisionFilter:
+    """Removes the prose from a sequence of output lines.
+
+    A line is also written when only its text has changed. Such a line repeats the previous decision
+    and is dropped, because different wording may produce it at other times, or not at all.
+    """
+
+    def __init__(self) -> None:
+        self._last: dict[tuple[str, str], AnyLine] = {}
+        """The newest state, by kind of line and by the name or id that it describes."""
+        self._endpoints: dict[str, dict[str, EndpointLine]] = {}
+
+    def decisions(self, lines: Iterable[bytes]) -> list[bytes]:
+        """Return the decisions among the next lines."""
+        reduced = (self._reduce(from_bytes(line)) for line in lines)
+        return [to_bytes(line) for line in reduced if line is not None]
+
+    def _reduce(self, line: AnyLine) -> AnyLine | None:
+        match line:
+            case Logged():
+                return structs.replace(line, message="")
+            case Shown():
+                return self._reduce_loadbalancer(line)
+            case Unlisted(name=name):
+                self._last.pop(("lb", name), None)
+                self._endpoints.pop(name, None)
+            case Changed(change=change):
+                bare = replace(change, reason="", error=_presence(change.error))
+                return self._if_new("change", change.id, Changed(bare))
+            case Heard(agents=agents):
+                return self._if_new("agents", "", Heard([a._replace(sentence="") for a in agents]))
+            case Listed(rows=rows, gate=gate):
+                alerts = [row._replace(sentence="", next="") for row in rows]
+                return self._if_new("alerts", "", Listed(alerts, _presence(gate)))
+        return line
+
+    def _reduce_loadbalancer(self, line: Shown) -> Shown | None:
+        known = self._endpoints.setdefault(line.name, {})
+        rows = (row._replace(reason="") for row in line.endpoints)
+        changed = [row for row in rows if known.get(row.id) != row]
+        known.update((row.id, row) for row in changed)
+        for id_ in line.gone:
+            known.pop(id_, None)
+        bare = structs.replace(line, sentence="", frozen=_presence(line.frozen), endpoints=changed)
+        state = structs.replace(bare, wall=0.0, endpoints=[], gone=[])
+        is_new = self._if_new("lb", line.name, state) is not None
+        return bare if is_new or changed or line.gone else None
+
+    def _if_new(self, kind: str, key: str, line: AnyLine) -> AnyLine | None:
+        before, self._last[kind, key] = self._last.get((kind, key)), line
+        return None if line == before else line
+
+
+def _presence(text: str | None) -> str | None:
+    """Keep only whether there is a text."""
+    return None if text is None else ""
