@@ -1,4 +1,4 @@
-"""``dnslb adopt``: takes a zone over from another owner."""
+"""``dnslb adopt``: takes over a zone whose ownership marker has another owner id."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ USAGE = ADOPT.usage
 
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
-    """0 when the zone is not another's afterwards. Raises `DnslbError`."""
+    """Run ``dnslb adopt``, and return 0 if the zone no longer belongs to another owner.
+
+    Raises `DnslbError` if the marker is unreadable or the operator does not confirm.
+    """
     wanted = split(argv, (FROM_OWNER, ALL), USAGE)
     if means_all(wanted, USAGE):
         return _adopt_all(wanted, environ)
@@ -63,8 +66,11 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
 
 def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
-    """Adopts the zones of the owner id that was typed. 0 when no configured zone belongs to another
-    owner id afterwards. Raises `DnslbError`."""
+    """Adopt all configured zones of the owner id that the operator confirms.
+
+    Returns 0 if no configured zone belongs to another owner afterwards, else 1. Raises
+    `DnslbError`.
+    """
     config = load(wanted.flags, environ)
     survey = survey_markers(config)
     foreign = survey.with_owner(lambda owner: owner != config.owner_id)

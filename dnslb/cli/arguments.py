@@ -1,4 +1,4 @@
-"""The command line of a verb: its words, its own options, and flags of the daemon."""
+"""Parses a command's arguments into positionals, its own options and daemon flags."""
 
 from __future__ import annotations
 
@@ -19,13 +19,15 @@ Options = Iterable[Flag[Any]]
 
 @dataclass(frozen=True, slots=True)
 class Arguments:
-    """``given[OPTION]`` is the value of one of the verb's options, or its default. ``flags``: those
-    of the daemon, as they were written."""
+    """The parsed arguments of a command. ``arguments[OPTION]`` is an option's value or default."""
 
     words: tuple[str, ...]
+    """The positional arguments."""
     flags: tuple[str, ...]
+    """The daemon's flags as they were typed, to pass on to `load_config`."""
     _values: Values
     _times: Mapping[str, int]
+    """How often each single-valued option was given, by name."""
     _unknown: tuple[Problem, ...]
 
     def __getitem__(self, option: Flag[T]) -> T:
@@ -37,14 +39,16 @@ class Arguments:
             raise ConfigProblems(self._unknown)
 
     def refuse_repeated(self) -> None:
-        """For verbs that write files. Raises `DnslbError` if an option has two values, of which
-        only one could count."""
+        """Raise `DnslbError` if a single-valued option was given more than once.
+
+        Commands that write files call this instead of silently using one of the values.
+        """
         for name, times in self._times.items():
             if times > 1:
                 raise DnslbError(f"{spelling(name)} is given {times} times; give it only once")
 
     def one_word(self, what: str, usage: str) -> str:
-        """The verb's only word. Raises `DnslbError`."""
+        """Return the only positional argument. Raises `DnslbError` if there is not exactly one."""
         if len(self.words) != 1:
             extra = found(self.words[1]) if self.words else "found nothing"
             raise DnslbError(f"expected one {what}, {extra}; usage: {usage}")
@@ -60,10 +64,13 @@ def split(
     leaves_mistakes: bool = False,
     takes_empty: bool = False,
 ) -> Arguments:
-    """``options``: the verb's own. ``of_daemon``: whether it takes the flags of the daemon, too.
-    ``leaves_mistakes``: whatever nobody knows stands among the flags, so that `load_config` can
-    report it with all other mistakes. ``takes_empty``: ``-option=`` means its default, as the verb
-    always had it. Raises `DnslbError`."""
+    """Parse the arguments of a command that has these ``options``.
+
+    With ``of_daemon``, the daemon's flags are accepted too. With ``leaves_mistakes``, positional
+    arguments are passed on with those flags so that `load_config` reports them, and unknown flags
+    are left to `Arguments.refuse_unknown`. With ``takes_empty``, ``--option=`` selects the default,
+    for compatibility. Raises `DnslbError` for invalid arguments.
+    """
     own = {option.name: option for option in options}
     known = {**FLAGS_BY_NAME, **own} if of_daemon else own
     words, flags = list[str](), list[str]()

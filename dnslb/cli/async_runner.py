@@ -1,4 +1,4 @@
-"""Runs the asynchronous part of a verb. Imports nothing of the daemon, which takes a second."""
+"""Runs the asynchronous part of a command without importing the daemon, which takes a second."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ T = TypeVar("T")
 
 
 def run_verb(work: Callable[[], Awaitable[T]]) -> T:
-    """`trio.run` for a verb. Of a group of exceptions it raises the interrupt, or the first one if
-    all are a `DnslbError` or tell that nobody reads the output any more."""
+    """Run ``work`` under trio, and unwrap exception groups that hold only expected errors.
+
+    A `KeyboardInterrupt` in the group is raised on its own. If all exceptions are `DnslbError` or
+    `BrokenPipeError`, the first one is raised.
+    """
     try:
         return trio.run(work)
     except BaseExceptionGroup as group:

@@ -1,8 +1,8 @@
-"""A certificate authority in a directory: ``ca.crt``, ``ca.key`` and the certificates that it
+"""A certificate authority stored in a directory: ``ca.crt``, ``ca.key`` and the certificates it
 issued.
 
-No file is ever overwritten. Only its owner can read a key, from its first byte on. A failure leaves
-no file behind. `dnslb.net.tls` decides what each role may do.
+Files are never overwritten, keys are created readable only by their owner, and a failure leaves no
+file behind. `dnslb.net.tls` defines the permissions of each role.
 """
 
 from __future__ import annotations
@@ -28,14 +28,14 @@ from dnslb.net.file_access import read_file
 from dnslb.net.tls import INSTANCE_PREFIX, ROLE_PREFIX
 
 BEGUN_S = 3600.0
-"""A certificate is valid from this long before it was made: clocks differ."""
+"""Certificates are backdated by this many seconds to tolerate clock skew."""
 FILE_BYTES_MAX = 65_536
 
 PrivateKey = ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey
 
 
 class Files(NamedTuple):
-    """The paths of a certificate and its key, and the end of its validity (UTC)."""
+    """The paths of a certificate and its key, and the certificate's expiry time (UTC)."""
 
     cert: Path
     key: Path
@@ -43,7 +43,7 @@ class Files(NamedTuple):
 
 
 class Pair(NamedTuple):
-    """A certificate and its key as PEM, and the end of its validity (UTC)."""
+    """A certificate and its key in PEM format, and the certificate's expiry time (UTC)."""
 
     cert: bytes
     key: bytes
@@ -52,24 +52,26 @@ class Pair(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class CertificateRequest:
-    """What a certificate is for. ``hosts``: names and addresses at which its owner serves.
-
-    ``days`` None: `DAYS`, or as long as the CA lasts.
-    """
+    """The subject, role and lifetime of a certificate to issue."""
 
     name: str
     role: Role
     hosts: tuple[str, ...] = ()
+    """The host names and IP addresses at which the subject accepts connections."""
     days: int | None = None
+    """The lifetime in days. None means `DAYS`, capped at the CA's own expiry."""
 
 
 def make_authority(directory: Path, days: int, wall_s: float) -> Files:
-    """A new CA in ``directory``, which is made where it is missing. Raises `DnslbError`."""
+    """Create a CA in ``directory``, and the directory if needed.
+
+    Raises `DnslbError` if it already has a CA or cannot be written.
+    """
     files = _files(directory, "ca", _end(wall_s, days))
     _refuse_to_overwrite(files, f"{directory} has a CA already: name another directory with -dir")
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
-    # In a file with two trusted CAs, their names have to differ.
+    # CA names must be unique, so that two CAs can be trusted in one bundle.
     name = _common_name(f"dnslb CA {serial:x}"[:17])
     skid = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     certificate = (
@@ -89,7 +91,10 @@ def make_authority(directory: Path, days: int, wall_s: float) -> Files:
 
 
 class Authority:
-    """The CA in ``directory``, as `make_authority` made it. Raises `DnslbError`."""
+    """An existing CA that issues certificates, loaded from the files of `make_authority`.
+
+    The constructor raises `DnslbError` if the CA is missing, invalid or expired.
+    """
 
     def __init__(self, directory: Path, wall_s: float) -> None:
         self._directory = directory
@@ -109,11 +114,14 @@ class Authority:
 
     @property
     def certificate(self) -> bytes:
-        """As PEM."""
+        """The CA's certificate in PEM format."""
         return self._certificate.public_bytes(serialization.Encoding.PEM)
 
     def issue(self, request: CertificateRequest) -> Files:
-        """A key and its certificate, in files named after ``request.name``. Raises `DnslbError`."""
+        """Issue a certificate, and write it and its key to ``NAME.crt`` and ``NAME.key``.
+
+        Raises `DnslbError` if either file exists.
+        """
         files = _files(self._directory, request.name, self._ends_of(request))
         _refuse_to_overwrite(
             files, "move both files of the old pair away to renew it, or choose another name"
@@ -132,7 +140,10 @@ class Authority:
         return ends
 
     def make(self, request: CertificateRequest) -> Pair:
-        """A key and its certificate, which are written nowhere. Raises `DnslbError`."""
+        """Issue a certificate with a new key, without writing any file.
+
+        Raises `DnslbError` if the requested lifetime exceeds the CA's.
+        """
         ends = self._ends_of(request)
         key = ec.generate_private_key(ec.SECP256R1())
         serial = x509.random_serial_number()
@@ -200,7 +211,8 @@ def _names(request: CertificateRequest) -> list[x509.GeneralName]:
 
 
 def _purposes(role: Role) -> list[x509.ObjectIdentifier]:
-    # Members are clients and servers of each other; all others are only clients.
+    # Members connect to each other, so they need server and client usage; other roles are only
+    # clients.
     serves = [ExtendedKeyUsageOID.SERVER_AUTH] if role == "member" else []
     return [*serves, ExtendedKeyUsageOID.CLIENT_AUTH]
 
@@ -254,10 +266,10 @@ def _load_certificate(path: Path) -> x509.Certificate:
 def _load_key(path: Path) -> PrivateKey:
     try:
         key = serialization.load_pem_private_key(_read(path), None)
-    except TypeError as error:  # this is how cryptography says that a passphrase is wanted
+    except TypeError as error:  # cryptography raises TypeError if the key needs a passphrase
         raise DnslbError(f"{path} is encrypted; store it without a passphrase") from error
     except (ValueError, UnsupportedAlgorithm):
-        # Without its cause, which may quote the key.
+        # Drop the original exception, whose message may quote the private key.
         raise DnslbError(f"{path} holds no PEM private key that can be read") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
         raise DnslbError(f"{path} is a key of an unexpected kind: EC or RSA was expected")
@@ -295,8 +307,10 @@ def _write_pair(files: Files, pair: Pair) -> None:
 
 
 def write_new(contents: Sequence[tuple[Path, bytes, int]]) -> None:
-    """Writes all of these files, with their modes, or none. Raises `LocalError`, also if one of
-    them exists."""
+    """Create all of the files, given as (path, content, mode), or none of them.
+
+    Raises `LocalError` if one cannot be written or already exists.
+    """
     made: list[Path] = []
     try:
         for path, content, mode in contents:

@@ -1,6 +1,6 @@
-"""``dnslb config convert``: converts a configuration of the Go program to TOML.
+"""``dnslb config convert``: converts a YAML configuration of the Go dnslb to TOML.
 
-The new file may hold a password: it is readable for its owner alone, and overwrites nothing.
+The output may contain a password, so the file gets mode 0600. Existing files are never overwritten.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ USAGE = CONFIG_CONVERT.usage
 
 
 def run(argv: Sequence[str]) -> int:
-    """0 when the file is converted. Raises `DnslbError`."""
+    """Run ``dnslb config convert``, and return 0. Raises `DnslbError` on failure."""
     verb, *rest = argv or [""]
     if verb != "convert":
         raise DnslbError(f"expected config convert, {found(verb)}; usage: {USAGE}")

@@ -1,6 +1,6 @@
-"""Asks a running instance through its control socket, for the commands of ``dnslb``.
+"""A minimal client that ``dnslb`` commands use to call a running daemon's control socket.
 
-`dnslbctl` has a client of its own: neither program imports the other.
+`dnslbctl` has its own client, because neither program may import the other.
 """
 
 from __future__ import annotations
@@ -20,19 +20,22 @@ ASK_S_MAX = 40.0
 
 
 class NotRunning(LocalError):
-    """Nobody listens at the socket."""
+    """No daemon is listening on the control socket."""
 
 
 class Answer(NamedTuple):
-    """``headers`` by their names in small letters."""
+    """A control API response: the decoded JSON body, and the headers with lower-case names."""
 
     value: Any
     headers: Mapping[str, str]
 
 
 async def ask(socket: Path, path: str, body: object = None) -> Answer:
-    """GET, or POST with a ``body``. Raises `CommandRefused` with what the instance says, and
-    `LocalError` where none answers."""
+    """Send a GET request to the control API, or a POST request if there is a ``body``.
+
+    Raises `CommandRefused` with the daemon's message if it rejects the request, and `LocalError` if
+    it does not respond.
+    """
     data = b"" if body is None else json.dumps(body).encode()
     method = "GET" if body is None else "POST"
     head = f"{method} {PREFIX}{path} HTTP/1.0\r\nHost: dnslb\r\nContent-Length: {len(data)}\r\n"

@@ -1,4 +1,4 @@
-"""``dnslb fence reset``: removes a lost marker."""
+"""``dnslb fence reset``: removes an ownership marker whose writer is permanently gone."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ AFTER_RESET = (
 
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
-    """0 when the zone has no marker afterwards. Raises `DnslbError`."""
+    """Run ``dnslb fence reset``, and return 0 if the zone has no marker afterwards.
+
+    Raises `DnslbError` if the operator does not confirm or the provider fails.
+    """
     if argv[:1] != ["reset"]:
         raise DnslbError(f"expected fence reset; usage: {USAGE}")
     wanted = split(argv[1:], (YES, ALL), USAGE)
@@ -57,8 +60,10 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
 
 def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
-    """Removes markers of our owner id only. 0 when no configured zone has one afterwards. Raises
-    `DnslbError`."""
+    """Remove the markers with our owner id from all configured zones.
+
+    Returns 0 if all were removed, else 1. Raises `DnslbError` if the operator does not confirm.
+    """
     config = load(wanted.flags, environ)
     survey = survey_markers(config)
     if foreign := survey.with_owner(lambda owner: owner != config.owner_id):

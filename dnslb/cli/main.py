@@ -1,7 +1,7 @@
-"""The console script ``dnslb``: runs the daemon, or the command that is named.
+"""The entry point of ``dnslb``: runs the daemon, or dispatches to a command.
 
-Commands are imported when they are called, so that each starts without the imports of the others.
-Every error, wrong usage included, is a message on standard error and exit code 1.
+Commands are imported on demand, so that each one starts quickly. Every error, including a usage
+error, is printed to standard error and results in exit code 1.
 """
 
 from __future__ import annotations
@@ -18,15 +18,21 @@ from dnslb.config.errors import ConfigProblems, found, similar
 from dnslb.errors import DnslbError
 
 GC_THRESHOLDS = (10_000, 2, 100)
-"""Thresholds of the garbage collector. With Python's own, a change of 10,000 zones causes full
-collections that stall the event loop for 0.2 s and more. With these they are rarer."""
+"""Garbage collector thresholds that make full collections rare.
+
+With Python's defaults, a change to 10,000 zones triggers full collections that stall the event loop
+for 0.2 s or more.
+"""
 SWITCH_S = 0.001
-"""How long a thread waits for the interpreter lock while another one computes. It does so after
-each system call: with Python's 5 ms, to replace a zone file took 0.1 s beside a busy event loop."""
+"""The interpreter's thread switch interval, in seconds.
+
+A thread may wait this long for the GIL after each system call; with the default of 5 ms, replacing
+a zone file took 0.1 s while the event loop was busy.
+"""
 
 
 def cli() -> None:
-    """The console script. Exits with the code that the command or the daemon returns."""
+    """Run the ``dnslb`` console script, and exit with the command's exit code."""
     if os.getpid() == 1:
         from dnslb.cli.pid1 import stay_behind  # noqa: PLC0415 - lazy: in containers alone
 
@@ -63,15 +69,15 @@ VERBS = {
 
 
 def run(argv: Sequence[str]) -> int:
-    """Runs the command in ``argv`` (without the program's name), and returns the exit code."""
+    """Run the command in ``argv`` (without the program name), and return its exit code."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            # Closed by the caller (>&-). The next file, such as a state file, would get its number,
-            # and with it whatever a library prints.
+            # The caller closed this stream (>&-). Otherwise the next file opened, such as the state
+            # file, would reuse its descriptor and receive whatever a library prints.
             setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), mode))
     for stream in (sys.stdout, sys.stderr):
         if hasattr(stream, "reconfigure"):
-            # Characters that the terminal's encoding does not have are escaped.
+            # Escape characters that the terminal's encoding cannot represent.
             stream.reconfigure(errors="backslashreplace")
     try:
         code = _dispatch(list(argv))
@@ -88,7 +94,8 @@ def run(argv: Sequence[str]) -> int:
             if error.filename is not None or error.errno not in _OUTPUT_LOST:
                 raise
             print(f"dnslb: standard output: {error.strerror}", file=sys.stderr)
-        # Its reader has gone, or a disk is full; Python would try once more at exit.
+        # Standard output is a closed pipe or a full disk. Redirect it, or Python's flush at exit
+        # would fail again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
     return 1
 
@@ -100,7 +107,7 @@ def _print_error(text: str) -> None:
 
 
 def _report_problems(problems: ConfigProblems) -> None:
-    """Every mistake and every warning, one on each line."""
+    """Print each configuration error and warning on its own line."""
     for problem in problems.problems:
         _print_error(f"dnslb: {problem}")
     for warning in problems.warnings:
@@ -138,7 +145,7 @@ def _dispatch(argv: list[str]) -> int:
 
 
 def _run_daemon(argv: Sequence[str]) -> int:
-    """Loads the configuration, logs its warnings, and runs until the daemon ends."""
+    """Load the configuration, log its warnings, and run the daemon until it exits."""
     import logging  # noqa: PLC0415 - lazy: help and errors do without these
 
     from dnslb.config.load import load_config  # noqa: PLC0415

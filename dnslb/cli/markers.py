@@ -1,8 +1,8 @@
-"""How an operator's commands look at the markers of zones, and replace or remove them.
+"""Reads, replaces and removes zones' ownership markers for ``dnslb adopt`` and
+``dnslb fence reset``.
 
-``dnslb adopt`` and ``dnslb fence reset`` first show whose a marker is, and change nothing until the
-operator has typed that. They replace or remove exactly the marker that they have shown, and touch
-nothing else in the zone.
+Both commands first show the marker's owner, and change nothing until the operator confirms. They
+then replace or remove exactly the marker that was shown, and no other record.
 """
 
 from __future__ import annotations
@@ -23,11 +23,16 @@ from dnslb.net.clock import Clock
 from dnslb.ports import Fence
 
 Found = FencingToken | str | None
-"""A token, a sentence about a record that is no token, or no marker at all."""
+"""The result of reading a marker: its token, an error message if the record is malformed, or None
+if there is no marker.
+"""
 
 
 def fence_of(config: Config, publication: Publication) -> Fence:
-    """Raises `DnslbError` if no marker is kept."""
+    """Return the provider's `Fence`.
+
+    Raises `DnslbError` if the provider uses no ownership markers.
+    """
     if publication.fence is None:
         setting = " with -bind-ownership off" if config.bind else ""
         raise DnslbError(
@@ -37,6 +42,10 @@ def fence_of(config: Config, publication: Publication) -> Fence:
 
 
 async def read(fence: Fence, zone: str) -> Found:
+    """Read a zone's ownership marker.
+
+    Return the error message if the provider rejects it.
+    """
     try:
         return await fence.read(zone)
     except ProviderRefusal as refusal:
@@ -44,13 +53,14 @@ async def read(fence: Fence, zone: str) -> Found:
 
 
 async def take(config: Config, zone: str, held: Found, publication: Publication) -> None:
-    """Takes the zone from the owner in ``held``. Any instance of ours can then use it."""
+    """Replace the marker ``held`` with one that any instance with our owner id can claim."""
     assert isinstance(held, FencingToken)
     token = FencingToken(config.owner_id or "", NOBODYS_EPOCH, 0, secrets.token_hex(8))
     await fence_of(config, publication).take(zone, token, Takeover(held.owner_id))
 
 
 async def reset(config: Config, zone: str, shown: Found, publication: Publication) -> None:
+    """Remove a zone's marker, unless it has changed since it was ``shown`` to the operator."""
     fence = fence_of(config, publication)
     if isinstance(shown, FencingToken):
         await fence.reset(zone, only=shown)
@@ -60,36 +70,43 @@ async def reset(config: Config, zone: str, shown: Found, publication: Publicatio
         raise ProviderConflict(f"what stands there has changed meanwhile: {zone} is left as it is")
 
 
-# With --all, what is typed once holds for the zones that were shown before, and for no other. If
-# one zone fails, the others have their turn all the same, and the exit code tells.
+# With --all, one confirmation covers exactly the zones that were listed. If one zone fails, the
+# others are still processed, and the exit code reports the failure.
 
 S_MAX = 60.0
 ZONE_S_MAX = 15.0
-"""With AutoDNS each zone takes some four calls, of which a verb makes one in two seconds."""
+"""Time allowed per zone.
+
+AutoDNS needs about four API calls per zone, and commands are limited to one call every two seconds.
+"""
 _SHOWN_MAX = 20
 Act = Callable[[Config, str, FencingToken, Publication], Awaitable[None]]
 
 
 class Survey:
-    """``held``: the markers that could be read, by zone; ``troubles``: about everything else."""
+    """The ownership markers of the configured zones."""
 
     def __init__(self) -> None:
+        # The marker of each zone that could be read; None if it has none.
         self.held: dict[str, FencingToken | None] = {}
+        # Error messages for the zones and names that could not be read.
         self.troubles: list[str] = []
 
     def with_owner(self, is_wanted: Callable[[str], bool]) -> dict[str, FencingToken]:
-        """Zones with a marker whose owner id is wanted."""
+        """Return the markers whose owner id satisfies ``is_wanted``, by zone."""
         held = sorted(self.held.items())
         return {zone: one for zone, one in held if one is not None and is_wanted(one.owner_id)}
 
     def require_complete(self) -> None:
-        """Raise `DnslbError` if a marker could not be read: an error is not an empty result."""
+        """Raise `DnslbError` if any marker was unreadable, so that an error is not mistaken for "no
+        marker".
+        """
         if self.troubles:
             raise DnslbError("not all markers could be read; nothing was changed")
 
 
 def survey_markers(config: Config) -> Survey:
-    """The markers in the zones of the configured names. Shows what cannot be read."""
+    """Read the markers of all zones that contain a configured name, and print any read errors."""
     if not config.loadbalancers:
         raise DnslbError("no load balancer is configured, so there is no zone to look at")
     survey = Survey()
@@ -105,9 +122,12 @@ def survey_markers(config: Config) -> Survey:
 async def look_at_all(
     config: Config, names: Sequence[str], survey: Survey, publication: Publication, clock: Clock
 ) -> None:
-    """Reads the markers of the zones of ``names``. Raises `DnslbError` if none are kept."""
+    """Add the markers of the zones that contain ``names`` to ``survey``.
+
+    Raises `DnslbError` if this is the only provider and it uses no markers.
+    """
     if config.provider_name and publication.fence is None:
-        return  # Others may keep markers.
+        return  # Another provider may use markers.
     fence = fence_of(config, publication)
     seen: set[str] = set()
     for name in names:
@@ -124,7 +144,7 @@ async def look_at_all(
 
 
 def act_on(config: Config, zones: Mapping[str, FencingToken], act: Act) -> int:
-    """Returns how many were done, and shows what was not."""
+    """Apply ``act`` to each zone, print any failures, and return the number of successes."""
 
     async def each(own: Mapping[str, FencingToken], publication: Publication, clock: Clock) -> int:
         done = 0
@@ -161,6 +181,7 @@ WORK_S_MAX = 60.0
 
 
 async def look_at(config: Config, zone: str, publication: Publication, clock: Clock) -> Found:
+    """Read the marker of one zone. Raises `DnslbError` if the provider has no such zone."""
     fence = fence_of(config, publication)
     served = await publication.provider.find_zone(zone)
     if served != zone:
@@ -170,6 +191,7 @@ async def look_at(config: Config, zone: str, publication: Publication, clock: Cl
 
 
 def means_all(wanted: Arguments, usage: str) -> bool:
+    """Return whether ``--all`` was given. Raises `DnslbError` if a zone was given as well."""
     if not wanted[ALL]:
         return False
     if wanted.words:

@@ -1,4 +1,4 @@
-"""``dnslb notify test``: sends an example to all that ``[notify]`` names."""
+"""``dnslb notify test``: sends a test alert and a heartbeat to the targets in ``[notify]``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ USAGE = NOTIFY_TEST.usage
 
 
 def run(argv: Sequence[str]) -> int:
-    """0 if all was taken. Raises `DnslbError`."""
+    """Run ``dnslb notify test``, and return 0. Raises `DnslbError` if a delivery fails."""
     verb, *arguments = argv or [""]
     if verb != "test":
         raise DnslbError(f"expected notify test, {found(verb)}; usage: {USAGE}")
@@ -48,7 +48,7 @@ async def _call(url: str, receiver: str) -> None:
 
 
 async def _send(config: Config) -> None:
-    """The end, too, so that no incident stays open at the receiver."""
+    """Send a test alert and then its resolution, so that no incident stays open at the receiver."""
     from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - as above
     from dnslb.daemon.notify.incidents import Message  # noqa: PLC0415
     from dnslb.model.incident import Incident  # noqa: PLC0415

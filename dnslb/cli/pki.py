@@ -1,6 +1,6 @@
-"""``dnslb pki init`` and ``dnslb pki issue``: make a CA, and certificates with roles.
+"""``dnslb pki init`` and ``dnslb pki issue``: create a CA, and issue certificates with roles.
 
-They open no connection, and need no configuration.
+Both work offline and need no configuration.
 """
 
 from __future__ import annotations
@@ -32,7 +32,10 @@ USAGE = {"init": PKI_INIT.usage, "issue": PKI_ISSUE.usage}
 
 
 def run(argv: Sequence[str]) -> int:
-    """0 when the files are written. Raises `DnslbError`."""
+    """Run ``dnslb pki init`` or ``dnslb pki issue``, and return 0.
+
+    Raises `DnslbError` on failure.
+    """
     verbs: dict[str, Callable[[Arguments], None]] = {"init": _init, "issue": _issue}
     verb = argv[0] if argv else ""
     if verb not in verbs:

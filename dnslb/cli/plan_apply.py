@@ -1,8 +1,8 @@
-"""``dnslb plan --apply ID``: the running leader does exactly what a plan has shown.
+"""``dnslb plan --apply ID``: has the running leader make exactly the changes that a plan showed.
 
-The ID is a digest of all that a plan would change in DNS. If the leader's own open changes give the
-same ID, those that it holds are approved. Each approval names one change by its content, so nothing
-else goes out, whatever has happened meanwhile (`safety.md` 4.6).
+The ID is a digest of all DNS changes in the plan. If the leader's unfinished changes have the same
+digest, its held changes are approved. Each approval identifies a change by its content, so no other
+change can be released, whatever happens in between (`safety.md` 4.6).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator_commands import scopes_over
 
 APPROVALS_MAX = 100
-"""What one command may name."""
+"""The maximum number of change ids in one approve command."""
 ADVICE_S_MAX = 5.0
 EFFECT_S_MAX = 30.0
 LOOK_AGAIN_S = 0.2
@@ -40,7 +40,7 @@ _CHANGE = re.compile(r"[0-9a-f]{8}")
 
 
 class NetChange(NamedTuple):
-    """The total change of one RRset, whatever steps it takes. ``after`` empty: it is deleted."""
+    """The combined effect of all unfinished changes on one RRset. An empty ``after`` deletes it."""
 
     zone: str
     name: str
@@ -55,8 +55,11 @@ class NetChange(NamedTuple):
 
 
 def net_changes(changes: Iterable[Change]) -> tuple[NetChange, ...]:
-    """The sum of the open changes. A leader may have several for one RRset: some addresses may
-    change at once, while others are held."""
+    """Merge the unfinished changes into one net change per RRset.
+
+    The leader may have several changes for one RRset: some addresses change immediately, while
+    others are held for approval.
+    """
     found: dict[tuple[str, str, str], NetChange] = {}
     for change in sorted((c for c in changes if c["state"] in _OPEN), key=_step):
         for rtype, before, after in _by_type(change):
@@ -67,14 +70,20 @@ def net_changes(changes: Iterable[Change]) -> tuple[NetChange, ...]:
 
 
 def _step(change: Change) -> int:
-    """Held changes begin where the others end. Those of the configuration end there."""
+    """Return a sort key for the order in which changes take effect.
+
+    Changes that need no approval come first, then held ones, then held configuration changes.
+    """
     if change["state"] != "held":
         return 0
     return 2 if change["cause"] == "configuration" else 1
 
 
 def _by_type(change: Change) -> Iterator[tuple[str, tuple[str, ...], tuple[str, ...]]]:
-    """A held change of the configuration has both address families of a name."""
+    """Split a change into (record type, old addresses, new addresses).
+
+    A held configuration change contains both the IPv4 and the IPv6 addresses of a name.
+    """
     for rtype in ("A", "AAAA"):
         before, after = (
             tuple(value for value in change[side] if rtype_of(value) == rtype)
@@ -85,11 +94,14 @@ def _by_type(change: Change) -> Iterator[tuple[str, tuple[str, ...], tuple[str, 
 
 
 def plan_id(changes: Sequence[NetChange]) -> str:
+    """Return the ID of a plan: a digest of its changes, as 12 hex digits."""
     return digest_of(tuple(map(tuple, changes)), 6).hex()
 
 
 async def advise(config: Config, changes: Sequence[NetChange]) -> str | None:
-    """How to let the running leader make these changes; None if no instance can be asked."""
+    """Return advice on getting the running leader to make these changes, or None if no daemon
+    responds.
+    """
     socket = _find_socket(config)
     with trio.move_on_after(ADVICE_S_MAX), suppress(CommandRefused, LocalError):
         status: Status = (await ask(socket, "/status")).value
@@ -114,16 +126,21 @@ async def advise(config: Config, changes: Sequence[NetChange]) -> str | None:
 
 
 def _find_socket(config: Config) -> Path:
-    """The control socket of the running instance. It may run as another user, who has another
-    default."""
+    """Return the path of the running daemon's control socket.
+
+    The daemon may run as another user, whose default socket directory differs from ours.
+    """
     default = config.control_socket
     others = (place / default.name for place in socket_directories(os.environ))
     return next((path for path in (default, *others) if os.path.exists(path)), default)
 
 
 async def ask_leader(config: Config, *, to_write: bool = False) -> tuple[Status, list[Change]]:
-    """The status of the running instance, and the open changes of its leader. Raises `DnslbError`
-    where there is none, or none that could write. ``to_write``: a dry run does not do, either."""
+    """Fetch the running daemon's status and the leader's unfinished changes.
+
+    Raises `DnslbError` if no daemon is running or there is no usable leader. With ``to_write``, a
+    daemon in dry-run mode is rejected too.
+    """
     socket = _find_socket(config)
     try:
         status: Status = (await ask(socket, "/status")).value
@@ -139,8 +156,11 @@ async def ask_leader(config: Config, *, to_write: bool = False) -> tuple[Status,
 
 
 async def carry_out(config: Config, wanted: str) -> tuple[NetChange, ...] | None:
-    """Has the leader do what the plan ``wanted`` showed; None when DNS is so. If the leader would
-    do something else, nothing is changed, and that is returned. Raises `DnslbError`."""
+    """Have the leader apply the plan with the ID ``wanted``, and return None once DNS matches it.
+
+    If the leader's plan differs, change nothing and return the leader's changes. Raises
+    `DnslbError` if the plan cannot be applied.
+    """
     status, rows = await ask_leader(config, to_write=True)
     changes = net_changes(rows)
     if plan_id(changes) != wanted:
@@ -161,7 +181,7 @@ async def carry_out(config: Config, wanted: str) -> tuple[NetChange, ...] | None
 
 
 def check_id(text: str) -> None:
-    """Raises `CommandRefused`."""
+    """Raise `CommandRefused` unless ``text`` has the format of a plan ID."""
     if _ID.fullmatch(text):
         return
     hint = f"; to approve a single change: dnslbctl approve {text}" * bool(_CHANGE.fullmatch(text))
@@ -190,6 +210,7 @@ def _check_leader(status: Status) -> None:
 
 
 def _pause_on(changes: Iterable[NetChange], status: Status) -> str | None:
+    """Return a message about the pause that blocks any of these changes, or None."""
     providers = {zone["name"]: zone.get("provider", "") for zone in status["zones"]}
     names = {s for c in changes for s in scopes_over(providers.get(c.zone, ""), c.zone, c.name)}
     for pause in status["pauses"]:
@@ -201,7 +222,10 @@ def _pause_on(changes: Iterable[NetChange], status: Status) -> str | None:
 
 
 def _check_rejected(held: Iterable[Change], orders: Iterable[StandingOrder]) -> None:
-    """A person who applies a plan may not know that somebody else has rejected a part of it."""
+    """Raise `CommandRefused` if an operator has rejected one of the held changes.
+
+    Whoever applies the plan may not know about the rejection.
+    """
     rejected = {order["subject"]: order["by"] for order in orders if order["kind"] == "drop"}
     for change in held:
         if by := rejected.get(change["id"]):
@@ -212,8 +236,10 @@ def _check_rejected(held: Iterable[Change], orders: Iterable[StandingOrder]) -> 
 
 
 async def _wait_effect(socket: Path, changes: Sequence[NetChange]) -> list[Change]:
-    """Waits until none of the changes is open, and returns the leader's list. Raises
-    `CommandRefused` with the changes that were not made, and why."""
+    """Wait until the changes are applied, and return the leader's list of changes.
+
+    Raises `CommandRefused` with the reason if one fails or times out.
+    """
     rows: list[Change] = []
     left: list[Change] = []
     with trio.move_on_after(EFFECT_S_MAX):
@@ -235,7 +261,10 @@ async def _wait_effect(socket: Path, changes: Sequence[NetChange]) -> list[Chang
 
 
 def _outcome(change: NetChange, rows: Iterable[Change]) -> str:
-    """The records in DNS by the newest of the finished changes, which come first."""
+    """Describe an RRset's records after its latest applied change.
+
+    ``rows`` lists the newest first.
+    """
     what = f"{change.name} {change.type}"
     done = (r for r in rows if (r["zone"], r["name"], r["type"]) == change.key and r["applied_at"])
     newest = next(done, None)
@@ -245,7 +274,7 @@ def _outcome(change: NetChange, rows: Iterable[Change]) -> str:
 
 
 def differences(ours: Sequence[NetChange], theirs: Sequence[NetChange]) -> Iterator[str]:
-    """What the leader would not do in the same way, a line for each RRset and side."""
+    """Yield lines that compare our plan with the leader's, for each RRset where they differ."""
     here, there = ({change.key: change for change in side} for side in (ours, theirs))
     different = sorted(key for key in here | there if here.get(key) != there.get(key))
     for key in different[:SHOWN_MAX]:
@@ -266,7 +295,7 @@ def _told(change: NetChange | None) -> str:
 async def why_different(
     config: Config, ours: Sequence[NetChange], theirs: Sequence[NetChange]
 ) -> str:
-    """The likely cause, and what to do about it."""
+    """Return the likely reason why the leader's plan differs from ours, with advice."""
     socket = _find_socket(config)
     status: Status = (await ask(socket, "/status")).value
     if status["gate"] is not None:
@@ -285,12 +314,14 @@ async def why_different(
 
 
 async def _knows(socket: Path, config: Config, name: str) -> bool:
-    """Whether the running instance has the same endpoints there."""
+    """Return whether the running daemon has the same endpoints for ``name`` as ``config``."""
     lb = next((lb for lb in config.loadbalancers if lb.name == name), None)
     plain = set() if lb is None else {server.address for server in lb.visits.servers}
 
     def key(endpoint: str, address: str, priority: int) -> tuple[str, str, int]:
-        """How a plain address is checked is learned, and not part of the configuration."""
+        """Return a key for comparing endpoints, ignoring auto-detected checks, which are not
+        configured.
+        """
         return "" if address in plain else endpoint, address, priority
 
     wanted = set() if lb is None else {key(e.label, e.address, e.priority) for e in lb.endpoints}

@@ -1,6 +1,6 @@
-"""Shared by the commands that use the provider themselves, beside a running daemon or without one.
+"""Helpers for commands that call the DNS provider directly, whether or not a daemon is running.
 
-They read the daemon's configuration, but open neither its state directory nor its sockets.
+Such commands read the daemon's configuration, but never open its state directory or sockets.
 """
 
 from __future__ import annotations
@@ -28,34 +28,38 @@ CLOSE_S_MAX = 2.0
 
 
 def load_given(arguments: Sequence[str], environ: Mapping[str, str]) -> Config:
-    """As `load_config`; raises `DnslbError`, also if no configuration is given at all."""
+    """Load the configuration like `load_config`, but raise `DnslbError` if none was specified."""
     if not (arguments or environ.get("CFG") or environ.get("ELECTION")):
         raise DnslbError("-cfg FILE is needed: the configuration of the daemon")
     return load_config(arguments, environ)
 
 
 def load(arguments: Sequence[str], environ: Mapping[str, str] | None = None) -> Config:
-    """The configuration as the daemon would read it. Nothing is logged, unless -debug or -dump-http
-    is set. Raises `DnslbError`."""
+    """Load the daemon's configuration, and silence logging unless --debug or --dump-http is set.
+
+    Raises `DnslbError` if the configuration is missing or invalid.
+    """
     config = load_given(arguments, os.environ if environ is None else environ)
     if config.debug or config.dump_http:
         set_up_logging(debug=config.debug, as_json=config.json_logging, secrets=config.secrets)
     else:
-        # The command prints its results itself.
+        # Commands print their own results, so log lines would only repeat them.
         logging.getLogger("dnslb").setLevel(logging.CRITICAL)
     return config
 
 
 def each_provider(config: Config) -> tuple[Config, ...]:
-    """A configuration for each provider. Raises `DnslbError` if there is none."""
+    """Return one configuration per provider. Raises `DnslbError` if no provider is configured."""
     if not config.by_provider:
         raise DnslbError("no -provider is configured, so there is nobody to ask")
     return config.by_provider
 
 
 def providers_of(config: Config, name: str) -> list[Config]:
-    """A configuration for each provider that keeps this zone or name. Raises `DnslbError` if none
-    does."""
+    """Return the configuration of each provider that hosts this zone or name.
+
+    Raises `DnslbError` if there is none.
+    """
     each_provider(config)
     if not (found := config.keepers_of(name)):
         raise DnslbError(f"{name} is in no zone of any provider: {config.provider_text}")
@@ -63,7 +67,10 @@ def providers_of(config: Config, name: str) -> list[Config]:
 
 
 def provider_of(config: Config, name: str) -> Config:
-    """As `providers_of`; raises `DnslbError` also if there are several."""
+    """Return the configuration of the one provider that hosts this zone or name.
+
+    Raises `DnslbError` if there is none, or more than one.
+    """
     found = providers_of(config, name)
     if len(found) > 1:
         names = ", ".join(at_provider(name, one.provider_name) for one in found)
@@ -74,7 +81,10 @@ def provider_of(config: Config, name: str) -> Config:
 def with_provider(
     config: Config, work: Callable[[Publication, Clock], Awaitable[T]], *, limit_s: float
 ) -> T:
-    """Does ``work`` with the only provider of ``config``, and closes it. Raises `DnslbError`."""
+    """Open the single provider of ``config``, run ``work`` with it, and close it.
+
+    Raises `DnslbError` if the work fails or takes longer than ``limit_s``.
+    """
 
     async def run() -> T:
         clock = Clock()
@@ -94,8 +104,10 @@ def with_provider(
 
 
 def ask(question: str, instead: str) -> str:
-    """What a person types at the terminal. Without a terminal it raises `DnslbError`, which names
-    the option to use ``instead``."""
+    """Prompt the operator, and return the line typed.
+
+    Without a terminal, raises a `DnslbError` that suggests the option ``instead``.
+    """
     if not sys.stdin.isatty():
         raise DnslbError(f"there is no terminal to ask at: give {instead}; nothing was changed")
     try:

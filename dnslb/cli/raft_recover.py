@@ -1,8 +1,8 @@
-"""``dnslb raft recover``: makes a new cluster of the only member that is left of an old one.
+"""``dnslb raft recover``: creates a new cluster from the last surviving member of an old one.
 
-It changes nothing until each other member was declared dead by its name. The directory stays
-locked, so it recovers exactly what it has shown, completely or not at all, and never twice
-(`safety.md` 5.4).
+Nothing changes until the operator has confirmed by name that each other member is lost. The state
+directory stays locked throughout, so the recovery uses exactly the state that was shown, is atomic,
+and cannot run twice (`safety.md` 5.4).
 """
 
 from __future__ import annotations
@@ -31,12 +31,14 @@ from dnslb.net.clock import Clock, wall_s
 
 USAGE = RAFT_RECOVER.usage
 MARKERS_S_MAX = 15.0
-"""How long a recovery waits for the provider."""
+"""How long a recovery waits for a provider to return the zones' ownership markers."""
 
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
-    """0 if the directory is that of a new cluster, or with -dry-run if it could be made one. Raises
-    `DnslbError`."""
+    """Run ``dnslb raft recover``, and return 0 if it succeeded, or would succeed without --dry-run.
+
+    Raises `DnslbError` otherwise.
+    """
     if not argv:
         print(render(RAFT_RECOVER))
         return 0
@@ -68,6 +70,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
 
 
 def _hold(config: Config) -> StateDirectory:
+    """Lock the state directory. Raises `LocalError` if the daemon is still running."""
     try:
         return StateDirectory(config.state_dir)
     except LocalError as e:
@@ -87,7 +90,7 @@ def _recover(config: Config, store: SqliteStore, dead: Sequence[str]) -> int:
         print("Nothing was changed (-dry-run).")
         return 0
     _declare(remains, dead)
-    # Above every epoch that the old cluster can have written.
+    # The new epoch must exceed every epoch that the old cluster may have written to DNS.
     cluster_id, epoch = secrets.token_hex(8), next_epoch(wall_s(), remains.epoch, newest)
     store.commit(
         found_new_cluster(
@@ -100,8 +103,10 @@ def _recover(config: Config, store: SqliteStore, dead: Sequence[str]) -> int:
 
 
 def _newest_marker(config: Config) -> int:
-    """The newest epoch of our owner id in the markers of the configured zones that can be read now;
-    0 without any. It shows what cannot be read, since that must not prevent a recovery."""
+    """Return the highest epoch in the ownership markers with our owner id, or 0 if there is none.
+
+    Unreadable markers are reported and skipped, since they must not block a recovery.
+    """
     owner_id, seen = config.owner_id or config.instance_id, [0]
 
     async def look(own: Config, publication: Publication, clock: Clock) -> None:
@@ -131,7 +136,7 @@ def _newest_marker(config: Config) -> int:
 
 
 def _read_back(config: Config, cluster_id: str) -> Configuration:
-    """The state that the next start will find."""
+    """Reopen the store, verify that it contains the new cluster, and return the membership."""
     store = SqliteStore(config.state_dir)
     try:
         found = Journal(store).configuration
@@ -146,6 +151,7 @@ def _read_back(config: Config, cluster_id: str) -> Configuration:
 
 
 def _refuse_strangers(remains: LostCluster, dead: Collection[str]) -> None:
+    """Raise `DnslbError` if ``--dead`` names this member or an unknown one."""
     names = [one.id for one in remains.others]
     for one in dead:
         if one == remains.us.id:
@@ -158,7 +164,10 @@ def _refuse_strangers(remains: LostCluster, dead: Collection[str]) -> None:
 
 
 def _declare(remains: LostCluster, dead: Collection[str]) -> None:
-    """Each other member, by name. Raises `DnslbError` for one that was not declared dead."""
+    """Ask the operator to confirm the loss of each other member that is not in ``dead``.
+
+    Raises `DnslbError` if one is not confirmed.
+    """
     left = [one for one in remains.others if one.id not in dead]
     instead = " ".join(f"--dead {one.id}" for one in left)
     for one in left:

@@ -1,4 +1,6 @@
-"""``dnslb raft recover --from FILE``: makes a new cluster of a snapshot, where no member is."""
+"""``dnslb raft recover --from FILE``: creates a new cluster from a snapshot when no member
+survives.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,11 @@ SNAPSHOT_BYTES_MAX = 256 << 20
 
 
 def restore_from(config: Config, path: Path, newest_marker: Callable[[], int]) -> int:
-    """``newest_marker``: the newest epoch of our owner id in a zone. Raises `DnslbError`."""
+    """Create a single-member cluster from the snapshot at ``path``, and return the exit code.
+
+    ``newest_marker`` returns the highest epoch in our ownership markers, which the new epoch must
+    exceed. Raises `DnslbError` if the snapshot is unusable or this host already has Raft state.
+    """
     assert config.raft is not None
     directory = config.raft.directory
     if (directory / DATABASE_NAME).exists():

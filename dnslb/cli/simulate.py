@@ -1,4 +1,4 @@
-"""``dnslb simulate --down X``: what would happen in DNS if that went down now."""
+"""``dnslb simulate``: predicts how DNS would change if an endpoint, site or agent failed now."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _WRITES_SINCE_S = 86_400.0
 
 
 def run(argv: Sequence[str]) -> int:
-    """0 if DNS would stay as it is, 2 if it would change. Raises `DnslbError`."""
+    """Run ``dnslb simulate``, and return 2 if DNS would change, else 0. Raises `DnslbError`."""
     wanted = split(argv, (DOWN,), USAGE)
     subjects = wanted[DOWN]
     if not subjects:
@@ -57,14 +57,17 @@ def _rows(outage: Outage, written: Writing | None) -> Iterator[tuple[str, str]]:
 
 
 def _whole(noticing: Noticing | None, decided_s: float, written: Writing | None) -> Span:
-    """From the failure until DNS has the change, as far as that is known."""
+    """Return the estimated failover time: detection, decision and write.
+
+    Unknown parts count as 0.
+    """
     noticed = Span(0.0, 0.0) if noticing is None else noticing.either
     write = Span(0.0, 0.0) if written is None else written.span
     return one_after_the_other(noticed, Span(decided_s, decided_s), write)
 
 
 def _tell_parts(outage: Outage, written: Writing | None) -> None:
-    """What the times consist of."""
+    """Print the failover time broken down into detection, decision and write."""
     print("\nFrom the failure until DNS follows:")
     if (noticing := outage.noticing) is not None:
         at_once = ", most often at once" if noticing.is_held else ""

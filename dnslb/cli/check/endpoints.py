@@ -1,4 +1,4 @@
-"""Tries each endpoint once, for ``dnslb check``: within a few seconds, whatever their number."""
+"""Health-checks each endpoint once for ``dnslb check``, within a fixed time limit."""
 
 from __future__ import annotations
 
@@ -21,10 +21,12 @@ TRY_S_MAX = 10.0
 
 
 class Failure(NamedTuple):
-    """``name``: of the load balancer. ``endpoint``: as it is configured; "" for all of them."""
+    """A failed health check, with its reason."""
 
     name: str
+    """The name of the load balancer."""
     endpoint: str
+    """The endpoint as configured; "" if the failure concerns all of its endpoints."""
     sentence: str
 
     def __str__(self) -> str:
@@ -32,17 +34,17 @@ class Failure(NamedTuple):
 
 
 class Trial(NamedTuple):
-    """``total``: all endpoints but commands, which never run here. Those with the same check count
-    once."""
+    """The result of checking the endpoints once. Endpoints that share a check count as one."""
 
     failed: tuple[Failure, ...]
     living: int
     tried: int
     total: int
+    """The number of endpoints, excluding exec checks, which are never run here."""
 
 
 class _Attempt(NamedTuple):
-    """An endpoint, and what it takes to try it: for a plain address the questions of a visitor."""
+    """An endpoint, and the checks to run for it. A bare address has several, for auto-detection."""
 
     name: str
     endpoint: str
@@ -68,7 +70,7 @@ def _is_tried(monitor: Monitor) -> bool:
 
 
 class _Keeper:
-    """For checks that keep no connection and wait for nobody."""
+    """A connection keeper for one-off checks: it keeps no connection open and never waits."""
 
     def __init__(self, searcher: Searcher) -> None:
         self._searcher = searcher
@@ -96,7 +98,7 @@ class _Keeper:
 
 
 async def try_endpoints(loadbalancers: Sequence[LoadBalancer]) -> Trial:
-    """Of too many it takes some that lie evenly."""
+    """Check each endpoint once; above `ENDPOINTS_MAX`, check an evenly spaced sample."""
     attempts = list(_attempts(loadbalancers))
     chosen = attempts[:: max(1, -(-len(attempts) // ENDPOINTS_MAX))]
     listed = MonitorList.of(loadbalancers)
@@ -130,7 +132,7 @@ async def try_endpoints(loadbalancers: Sequence[LoadBalancer]) -> Trial:
 def _judge(
     tried: Iterable[_Attempt], results: dict[Monitor, CheckResult]
 ) -> Iterator[tuple[Failure, int]]:
-    """Each failure, and for how many endpoints it stands."""
+    """Yield each failure with the number of endpoints that it covers."""
     visits: dict[str, list[_Attempt]] = {}
     for one in tried:
         if one.is_visit:

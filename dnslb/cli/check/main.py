@@ -1,8 +1,8 @@
-"""``dnslb check``: shows all mistakes in a configuration, and what it means.
+"""``dnslb check``: lists all errors in a configuration, and summarizes what it would do.
 
-It tries what the daemon opens at its start, and each endpoint once; with ``--offline`` it sends
-nothing over the network. It looks for the zone files, and reads them only to find names that many
-servers refuse.
+It also tests the files and addresses that the daemon opens at startup, and checks each endpoint
+once; with ``--offline`` it sends nothing over the network. Zone files are read only to find names
+that many name servers would reject.
 """
 
 from __future__ import annotations
@@ -34,18 +34,19 @@ if TYPE_CHECKING:
 
 PLACES_SHOWN_MAX = 5
 HOMELESS_MAX = 5
-"""Looking for a file that is not there means to look through the whole directory."""
+"""The limit on warnings about missing zone files, since each one costs a scan of the directory."""
 LIST_WARNINGS_MAX = 20
 DEAD_MAX = 10
 USAGE = CHECK.usage
 
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
-    """Checks the configuration that ``argv`` and the environment give, as the daemon would see
-    it."""
+    """Run ``dnslb check`` on the configuration in ``argv`` and the environment; return 1 if it has
+    errors.
+    """
     environ = os.environ if environ is None else environ
     if argv and argv[0] == "provider":
-        # Imported late: it needs the providers, and this command does not.
+        # Imported lazily, since only this subcommand needs the providers.
         from dnslb.cli.check import provider  # noqa: PLC0415
 
         return provider.run(argv[1:], environ)
@@ -78,7 +79,11 @@ def _try_endpoints(config: Config) -> Trial:
 
 
 def _dead_endpoints(trial: Trial) -> Iterator[str]:
-    """Only warnings: the check may be run to repair just that."""
+    """Yield a warning for each failed endpoint.
+
+    These are not errors, since the operator may be validating a configuration that fixes the
+    outage.
+    """
     for one in trial.failed[:DEAD_MAX]:
         yield str(Problem(key_text(("lb", one.name)), str(one)))
     if (more := len(trial.failed) - DEAD_MAX) > 0:
@@ -96,7 +101,10 @@ def _unservable_names(config: Config) -> tuple[Problem, ...]:
 
 
 def _names_without_zone(config: Config) -> tuple[str, ...]:
-    """Only a warning: their zones may be made later, or on another machine."""
+    """Return warnings for names that have no zone file.
+
+    These are not errors, since the zones may be created later or on another machine.
+    """
     files = [one for one in config.by_provider if one.file is not None]
     if not files:
         return ()
@@ -107,7 +115,10 @@ def _names_without_zone(config: Config) -> tuple[str, ...]:
 
 
 def _unusable_lists(config: Config) -> Iterator[str]:
-    """Only warnings: the program that writes such a list may do so later."""
+    """Yield warnings for ``endpoints-from`` files that are missing or invalid.
+
+    These are not errors, since another program may write the files later.
+    """
     for place in sorted(places_of(config.loadbalancers)):
         if place.startswith("/"):
             yield from (str(Problem("endpoints-from", one)) for one in _list_warnings(place))
@@ -147,7 +158,7 @@ def _print(config: Config | None, problems: ConfigProblems, trial: Trial | None)
 
 
 def _summary(config: Config, trial: Trial | None) -> list[tuple[str, str]]:
-    """What the daemon would do, row by row."""
+    """Return the summary of the configuration as (label, text) rows."""
     lbs = len(config.loadbalancers)
     checks = {e.monitor for lb in config.loadbalancers for e in lb.as_written}
     counted = (
@@ -198,7 +209,10 @@ def _tried(trial: Trial) -> str:
 
 
 def _delay(names: Sequence[str]) -> str:
-    """Older documentation had the default in its example, so some have it without a reason."""
+    """Describe the delay that an explicit ``up-after`` adds to recoveries.
+
+    Older documentation set it in an example, so some configurations have it unintentionally.
+    """
     return (
         f"after {UP_AFTER_S:g} s, as up-after says for {listed(names, PLACES_SHOWN_MAX)}; "
         "without up-after, a server that was steady returns at once"
@@ -212,7 +226,7 @@ def _agents(config: Config) -> str:
 
 
 def _sites(config: Config) -> list[tuple[str, str]]:
-    """How many endpoints each site has, if there are sites."""
+    """Return the summary row with the number of endpoints per site, if there are any sites."""
     sites = Counter(e.site for lb in config.loadbalancers for e in lb.as_written if e.site)
     text = ", ".join(f"{site} ({_count(n, 'endpoint')})" for site, n in sorted(sites.items()))
     return [("sites", text)] if text else []

@@ -1,7 +1,7 @@
-"""Tries what the daemon opens at its start, by the same functions, and leaves nothing behind.
+"""Tests the files and addresses that the daemon opens at startup, using the daemon's own functions.
 
-Hosts are tried without their ports, which a running daemon may use. Parts are imported only if the
-configuration uses them, since most checks need none.
+Nothing is left behind. Listen addresses are tested on a random port, since a running daemon may
+hold the configured one. Each component is imported only if the configuration uses it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ LOOPBACK = "127.0.0.1"
 
 
 def try_start(config: Config) -> Iterator[Problem]:
-    """The reasons for which the daemon would end at once, part by part."""
+    """Yield each problem that would make the daemon exit at startup."""
     for flag, work in _TRIALS:
         try:
             work(config)
@@ -117,7 +117,10 @@ def _kubernetes_library(config: Config) -> None:
 
 
 def _kubeconfig(config: Config) -> None:
-    """Without a kubeconfig, dnslb runs in a pod, and the check usually does not."""
+    """Test the kubeconfig, if one is set.
+
+    Without one, dnslb uses in-pod credentials, which this check usually lacks.
+    """
     if config.kubernetes is not None and config.kubernetes.kubeconfig is not None:
         from dnslb.election.kubernetes.client import (  # noqa: PLC0415 - lazy: start-up
             connector,

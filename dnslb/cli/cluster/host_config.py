@@ -1,4 +1,4 @@
-"""The configuration of each host, made of the common one. The text and its comments stay."""
+"""Derives each host's configuration from the shared one, preserving its text and comments."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _TABLE = re.compile(r"\s*\[")
 _KEYS = frozenset(
     [
         "bind-key-file",
-        "ca",  # of endpoints
+        "ca",  # a health check's CA bundle
         "etcd-ca",
         "etcd-crt",
         "etcd-key",
@@ -32,15 +32,21 @@ _KEYS = frozenset(
         "healthd-key",
     ]
 )
-"""Settings whose files every host needs, beside the secrets that are written as file:PATH or
-env:NAME."""
+"""The settings that name a file which every host needs.
+
+Secrets given as file:PATH or env:NAME are copied as well.
+"""
 OURS = frozenset(("ca.crt", "raft.crt", "raft.key", "healthd-ca.crt", "healthd.crt", "healthd.key"))
+"""The names of the secret files that ``dnslb cluster`` generates itself."""
 Settings = Mapping[str, Any]
 
 
 def read_common(path: Path) -> tuple[str, dict[str, bytes]]:
-    """The text of the common configuration, in which secrets have the paths that they get on each
-    host, and these files by name. Raises `DnslbError`."""
+    """Read the shared configuration and the secrets that it refers to.
+
+    Returns the text, with each secret's path rewritten to its location on the hosts, and the
+    secrets by file name. Raises `DnslbError` if a file is unreadable or two names collide.
+    """
     try:
         text = to_text(_read(path))
         document = tomllib.loads(text)
@@ -66,8 +72,11 @@ def read_common(path: Path) -> tuple[str, dict[str, bytes]]:
 
 
 def check_settings(path: Path, ours: Settings, members: Iterable[str]) -> None:
-    """Raises `ConfigProblems` with all mistakes in the common configuration, and `DnslbError` if it
-    counts on checks that no member gets."""
+    """Validate the shared configuration together with one member's own settings, ``ours``.
+
+    Raises `ConfigProblems` with all errors, and `DnslbError` if ``agents`` names an agent that
+    could not report to any member.
+    """
     flags = [f"-cfg={path}", "-raft-insecure", "-election=raft"]
     flags += [f"-raft-dir={STATE}", f"-instance-id={ours['instance-identifier']}"]
     flags += [f"-raft-address={ours['raft-address']}"]
@@ -94,8 +103,10 @@ def _read(path: Path) -> bytes:
 
 
 def _read_beside(settings: Path, value: str) -> bytes:
-    """A file that the configuration names. As for dnslb itself, a relative path begins in the
-    present folder. Raises `DnslbError`."""
+    """Read a file that the configuration refers to. Raises `DnslbError` if it is unreadable.
+
+    As in the daemon, a relative path is resolved against the working directory.
+    """
     if not Path(value).exists() and (settings.parent / value).exists():
         raise DnslbError(
             f"{value} is not in this folder, but beside {settings}: go there, and repeat the "
@@ -105,8 +116,10 @@ def _read_beside(settings: Path, value: str) -> bytes:
 
 
 def _variable(settings: Path, name: str) -> bytes:
-    """The value of an environment variable, which becomes a file on each host. Raises
-    `DnslbError`."""
+    """Return the value of an environment variable, to be stored as a file on each host.
+
+    Raises `DnslbError` if it is unset or empty.
+    """
     if not (value := os.environ.get(name, "")):
         raise DnslbError(
             f"{settings}: the environment variable {name} is not set here, or empty: its value "
@@ -120,7 +133,9 @@ def _is_elsewhere(path: str) -> bool:
 
 
 def _files_in(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
-    """The paths of key files and the names of variables, each with what stands before it."""
+    """Yield each secret's path or variable name in a TOML value, with its prefix (file:, env: or
+    "").
+    """
     if isinstance(value, dict):
         for name, one in value.items():
             yield from _files_in(one, name)
@@ -135,9 +150,10 @@ def _files_in(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
 
 
 def compose(text: str, ours: Settings, without: Sequence[str] = ()) -> str:
-    """Return ``text`` with ``ours`` on top, replacing other values of the same keys.
+    """Return the configuration ``text`` with the settings ``ours`` at the top, replacing old
+    values.
 
-    The keys in ``without`` are removed. Raises `DnslbError`.
+    The keys in ``without`` are removed. Raises `DnslbError` if the text cannot be rewritten safely.
     """
     removed = ("raft-bootstrap", *without)
     lines = text.splitlines(keepends=True)

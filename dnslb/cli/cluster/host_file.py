@@ -1,4 +1,6 @@
-"""The file with everything that one host of a cluster needs (``fra-1.dnslb``). It has keys."""
+"""The format of a host file (``fra-1.dnslb``), which bundles a host's configuration and private
+keys.
+"""
 
 from __future__ import annotations
 
@@ -24,23 +26,25 @@ _NAME = re.compile(
 
 
 class HostFile(msgspec.Struct, frozen=True, kw_only=True):
-    """``address``: host:port of a member; the host of an agent, or "" if that is not known.
-    ``made_wall``: when it was made; ``ends_wall``: when its certificate ends. ``files``: by their
-    paths below /etc/dnslb. Later releases may add fields."""
+    """Everything that one host needs to join a cluster. Later releases may add fields."""
 
     format: int = FORMAT
     id: str
     role: Literal["member", "agent"]
     address: str
+    """A member's host:port, or an agent's host ("" if unknown)."""
     made_wall: float
+    """When the file was created, as Unix time."""
     ends_wall: float
+    """When the host's certificate expires, as Unix time."""
     files: Mapping[str, bytes]
+    """The contents of the files to install, by path relative to /etc/dnslb."""
     former_addresses: tuple[str, ...] = ()
-    """The addresses that ``dnslb cluster move`` has moved this member away from."""
+    """The member's previous addresses, recorded by ``dnslb cluster move``."""
 
 
 class _Sealed(msgspec.Struct):
-    """``digest``: of ``content``, to notice damage."""
+    """An encoded `HostFile` with its SHA-256 digest, which detects corruption."""
 
     content: msgspec.Raw
     digest: str
@@ -53,7 +57,10 @@ def to_bytes(file: HostFile) -> bytes:
 
 
 def read(path: Path) -> HostFile:
-    """Raises `DnslbError`."""
+    """Read and verify a host file.
+
+    Raises `DnslbError` if it is corrupt, from an incompatible release, or world-readable.
+    """
     try:
         data = read_file(path, FILE_BYTES_MAX)
     except OSError as error:

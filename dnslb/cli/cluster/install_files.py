@@ -1,4 +1,4 @@
-"""Puts files in their places: completely or not at all, and readable only by whom they are for."""
+"""Installs files atomically, with the intended owner and permissions."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ from dnslb.net.file_access import sync_directory
 
 
 def is_unwritten(path: Path) -> bool:
-    """Whether there is a configuration that has only comments, so that it may be replaced."""
+    """Return whether a configuration file exists but has only comments, so that it is safe to
+    replace.
+    """
     try:
         lines = path.read_text(encoding="utf-8").splitlines()
     except (OSError, ValueError):
@@ -32,7 +34,7 @@ def read_installed(path: Path) -> bytes | None:
 
 
 class NewFile(NamedTuple):
-    """A file to install. An ``owner`` or ``group`` of -1 means that of the process."""
+    """A file to install. An ``owner`` or ``group`` of -1 keeps that of the current process."""
 
     path: Path
     content: bytes

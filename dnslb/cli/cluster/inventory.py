@@ -1,4 +1,6 @@
-"""``cluster.json``: the list of a cluster's hosts, beside the CA on a machine of your own."""
+"""``cluster.json``: the inventory of a cluster's hosts, stored with the CA on the operator's
+machine.
+"""
 
 from __future__ import annotations
 
@@ -23,24 +25,27 @@ T = TypeVar("T")
 
 
 class Hosts(msgspec.Struct, frozen=True, kw_only=True):
-    """``members``: id → host:port; ``agents``: id → host, "" if that is not known. ``first``: the
-    members that begin the cluster. ``voting``: whose checks have a vote; empty: those of all
-    members. ``settings``: the path of the common configuration."""
+    """The inventory of a cluster's members and agents."""
 
     members: dict[str, str]
+    """The host:port of each member, by id."""
     agents: dict[str, str]
+    """The host of each agent, by id; "" if unknown."""
     first: tuple[str, ...]
+    """The ids of the bootstrap members."""
     voting: tuple[str, ...]
+    """The ids of the hosts whose health checks vote; empty means all members."""
     settings: str
+    """The path of the shared configuration."""
     former_addresses: dict[str, tuple[str, ...]] = {}
-    """By member: the addresses that it had before ``dnslb cluster move``."""
+    """Each member's previous addresses, recorded by ``dnslb cluster move``."""
 
     @property
     def names(self) -> tuple[str, ...]:
         return (*self.members, *self.agents)
 
     def check(self) -> Self:
-        """Raises `DnslbError`."""
+        """Return self. Raises `DnslbError` for too many members, or a duplicate id or address."""
         if len(self.members) > MEMBERS_MAX:
             raise DnslbError(f"a cluster has at most {MEMBERS_MAX} members")
         if twice := self.members.keys() & self.agents.keys():
@@ -65,7 +70,10 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
         return name in self.first and (len(self.first) > 1 or len(self.members) == 1)
 
     def moved(self, members: Mapping[str, str], agents: Mapping[str, str]) -> Self:
-        """Return the list with new addresses for some hosts. Raises `DnslbError`."""
+        """Return a copy with new addresses for some hosts.
+
+        Raises `DnslbError` if addresses collide.
+        """
         former = dict(self.former_addresses)
         for name, address in members.items():
             earlier = dict.fromkeys((*former.get(name, ()), self.members[name]))
@@ -78,7 +86,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
         ).check()
 
     def without(self, names: Collection[str]) -> Self:
-        """Return the list without some hosts. Raises `DnslbError`."""
+        """Return a copy without some hosts. Raises `DnslbError` if no member would remain."""
 
         def others(by_name: Mapping[str, T]) -> dict[str, T]:
             return {name: value for name, value in by_name.items() if name not in names}
@@ -86,13 +94,15 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
         members, agents = others(self.members), others(self.agents)
         if not members:
             raise DnslbError("a cluster needs at least one member: add the new one first")
-        # A cluster whose members listen for agents is recognised by a non-empty `voting`.
+        # Keep `voting` non-empty, since that is what marks a cluster whose members accept agents'
+        # reports.
         voting = tuple(one for one in self.voting if one not in names) or (*members, *agents)
         return msgspec.structs.replace(
             self,
             members=members,
             agents=agents,
-            # With a shorter list, members that lost their disks could bootstrap a second cluster.
+            # With a shortened bootstrap list, members that lost their disks could bootstrap a
+            # second cluster.
             first=self.first if all(one in members for one in self.first) else (),
             voting=voting if self.voting else (),
             former_addresses=others(self.former_addresses),
@@ -100,7 +110,10 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
 
     @classmethod
     def read(cls, directory: Path) -> Self:
-        """Raises `DnslbError`."""
+        """Load the inventory from ``directory``.
+
+        Raises `DnslbError` if it is missing or corrupt.
+        """
         path = directory / HOSTS_NAME
         try:
             return msgspec.json.decode(read_file(path, LIST_BYTES_MAX), type=cls)
@@ -120,7 +133,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def read_members(words: Sequence[str]) -> dict[str, str]:
-    """``ID=HOST[:PORT]`` each. Raises `DnslbError`."""
+    """Parse ``ID=HOST[:PORT]`` arguments into addresses by id. Raises `DnslbError` if invalid."""
     members = _read(words, lambda text: host_port(RAFT_PORT).read(text), "fra-1=10.0.0.1")
     for name, address in members.items():
         if not address.port or address.host in UNSPECIFIED:
@@ -129,7 +142,7 @@ def read_members(words: Sequence[str]) -> dict[str, str]:
 
 
 def read_agents(words: Sequence[str]) -> dict[str, str]:
-    """``ID=HOST`` each, or an id alone. Raises `DnslbError`."""
+    """Parse ``ID[=HOST]`` arguments into hosts by id. Raises `DnslbError` if invalid."""
     named = [word if "=" in word else f"{word}=" for word in words]
     return _read(named, lambda text: HOST.read(text) if text else "", "waw-1=10.0.0.9")
 

@@ -1,6 +1,6 @@
-"""``dnslb cluster join FILE``: sets this host up with its file, and starts the service.
+"""``dnslb cluster join FILE``: installs a host file on this host, and starts the service.
 
-Everything is checked before anything is changed. It can be repeated: `renewal` decides what
+All checks run before anything is changed. The command can be repeated: `renewal` decides what
 changes on a host that is already set up.
 """
 
@@ -44,16 +44,20 @@ AGENT_FILES = {"ca": "ca.crt", "crt": "agent.crt", "key": "agent.key"}
 
 
 class Places(NamedTuple):
-    """``service``: None if the daemon is to be started by hand."""
+    """Where a host file is installed, and which service runs dnslb."""
 
     etc: Path
     state: Path
     service: Service | None
+    """The systemd service; None if the operator starts the daemon by hand."""
 
 
 def join(path: Path, directory: Path | None, listen: str | None) -> None:
-    """``directory``: for everything, instead of the places of the service. ``listen``: the address
-    of this host, if others reach it at another one. Raises `DnslbError`."""
+    """Install the host file at ``path``, and start dnslb. Raises `DnslbError` on failure.
+
+    ``directory`` replaces the service's standard directories. ``listen`` is the local address of a
+    host behind NAT.
+    """
     file = host_file.read(path)
     if listen is not None:
         file = _listening(file, listen)
@@ -100,13 +104,16 @@ def _check_writable(etc: Path) -> None:
 
 
 def _listening(file: HostFile, listen: str) -> HostFile:
-    """With the address that this host has itself. Raises `DnslbError`."""
+    """Return the host file adjusted to the local address ``listen``.
+
+    Raises `DnslbError` if invalid.
+    """
     is_member = file.role == "member"
     try:
         place = host_port(split_address(file.address)[1] if is_member else 0).read(listen)
     except ValueError:
         raise DnslbError(f"-listen: expected a host or HOST:PORT, {found(listen)}") from None
-    if not is_member:  # It listens nowhere.
+    if not is_member:  # An agent opens no port.
         return msgspec.structs.replace(file, address=place.host)
     text = file.files[SETTINGS].decode()
     own: dict[str, object] = {"raft-listen": str(place)}
@@ -137,10 +144,10 @@ def _check_alone(file: HostFile, there: dict[str, Neighbour]) -> None:
 
 
 def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: Neighbour | None) -> bool:
-    """Return whether the host is configured as this member of this cluster.
+    """Return whether the host is already configured as the member and cluster in the host file.
 
-    ``state``: the member's directory, if it belongs to a cluster. Raises `DnslbError` if it does,
-    and the certificate cannot be renewed from this file.
+    ``state`` is the member's existing Raft directory, if any. Raises `DnslbError` if there is one
+    and the host file cannot renew its certificate.
     """
     if "raft-ca" not in settings:
         return False
@@ -169,7 +176,10 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: Neighbour |
 
 
 def _try_settings(file: HostFile, etc: Path) -> None:
-    """Raises `DnslbError` if the daemon would not start here with this configuration."""
+    """Validate the host file's configuration in a temporary directory.
+
+    Raises `DnslbError` if invalid.
+    """
     with tempfile.TemporaryDirectory() as name:
         text = file.files[SETTINGS].replace(
             f"{etc / SECRETS}/".encode(), f"{name}/{SECRETS}/".encode()
@@ -189,7 +199,7 @@ def _try_settings(file: HostFile, etc: Path) -> None:
 def _join_member(file: HostFile, places: Places) -> None:
     etc, service = places.etc, places.service
     text, settings = _read_settings(file, etc)
-    # A member that was set up by hand may have its directory elsewhere.
+    # A member that was set up by hand may have its Raft directory elsewhere.
     roots = {places.state, Path(str(settings.get("raft-dir", places.state)))}
     there = {one.id: one for root in roots for one in neighbours(root)}
     has_state = file.id in there
@@ -201,7 +211,8 @@ def _join_member(file: HostFile, places: Places) -> None:
         text = renewal.readdressed(file, text, has_state=has_state)
     is_renewal = is_set_up or (not settings and renewal.trusts(etc / CA_FILES["member"], file))
     update = renewal.member_update(file, etc, text) if is_renewal else Update(file.files)
-    # First, since a file that came to the wrong host is no reason to move anything away.
+    # Check the address first: if the file is on the wrong host, we must not advise moving a
+    # directory away.
     _check_addresses(file, tomllib.loads(text), roots)
     _check_alone(file, there)
     if not is_set_up:
@@ -218,7 +229,7 @@ def _join_member(file: HostFile, places: Places) -> None:
 
 
 def _start_member(member_id: str, places: Places, changed: list[Path]) -> None:
-    """Start or restart the service. Without one, print how to."""
+    """Start or restart the service, or print how to start the daemon if there is no service."""
     service, path = places.service, places.etc / SETTINGS
     if service is None:
         is_running = is_in_use(places.state / member_id)
@@ -270,7 +281,7 @@ def _keep_copies(update: Update, etc: Path) -> None:
 
 
 def _put(update: Update, etc: Path, readers: Readers) -> list[Path]:
-    """Install the files, and return those that have changed. Raises `LocalError`."""
+    """Install the files of an update, and return those that changed. Raises `LocalError`."""
     files = []
     for name, content in update.install.items():
         path = etc / name
@@ -285,7 +296,9 @@ def _put(update: Update, etc: Path, readers: Readers) -> list[Path]:
 
 
 def _relocated(file: HostFile, etc: Path) -> HostFile:
-    """Return a member's file with the paths in its configuration below ``etc``."""
+    """Return a member's host file with the paths in its configuration rewritten to lie under
+    ``etc``.
+    """
     if etc == Path(ETC):
         return file
     text = file.files[SETTINGS].replace(f"{ETC}/".encode(), f"{etc}/".encode())
@@ -294,7 +307,7 @@ def _relocated(file: HostFile, etc: Path) -> HostFile:
 
 
 def _make(directory: Path, mode: int) -> None:
-    """``mode``: what it must allow at least."""
+    """Create a directory if needed, and ensure that it has at least the permissions in ``mode``."""
     try:
         directory.mkdir(mode=mode, parents=True, exist_ok=True)
         if (before := directory.stat().st_mode & 0o777) | mode != before:
@@ -341,7 +354,9 @@ def _tell(changed: list[Path], update: Update, etc: Path) -> None:
 
 
 def _tell_state(member_id: str) -> None:
-    """What the running member says of its cluster."""
+    """Print the cluster's leader as the running member reports it, or what the member is waiting
+    for.
+    """
     socket = default_control_socket(member_id, os.environ)
     status = trio.run(_first_status, socket)
     leader = status["leader"]
@@ -355,7 +370,10 @@ def _tell_state(member_id: str) -> None:
 
 
 async def _first_status(socket: Path) -> Status:
-    """Waits a little until it says how things are. Raises `LocalError`."""
+    """Return the daemon's status, waiting briefly for it to report a leader or why there is none.
+
+    Raises `LocalError` if the daemon does not respond.
+    """
     status: Status = (await ask(socket, "/status")).value
     with trio.move_on_after(ANSWER_S_MAX):
         while not status["leader"] and WAITING not in {one["kind"] for one in status["attention"]}:

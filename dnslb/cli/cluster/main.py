@@ -1,4 +1,4 @@
-"""``dnslb cluster``: a cluster from one file for each host."""
+"""``dnslb cluster``: parses the arguments, and dispatches to the subcommands."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from dnslb.errors import DnslbError
 
 
 def run(argv: Sequence[str]) -> int:
-    """0 when it is done. Raises `DnslbError`."""
+    """Run a ``dnslb cluster`` subcommand, and return 0. Raises `DnslbError` on failure."""
     if not argv:
         print(render(CLUSTER))
         return 0

@@ -1,6 +1,6 @@
 """``dnslb cluster new``, ``add``, ``renew``, ``move`` and ``remove``: manage the host files.
 
-They open no connection. The key of the CA and the list of the hosts stay in a directory on the
+These commands work offline. The CA's key and the host inventory stay in a directory on the
 operator's machine.
 """
 
@@ -33,7 +33,10 @@ HEALTHD_FILES = {
 
 
 def new(words: Sequence[str], agents: Sequence[str], settings: Path, directory: Path) -> None:
-    """Raises `DnslbError`; then no file was made."""
+    """Create the CA, the inventory and the host files of a new cluster.
+
+    Raises `DnslbError` on failure, leaving no host file behind.
+    """
     if (directory / HOSTS_NAME).exists():
         there = ", ".join(Hosts.read(directory).members)
         raise DnslbError(
@@ -65,7 +68,10 @@ def new(words: Sequence[str], agents: Sequence[str], settings: Path, directory: 
 def add(
     words: Sequence[str], agents: Sequence[str], settings: Path | None, directory: Path
 ) -> None:
-    """Raises `DnslbError`; then no file was made, or changed."""
+    """Add members or agents to the inventory, and create their host files.
+
+    Raises `DnslbError` on failure, without creating or changing any file.
+    """
     before = Hosts.read(directory)
     members, more = read_members(words), read_agents(agents)
     if not members and not more:
@@ -105,7 +111,7 @@ def add(
 
 
 def renew(names: Sequence[str], settings: Path | None, directory: Path) -> None:
-    """Makes the files of hosts again, with new certificates. Raises `DnslbError`."""
+    """Recreate the host files of ``names``, or of all hosts, with new certificates."""
     hosts = Hosts.read(directory)
     hosts.require(names)
     _make_again(hosts, tuple(dict.fromkeys(names)) or hosts.names, settings, directory)
@@ -114,7 +120,7 @@ def renew(names: Sequence[str], settings: Path | None, directory: Path) -> None:
 
 
 def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
-    """Record new addresses of hosts, and make their files again. Raises `DnslbError`."""
+    """Record new addresses for hosts, and recreate their host files. Raises `DnslbError`."""
     before = Hosts.read(directory)
     if not words:
         raise DnslbError("no host was given: expected ID=HOST, such as fra-2=10.1.0.2")
@@ -137,7 +143,9 @@ def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
 
 
 def remove(names: Sequence[str], directory: Path) -> None:
-    """Remove hosts from the list, and print the steps for the cluster. Raises `DnslbError`."""
+    """Remove hosts from the inventory, and print the steps that remove them from the running
+    cluster.
+    """
     before = Hosts.read(directory)
     if not names:
         raise DnslbError("no host was given: expected its ID, such as fra-3")
@@ -170,7 +178,7 @@ def _make_again(hosts: Hosts, names: Sequence[str], settings: Path | None, direc
 
 
 def _tell_agents(hosts: Hosts) -> None:
-    """Print how the agents learn the members' addresses."""
+    """Print the steps that give the agents the new list of members."""
     if hosts.agents:
         names = " ".join(hosts.agents)
         print(f"Agents need the new list of members: run dnslb cluster renew {names}, then on each")
@@ -178,17 +186,19 @@ def _tell_agents(hosts: Hosts) -> None:
 
 
 class _Maker:
-    """``ends``: of the certificates that were made last."""
+    """Builds host files from the inventory, the shared configuration and the CA."""
 
     def __init__(self, hosts: Hosts, directory: Path) -> None:
         self._hosts = hosts
         self._directory = directory
         self._text, self._keys = read_common(Path(hosts.settings))
+        # When the most recently issued certificate expires.
         self._ends: datetime | None = None
 
     def check(self, names: Sequence[str]) -> None:
-        """Raises `DnslbError` if the common configuration is wrong, or one of the hosts has a file
-        already."""
+        """Raise `DnslbError` if the shared configuration is invalid or one of these host files
+        exists.
+        """
         for name in names:
             if (path := _path(name)).exists() or path.is_symlink():
                 raise DnslbError(f"{path} exists and is not overwritten: move it away first")
@@ -197,13 +207,14 @@ class _Maker:
         compose(self._text, own)
 
     def write_new(self, names: Sequence[str]) -> None:
-        """All of the files and the list of hosts, or none. Raises `DnslbError`."""
+        """Create all of the host files or none, then save the inventory. Raises `DnslbError`."""
         made = self.make(names)
         write_new([(path, content, 0o600) for path, content in made.items()])
         self._hosts.write(self._directory)
         self.tell(made)
 
     def make(self, names: Sequence[str]) -> dict[Path, bytes]:
+        """Return the contents of the host files for ``names`` by path, without writing them."""
         authority = Authority(self._directory, wall_s())
         made = {}
         for name in names:
@@ -229,7 +240,8 @@ class _Maker:
         files[f"{SECRETS}/ca.crt"] = authority.certificate
         files[f"{SECRETS}/raft.crt"], files[f"{SECRETS}/raft.key"] = pair.cert, pair.key
         if self._hosts.voting:
-            # Copies: a drop-in of the unit may make the others readable for one purpose alone.
+            # The agents' port gets its own copies, since a systemd drop-in may restrict the Raft
+            # files to one use.
             for one, copy in HEALTHD_FILES.items():
                 files[f"{SECRETS}/{copy}"] = files[f"{SECRETS}/{one}"]
         files[SETTINGS] = compose(self._text, self._own(name)).encode()
@@ -237,7 +249,7 @@ class _Maker:
         return replace(file, former_addresses=self._hosts.former_addresses.get(name, ()))
 
     def _own(self, name: str) -> dict[str, object]:
-        """What a member has beside the common configuration."""
+        """Return the member-specific settings that are added to the shared configuration."""
         hosts, secrets = self._hosts, f"{ETC}/{SECRETS}"
         own: dict[str, object] = {
             "election": "raft",

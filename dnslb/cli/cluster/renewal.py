@@ -28,15 +28,15 @@ _FIRST_MEMBERS = "raft-first-members"
 
 
 class Update(NamedTuple):
-    """The changes to a host. Names are paths below its configuration directory."""
+    """The files that ``join`` installs or keeps, by path in the configuration directory."""
 
     install: Mapping[str, bytes]
     kept: tuple[str, ...] = ()
-    """Files that differ from those in the host file, and stay as they are."""
+    """Installed files that differ from the host file's version, and are left unchanged."""
 
 
 def trusts(ca_file: Path, file: HostFile) -> bool:
-    """Return whether ``ca_file``, which may be a bundle, has the CA of the host file."""
+    """Return whether ``ca_file``, which may be a bundle, contains the host file's CA."""
     wanted = b"".join(file.files[CA_FILES[file.role]].split())
     return wanted in b"".join((read_installed(ca_file) or b"").split())
 
@@ -66,21 +66,24 @@ def is_agent_set_up(file: HostFile, etc: Path) -> bool:
 
 
 def agent_update(file: HostFile, etc: Path) -> Update:
-    """Plan the renewal of an agent."""
+    """Return the files to install in order to renew an agent's certificate."""
     return _update(file, file.files, etc, {f"{AGENT}/agent.crt", f"{AGENT}/agent.key"})
 
 
 def member_update(file: HostFile, etc: Path, text: str) -> Update:
-    """Plan the renewal of a member whose configuration will be ``text``. Raises `DnslbError`."""
+    """Return the files to install in order to renew a member whose configuration will be ``text``.
+
+    Raises `DnslbError` if the new certificate does not match that configuration.
+    """
     settings = tomllib.loads(text)
     _check_certificate(file, settings, etc)
     renewed = {f"{SECRETS}/raft.crt", f"{SECRETS}/raft.key"}
     if uses_our_pair(settings, "healthd", etc):
         ca_file = Path(str(settings.get("healthd-ca")))
-        # Otherwise the operator has given the agents' port the certificates of another CA.
+        # Renew the agents' port too, unless the operator has switched it to another CA.
         if not ca_file.exists() or trusts(ca_file, file):
             renewed |= {f"{SECRETS}/healthd.crt", f"{SECRETS}/healthd.key"}
-    # A secret that the configuration no longer names was retired, not lost.
+    # Do not restore a missing secret that the configuration no longer uses.
     used = {
         name: content
         for name, content in file.files.items()

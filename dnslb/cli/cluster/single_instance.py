@@ -1,6 +1,7 @@
-"""Hands the zones of a single instance over to the cluster that takes its place.
+"""Hands the zones of a single instance over to the cluster that replaces it.
 
-Its markers would refuse the cluster, as they refuse any writer that nobody knows (`safety.md` 5.3).
+Otherwise its ownership markers would fence out the cluster like any unknown writer (`safety.md`
+5.3).
 """
 
 from __future__ import annotations
@@ -22,9 +23,11 @@ WORK_S_MAX = 60.0
 
 
 def release_zones(settings: Path, state: Path, service: Service | None) -> None:
-    """Stops the single instance of this host, and removes the markers that it left. ``settings``:
-    its configuration. If a marker cannot be removed, it is started again, and this raises
-    `DnslbError`."""
+    """Stop the single instance on this host, and remove its ownership markers.
+
+    ``settings`` is its configuration file. If a marker cannot be removed, the instance is restarted
+    and `DnslbError` is raised.
+    """
     if not (state / STATE_NAME).exists():
         return
     was_running = is_in_use(state)
@@ -46,7 +49,10 @@ def release_zones(settings: Path, state: Path, service: Service | None) -> None:
 
 
 def _remove_markers(settings: Path) -> list[str]:
-    """Returns their zones. Raises `DnslbError`."""
+    """Remove the single instance's ownership markers, and return their zones.
+
+    Raises `DnslbError`.
+    """
     config = load((f"-cfg={settings}",))
     owner_id = config.owner_id or config.instance_id
     survey = Survey()

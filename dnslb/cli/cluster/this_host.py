@@ -1,4 +1,4 @@
-"""What ``dnslb cluster join`` finds out about the host that it runs on, and its service."""
+"""Checks this host's addresses and controls its systemd service, for ``dnslb cluster join``."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ from dnslb.net.listeners import split_address
 
 SYSTEMD = Path("/run/systemd/system")
 SYSTEMCTL_S_MAX = 120.0
-"""A start may take a minute, by the unit."""
+"""The timeout for systemctl. The unit allows up to a minute for startup."""
 
 
 def check_address(address: str, name: str, *, port_is_ours: bool) -> None:
-    """Raises `DnslbError` unless this host has the address, and its port is free."""
+    """Raise `DnslbError` unless this host has the address and can bind its port.
+
+    With ``port_is_ours``, the port may be in use, since dnslb is already running.
+    """
     host, port = split_address(address)
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
@@ -50,20 +53,24 @@ def check_address(address: str, name: str, *, port_is_ours: bool) -> None:
 
 
 class Readers(NamedTuple):
-    """Whose files a service reads. ``user``, ``group``: of the service, -1 for those of this
-    process. ``credentials``: files and directories that systemd reads for it, as root. Members of
-    the group may use dnslbctl, so they must not read secrets."""
+    """The user and group that need to read the installed files.
+
+    Members of the service's group may use dnslbctl, so secrets must not be group-readable.
+    """
 
     user: int = -1
+    """The service's uid; -1 for that of the current process."""
     group: int = -1
+    """The service's gid; -1 for that of the current process."""
     credentials: frozenset[Path] = frozenset()
+    """Files and directories that systemd reads as root on the service's behalf (LoadCredential)."""
 
     def owner_of(self, secret: Path) -> int:
         return -1 if self.credentials & {secret, secret.parent} else self.user
 
 
 class Service:
-    """A unit of systemd; absent where there is no systemd, or no such unit."""
+    """A systemd service. ``exists`` is false if the host has no systemd or no such unit."""
 
     def __init__(self, unit: str) -> None:
         self.unit = unit
@@ -85,12 +92,14 @@ class Service:
         return Readers(entry.pw_uid, entry.pw_gid, credentials)
 
     def stop(self) -> None:
-        """Raises `LocalError`."""
+        """Stop the service. Raises `LocalError` on failure."""
         self._do("stop")
 
     def start(self) -> None:
-        """Also at each boot. Starts it anew if it runs. Returns when it is ready. Raises
-        `LocalError`."""
+        """Enable the service, start or restart it, and wait until it is ready.
+
+        Raises `LocalError`.
+        """
         self._do("enable")
         self._do("restart")
 

@@ -1,1 +1,1 @@
-"""``dnslb demo``: the real daemon on a stage of its own, with a script that happens to it."""
+"""``dnslb demo``: runs real daemons in a local sandbox, and injects scripted failures."""

@@ -1,4 +1,4 @@
-"""What the demo needs: endpoints that can die or be out of reach, files and a screen."""
+"""The demo's sandbox: web servers that can fail, the zone file, and the terminal output."""
 
 from __future__ import annotations
 
@@ -19,8 +19,10 @@ NAME = "www.demo.test"
 ZONE = "demo.test"
 AGENTS = ("frankfurt", "virginia", "osaka")
 AGENT_VARIABLE = "DEMO_AGENT"
-"""The environment variable with the number of an agent, which its checks send. A name would be
-blacked out in logs, as all that comes from ``env:``."""
+"""The environment variable with an agent's number, which its checks send as a header.
+
+A name would be redacted in the logs, like every value from ``env:``.
+"""
 ADDRESSES = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
 
 _ZONE_TEXT = """\
@@ -36,15 +38,15 @@ _PAGE = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
 
 @dataclass
 class Endpoint:
-    """A web server on loopback, published under an address from the documentation range.
-
-    ``unreached_by``: the numbers of agents whose network is broken. This machine has only one, so
-    the server hangs up on them.
-    """
+    """A web server on loopback, published under an address from the documentation range."""
 
     address: str
     port: int
     unreached_by: set[int] = field(default_factory=set)
+    """The numbers of the agents with a simulated network failure.
+
+    The server drops their connections.
+    """
     _scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
     async def start(self, nursery: trio.Nursery) -> None:
@@ -53,7 +55,7 @@ class Endpoint:
         nursery.start_soon(self._serve, listeners, self._scope)
 
     def die(self) -> None:
-        """Refuses connections from now on, as a crashed process does."""
+        """Stop listening, so that connections are refused as after a crash."""
         self._scope.cancel()
 
     async def _serve(self, listeners: list[trio.SocketListener], scope: trio.CancelScope) -> None:
@@ -63,14 +65,14 @@ class Endpoint:
     async def _answer(self, stream: trio.SocketStream) -> None:
         async with stream:
             with contextlib.suppress(trio.BrokenResourceError):
-                request = await stream.receive_some()  # so short a one comes in one piece
+                request = await stream.receive_some()  # the short request arrives in one read
                 if not any(b"X-Agent: %d\r" % number in request for number in self.unreached_by):
                     await stream.send_all(_PAGE)
 
 
 @dataclass(frozen=True, slots=True)
 class DemoFiles:
-    """The files of the demo, below one directory."""
+    """The paths of the demo's files in its temporary directory."""
 
     directory: Path
 
@@ -84,7 +86,7 @@ class DemoFiles:
 
 
 def loadbalancer(endpoints: Sequence[Endpoint], max_withdraw: str) -> str:
-    """As it stands in a configuration."""
+    """Return the TOML table that configures the demo's load balancer."""
     rows = "\n".join(
         f'  {{ monitor = "http://{LOOPBACK}:{e.port}", address = "{e.address}" }},'
         for e in endpoints
@@ -101,9 +103,9 @@ _BOLD, _DIM, _RED, _GREEN, _YELLOW, _BLUE = "1", "2", "38;5;166", "38;5;36", "38
 
 
 class Screen:
-    """Prints the demo: coloured on a terminal, plain in a pipe.
+    """The demo's output: coloured on a terminal, plain in a pipe.
 
-    ``elapsed_s``: seconds since the demo began.
+    ``elapsed_s`` returns the seconds since the demo started.
     """
 
     def __init__(self, elapsed_s: Callable[[], float], plain: bool, out: TextIO) -> None:
@@ -113,7 +115,7 @@ class Screen:
         fancy = not plain and (out.encoding or "").lower().startswith("utf")
         self._act_mark, self._answer_mark = ("▶", "→") if fancy else (">", "->")
         columns = min(shutil.get_terminal_size().columns, _WIDTH_MAX)
-        self._width = sys.maxsize if plain else max(40, columns)  # what programs read is not cut
+        self._width = sys.maxsize if plain else max(40, columns)  # plain output is not wrapped
 
     def _paint(self, text: str, colour: str) -> str:
         return text if self._plain else f"\033[{colour}m{text}\033[0m"
@@ -129,7 +131,7 @@ class Screen:
             self._say(self._paint(start, _DIM) + self._paint(part, colour))
 
     def opening(self, members: Sequence[str], advice: str, config: Path, zone: Path) -> None:
-        """How to watch the demo in the console, and what it shows. ``members``: their addresses."""
+        """Print the introduction, with the dnslbctl command for the addresses in ``members``."""
         self._say(self._paint("dnslb demo", _BOLD) + " · three real daemons, on this machine alone")
         self._say("Open the console on it in another terminal:")
         where = f"--leader multi:///{','.join(members)}"
@@ -142,22 +144,22 @@ class Screen:
         self._say(self._paint("Ctrl-C ends it and cleans up.", _DIM))
 
     def act(self, title: str) -> None:
-        """Something happens to the endpoints or agents."""
+        """Print the heading of a scenario step."""
         self._say()
         self._line(title, _BOLD, self._act_mark)
 
     def said(self, who: str, kind: str, message: str) -> None:
-        """What a member saw, decided or did."""
+        """Print a log message from a member."""
         colour = {"held": _YELLOW, "applied": _BLUE}.get(kind, _DIM)
         self._line(f"{who}: {message}", colour)
 
     def reply(self, *sentences: str) -> None:
-        """What an operator would be told."""
+        """Print the result of a scenario step or of an operator's command."""
         for sentence in sentences:
             self._line(sentence, _BLUE)
 
     def answer(self, addresses: tuple[str, ...], after_s: float | None) -> None:
-        """What the zone file answers now."""
+        """Print the addresses now in the zone file, and how long the change took."""
         shown = "  ".join(addresses) or "nothing"
         late = f"   ({after_s:.1f} s later)" if after_s is not None else ""
         self._line(f"{NAME} A  {shown}{late}", _GREEN if addresses else _RED, self._answer_mark)
@@ -169,7 +171,9 @@ class Screen:
 
 
 def _beside(program: str) -> str:
-    """The program as one can call it: by its name, or by its path in this environment."""
+    """Return the command that runs ``program``: its name if it is on PATH, else its path next to
+    dnslb.
+    """
     if shutil.which(program):
         return program
     return sys.argv[0].removesuffix("dnslb") + program

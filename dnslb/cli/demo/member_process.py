@@ -1,4 +1,4 @@
-"""What a member of the demo runs: the daemon, which ends with the demo, however that ends."""
+"""The process of one demo member: a daemon that dies with the demo, however the demo exits."""
 
 from __future__ import annotations
 
@@ -20,10 +20,13 @@ _PR_SET_PDEATHSIG = 1
 def run_daemon(
     parent: int, argv: Sequence[str], environ: Mapping[str, str], log: Path, after: Path | None
 ) -> None:
-    """``parent``: the process id of the demo. ``environ``: variables beside those of the demo, of
-    which none may change a setting. ``after``: a file to wait for."""
+    """Run the daemon in this child process, logging to ``log``.
+
+    ``parent`` is the demo's process id. ``environ`` is added to the environment after all dnslb
+    settings are removed from it. If ``after`` is given, startup waits until that file exists.
+    """
     _end_with(parent)
-    os.setsid()  # Ctrl-C is for the demo alone, which ends its members
+    os.setsid()  # only the demo gets Ctrl-C; it then stops its members
     gc.enable()
     nowhere = os.open(os.devnull, os.O_RDWR)
     told = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
@@ -38,9 +41,11 @@ def run_daemon(
 
 
 def _end_with(parent: int) -> None:
-    """The kernel kills this process when the thread ends that started it (prctl(2)). A pipe to the
-    demo would not do: a member that stands still could not notice its end."""
+    """Have the kernel kill this process when the parent thread exits (prctl(2)).
+
+    Watching a pipe to the demo would not work, since a frozen member could not notice it closing.
+    """
     if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "prctl")
-    if os.getppid() != parent:  # it has ended before that
+    if os.getppid() != parent:  # the parent exited before the prctl call
         os._exit(1)

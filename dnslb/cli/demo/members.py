@@ -1,7 +1,7 @@
-"""The daemons of the demo: three members of a cluster, as processes on loopback.
+"""The demo's daemons: three cluster members that run as processes on loopback.
 
-They write one zone file, in turn. The demo reads their logs, and asks them through their control
-sockets.
+Whichever is the leader writes the shared zone file. The demo reads their logs, and queries their
+control sockets.
 """
 
 from __future__ import annotations
@@ -36,19 +36,25 @@ PARTS = (
     "dnslb.sources.prober.prober",
     "dnslb.verify.propagation",
 )
-"""What each member needs. To load it takes a second, so it is done once for all."""
+"""The modules that every member needs.
+
+Importing them takes a second, so it is done once before forking.
+"""
 START_S_MAX = 90.0
 _PORTS = range(32_000, 32_768)
-"""Below those that the kernel gives out itself: of these anybody could take one before the member
-listens there."""
+"""The ports that the demo may use.
+
+They lie below the ephemeral range, where another process could take a port before the member binds
+it.
+"""
 
 
 class Member:
-    """One daemon. Its directory is kept when its process ends. ``number``: tells endpoints apart
-    which member checks them."""
+    """One daemon of the demo. Its files survive a restart of its process."""
 
     def __init__(self, places: DemoFiles, name: str, port: int, number: int = 1) -> None:
         self.name = name
+        # Identifies this member's health checks to the demo's web servers.
         self.number = number
         self.address = f"{LOOPBACK}:{port}"
         self.config = places.directory / f"{name}.toml"
@@ -67,11 +73,15 @@ class Member:
     def start(
         self, *flags: str, by: ForkContext | SpawnContext = SPAWN, after: Path | None = None
     ) -> None:
-        """``by`` `FORK`, before trio runs, it has all `PARTS` already. Never in a thread: the
-        process ends with the one that started it. ``after``: the first one's socket, so that
-        this one has the processor for itself."""
+        """Start the daemon's process. Never call this in a thread: the process dies with that
+        thread.
+
+        `FORK` inherits the imported `PARTS`, but is only safe before trio runs. ``after`` delays
+        startup until that file exists, so that the first member has the CPU to itself.
+        """
         argv = ("-cfg", str(self.config), "-json-logging", *flags)
-        # To read the machine's CAs takes longer than the rest of the start, and nothing needs them.
+        # Skip the system's CA certificates: nothing needs them, and loading them would double the
+        # startup time.
         environ = {AGENT_VARIABLE: str(self.number), "SSL_CERT_FILE": os.devnull}
         self._process = by.Process(
             target=run_daemon, args=(os.getpid(), argv, environ, self._log, after), daemon=True
@@ -93,7 +103,7 @@ class Member:
             self._process = None
 
     async def follow_log(self) -> AsyncIterator[dict[str, Any]]:
-        """Its log lines as they come, from the beginning, also after a restart."""
+        """Yield the member's log entries from the beginning, following the log across restarts."""
         read = 0
         while True:
             data = self._log.read_bytes()[read:] if self._log.exists() else b""
@@ -107,17 +117,20 @@ class Member:
     # -------------------------------------------------------------------------------- asking
 
     async def ask(self, path: str, body: object = None) -> Any:
-        """The answer of its control API. Raises `DnslbError`."""
+        """Call the member's control API, and return the response body. Raises `DnslbError`."""
         return (await ask(self.socket, path, body)).value
 
     async def role(self) -> str:
-        """As its status says; "" if it does not answer."""
+        """Return the member's Raft role, or "" if it does not respond."""
         with trio.move_on_after(1), contextlib.suppress(DnslbError):
             return str((await self.ask("/status"))["role"])
         return ""
 
     async def wait_ready(self) -> str:
-        """Its role, as soon as it answers. Raises `DnslbError` if it ended, or needs too long."""
+        """Wait until the member responds, and return its role.
+
+        Raises `DnslbError` if it exits or times out.
+        """
         with trio.move_on_after(START_S_MAX):
             while not (role := await self.role()):
                 if not self.is_running:
@@ -137,7 +150,7 @@ class Member:
 
 
 def _to_entry(line: bytes) -> dict[str, Any]:
-    """Empty for a line that kill -9 has cut off, or that another program wrote."""
+    """Parse a JSON log line. Return an empty dict if it is truncated (by kill -9) or not JSON."""
     try:
         entry = json.loads(line)
     except ValueError:
@@ -146,11 +159,13 @@ def _to_entry(line: bytes) -> dict[str, Any]:
 
 
 class Members:
+    """The demo's cluster of members."""
+
     def __init__(self, members: list[Member]) -> None:
         self.all = members
 
     async def join(self) -> None:
-        """Adds the others to the first one, which leads a cluster of its own until then."""
+        """Add the other members as voters to the cluster that the first member bootstrapped."""
         first, *others = self.all
         for member in others:
             await member.wait_ready()
@@ -162,7 +177,7 @@ class Members:
         return " ".join(reply["lines"])
 
     async def leader(self, but: Member | None = None) -> Member:
-        """The member that says that it leads, once there is one."""
+        """Wait until a member other than ``but`` reports that it is the leader, and return it."""
         with trio.fail_after(START_S_MAX):
             while True:
                 for member in self.all:
@@ -173,13 +188,15 @@ class Members:
 
 @contextmanager
 def members(places: DemoFiles, ports: Iterable[int], loadbalancer: str) -> Iterator[Members]:
-    """Three members with their files, which start at once. Those that still run at the end are
-    killed. ``loadbalancer``: TOML that all have in common."""
+    """Configure and start three members, and kill them when the context exits.
+
+    ``loadbalancer`` is the TOML text that all of them share.
+    """
     made = [
         Member(places, name, port, number)
         for number, (name, port) in enumerate(zip(AGENTS, ports, strict=True), 1)
     ]
-    gc.disable()  # until all have been forked, as its documentation advises
+    gc.disable()  # until all members are forked, as the gc.freeze documentation advises
     for part in PARTS:
         import_module(part)
     gc.freeze()
@@ -198,7 +215,10 @@ def members(places: DemoFiles, ports: Iterable[int], loadbalancer: str) -> Itera
 
 
 def free_ports(count: int) -> list[int]:
-    """Nobody listens there now. Raises `DnslbError`."""
+    """Return ``count`` loopback ports that are currently free.
+
+    Raises `DnslbError` if there are too few.
+    """
     found: list[int] = []
     for port in random.sample(_PORTS, len(_PORTS)):
         with contextlib.suppress(OSError), socket.create_server((LOOPBACK, port)):

@@ -1,7 +1,7 @@
-"""What happens in the demo to endpoints, agents and members, and what an operator does.
+"""The demo's scripted steps: failures of endpoints, agents and members, and an operator's commands.
 
-Each step says what it does, and the daemons do the rest. The scripts wait only for time, so the
-demo shows what the daemons really do.
+Each step announces and causes an event. The steps follow the clock rather than expected results, so
+the demo shows what the daemons really do.
 """
 
 from __future__ import annotations
@@ -22,8 +22,7 @@ from dnslb.net.clock import mono_s
 
 @dataclass
 class Demo:
-    """What the steps work with. ``noted_mono``: when something was done that DNS should follow.
-    ``gone``: the member that was killed. ``published``: the zone has its first address."""
+    """The state shared by the steps of a scenario."""
 
     members: Members
     endpoints: list[Endpoint]
@@ -31,8 +30,12 @@ class Demo:
     screen: Screen
     zone: Path
     noted_mono: float | None = None
+    """The monotonic time of the last event that should change DNS, for measuring the failover time.
+    """
     gone: Member | None = None
+    """The member that was killed, until it is restarted."""
     published: trio.Event = field(default_factory=trio.Event)
+    """Set once the zone has its first address."""
 
     def kill(self, title: str, *endpoints: Endpoint) -> None:
         self.note(title)
@@ -45,12 +48,12 @@ class Demo:
             await endpoint.start(self.nursery)
 
     def note(self, title: str) -> None:
-        """Something happens that should change the zone. The next answer shows how long it took."""
+        """Announce an event that should change DNS, and start measuring how long that takes."""
         self.screen.act(title)
         self.noted_mono = mono_s()
 
     async def order(self, title: str, kind: str, *subjects: str, reason: str = "") -> None:
-        """Gives an operator's command to the leader."""
+        """Send an operator's command to the leader, and print the response."""
         self.screen.act(title)
         command = {"kind": kind, "subjects": subjects, "reason": reason}
         leader = await self.members.leader()
@@ -139,7 +142,9 @@ async def start_again(demo: Demo) -> None:
 
 
 async def freeze_leader(demo: Demo) -> None:
-    """The leader still believes that it leads, and that all endpoints live."""
+    """Freeze the leader while an endpoint fails, and show that it writes no stale records on
+    resuming.
+    """
     leader, victim = await demo.members.leader(), demo.endpoints[3]
     demo.kill(f"the leader, {leader.name}, stands still; {victim.address} crashes", victim)
     leader.send_signal(signal.SIGSTOP)
@@ -165,13 +170,14 @@ Step = Callable[[Demo], Awaitable[None]]
 
 
 class Script(NamedTuple):
-    """``steps``: seconds from the beginning of a round, and what happens then. ``advice``: what the
-    console shows best."""
+    """A scenario that the demo repeats."""
 
     steps: tuple[tuple[float, Step], ...]
+    """The steps, each with its offset in seconds from the start of a round."""
     round_s: float
     max_withdraw: str
     advice: str
+    """A hint on what to watch for in the console."""
 
 
 OF_ENDPOINTS = Script(
@@ -206,13 +212,16 @@ OF_MEMBERS = Script(
 
 
 async def _join(demo: Demo) -> None:
-    """Until they report, new agents count as without a vote: they would delay the first answer."""
+    """Add the other members once the first address is published.
+
+    New agents have no vote until they report, so adding them earlier would delay the first record.
+    """
     await demo.published.wait()
     await demo.members.join()
 
 
 async def perform(demo: Demo, script: Script) -> None:
-    """The script, again and again. The first step needs one member, the others all of them."""
+    """Run the scenario in a loop. Only its first step may run before all members have joined."""
     began = mono_s()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_join, demo)

@@ -1,5 +1,4 @@
-"""What the Debian package has prepared for a configuration: a file with comments, a directory for
-secrets, and a service."""
+"""Adapts ``dnslb init`` to the Debian package's configuration, secrets directory and service."""
 
 from __future__ import annotations
 
@@ -17,11 +16,12 @@ VOLATILE = "/run"
 
 
 def is_for_service(path: Path) -> bool:
+    """Return whether ``path`` is the configuration file of an installed dnslb service."""
     return path == Path(ETC, "dnslb.toml") and Service("dnslb").exists
 
 
 def check_file(file: Path) -> None:
-    """Raises `LocalError` unless the service can replace the file of a zone."""
+    """Raise `LocalError` unless the service's user can replace this zone file."""
     service = Service("dnslb")
     if file.parent.stat().st_uid != service.readers().user:
         raise LocalError(
@@ -33,10 +33,14 @@ def check_file(file: Path) -> None:
 
 
 def with_copied_keys(text: str, keys: Iterable[Path], secrets: Path) -> str:
-    """``text``, a configuration, with copies of the keys in ``secrets``: the service gets what is
-    there, and cannot read the files of others. Raises `LocalError`."""
+    """Copy the TSIG keys to ``secrets``, and return the configuration ``text`` pointing at the
+    copies.
+
+    The service can read that directory, but not the name server's own files. Raises `LocalError` if
+    a key is temporary or cannot be copied.
+    """
     for key in keys:
-        # In a chroot, the session key of named is not below /run.
+        # In a chroot, named's session key is not under /run, so match its file name too.
         if key.is_relative_to(VOLATILE) or key.name == SESSION_KEY.name:
             raise LocalError(
                 f"{key} is a new key after each start of the name server: make one that stays as "
@@ -56,7 +60,7 @@ def with_copied_keys(text: str, keys: Iterable[Path], secrets: Path) -> str:
 
 
 def next_command(path: Path | None) -> str:
-    """Starts dnslb with the configuration that was written to ``path``."""
+    """Return the shell command that starts dnslb with the configuration at ``path``."""
     if path is not None and is_for_service(path):
         return "systemctl enable --now dnslb"
     return f"dnslb -cfg {path or 'FILE'}"

@@ -1,4 +1,6 @@
-"""Asks the name servers of a zone what stands in it. A resolver might answer with other records."""
+"""Queries a zone's authoritative name servers for its records; a resolver might return different
+ones.
+"""
 
 from __future__ import annotations
 
@@ -13,23 +15,25 @@ from dnslb.verify.dns_query import Exchange, Question, Server, Silence, counts
 
 ASK_S_MAX = 3.0
 NOBODY = "dnslb-asks-for-nobody"
+"""A label that should not exist, used to detect wildcard records."""
 
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """The records at a name. ``alias``: the target of a CNAME. ``wildcard``: the name whose records
-    seem to answer for it. ``proxy``: who answers with addresses of its own, so that those in the
-    zone are not known."""
+    """The existing address or CNAME records of a name."""
 
     addresses: tuple[str, ...] = ()
     alias: str = ""
+    """The target of the name's CNAME, if it has one."""
     wildcard: str = ""
+    """The wildcard name that appears to answer for this name, if any."""
     ttl: int = 0
     proxy: str = ""
+    """The service, such as Cloudflare, whose proxy addresses hide the real ones in DNS, if any."""
 
 
 async def zone_at(server: Server, name: str) -> str | None:
-    """The closest zone of ``name`` that a server has."""
+    """Return the closest zone of ``name`` that the server is authoritative for, or None."""
     exchange = Exchange()
     for zone in _above(name.removeprefix("*.")):
         response = await exchange.exchange(server, Question(zone, "SOA"), ASK_S_MAX)
@@ -41,14 +45,14 @@ async def zone_at(server: Server, name: str) -> str | None:
 
 
 def _above(name: str) -> Iterator[str]:
-    """``name`` and all above it but the last label."""
+    """Yield ``name`` and each of its parent domains, except the top-level domain."""
     while "." in name:
         yield name
         name = name.partition(".")[2]
 
 
 class ZoneQuestions:
-    """About one zone, to the first of its ``servers`` that answers for it."""
+    """Looks up records in one zone, using the first server that responds authoritatively."""
 
     def __init__(self, zone: str, servers: Sequence[Server]) -> None:
         self._zone = zone
@@ -56,7 +60,10 @@ class ZoneQuestions:
         self._exchange = Exchange()
 
     async def _ask(self, name: str, rtype: str) -> Response:
-        """Raises `DnslbError` if no server gives an answer that counts."""
+        """Return the first authoritative response to a query.
+
+        Raises `DnslbError` if there is none.
+        """
         silence = "has no name server that could be asked"
         for server in self._servers:
             response = await self._exchange.exchange(server, Question(name, rtype), ASK_S_MAX)
@@ -67,7 +74,10 @@ class ZoneQuestions:
         raise DnslbError(f"{name} {silence}")
 
     async def find(self, name: str) -> Standing:
-        """Raises `DnslbError`."""
+        """Return the records of ``name``, noting if they come from a wildcard.
+
+        Raises `DnslbError`.
+        """
         standing = await self._records(name)
         if not standing.addresses or name.startswith("*."):
             return standing
@@ -90,10 +100,10 @@ class ZoneQuestions:
         return Standing(tuple(sorted(found)), ttl=ttl)
 
     async def receives_mail(self, name: str) -> bool:
-        """Whether an MX record of the zone leads to ``name``."""
+        """Return whether one of the zone's MX records points to ``name``."""
         try:
             found = (await self._ask(self._zone, "MX")).find(self._zone, MX)
         except DnslbError:
-            return False  # the answer is only a hint
-        # Two bytes say how much it is preferred.
+            return False  # the result is only a hint, so ignore errors
+        # The first two bytes of an MX record are its preference.
         return found is not None and name in (name_text(r[2:]).lower() for r in found.rdatas)

@@ -1,6 +1,7 @@
-"""DNS services by the names of their servers, and what dnslb needs to write there.
+"""Recognizes hosted DNS services by their name servers, and lists the settings that dnslb needs for
+each.
 
-The arguments of a class are those of the README of its package.
+The arguments of each octoDNS class come from the README of its package.
 """
 
 from __future__ import annotations
@@ -15,16 +16,19 @@ from dnslb.providers.octodns.write_behaviour import KNOWN, WriteBehaviour
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """``servers``: the ends of the names of its name servers. ``class_name``, ``arguments``: of an
-    octoDNS provider. ``settings``: of a provider of dnslb itself. ``proxies``: addresses that its
-    name servers answer in place of those that the zone has."""
+    """A hosted DNS service, and how to configure dnslb for it."""
 
     title: str
     servers: tuple[str, ...]
+    """The domain suffixes of its name servers, as regular expressions with literal dots."""
     class_name: str = ""
+    """The octoDNS provider class; "" if dnslb has a native provider."""
     arguments: Mapping[str, str] = field(default_factory=dict)
+    """The arguments of the octoDNS provider class."""
     settings: Mapping[str, str] = field(default_factory=dict)
+    """The settings of dnslb's native provider."""
     proxies: tuple[str, ...] = ()
+    """The networks of its proxies, whose addresses DNS returns instead of the real ones."""
 
     def is_proxy(self, address: str) -> bool:
         ip = ipaddress.ip_address(address)
@@ -32,12 +36,14 @@ class Service:
 
     @property
     def package(self) -> str:
-        """What has to be installed for it."""
+        """The name of the PyPI package that contains the octoDNS provider."""
         return self.class_name.partition(".")[0].replace("_", "-")
 
     @property
     def wants_acceptance(self) -> WriteBehaviour | None:
-        """The way of writing that a person has to accept; None if it is harmless."""
+        """The unsafe write behaviour that the operator must accept explicitly; None if writes are
+        safe.
+        """
         known = KNOWN.get(self.class_name)
         if known is None or known.behaviour is None or known.behaviour == "rrset":
             return None
@@ -71,7 +77,7 @@ _CLOUDFLARE = (
     "2a06:98c0::/29",
     "2c0f:f248::/32",
 )
-"""As www.cloudflare.com/ips lists them."""
+"""Cloudflare's proxy networks, from www.cloudflare.com/ips."""
 SERVICES = (
     Service("AutoDNS", ("ns14.net",), settings=_AUTODNS),
     Service("SchlundTech", ("schlundtech.de",), settings={**_AUTODNS, "autodns-context": "10"}),
@@ -165,7 +171,7 @@ SERVICES = (
 
 
 def service_of(hosts: Iterable[str]) -> Service | None:
-    """The service that all of these name servers belong to."""
+    """Return the hosted service that all of these name servers belong to, or None."""
     hosts = tuple(hosts)
     for service in SERVICES:
         ends = "|".join(end.replace(".", r"\.") for end in service.servers)

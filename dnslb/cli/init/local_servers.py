@@ -1,4 +1,4 @@
-"""Finds the name servers of this machine, and the zones that they keep."""
+"""Finds the name servers on this machine, and the zones that they serve."""
 
 from __future__ import annotations
 
@@ -18,20 +18,21 @@ from dnslb.model.names import longest_zone
 
 
 class Program(NamedTuple):
-    """``places``: where packages have its configuration, the most common one first. ``flags``:
-    those that name another one."""
+    """A supported name server program, and how to find and read its configuration."""
 
     name: str
     title: str
     places: tuple[str, ...]
+    """The default paths of its configuration file, the most common first."""
     flags: tuple[str, ...]
+    """The command-line flags that select another configuration."""
     read: Callable[[Path], Iterator[KeptZone]]
     letters_with_value: str = ""
-    """Its short options that take a value."""
+    """The letters of its short options that take a value."""
 
 
 class _Installation(NamedTuple):
-    """A name server's configuration. ``path`` is inside ``chroot``."""
+    """The location of a name server's configuration. ``path`` is relative to ``chroot``."""
 
     program: Program
     path: Path
@@ -65,23 +66,28 @@ PROGRAMS = (
 
 @dataclass(slots=True)
 class Machine:
-    """``troubles``: configurations that could not be read, and why. ``databases``: servers whose
-    zones no file shows. ``is_serving``: whether any name server runs."""
+    """What was discovered about the name servers on this machine."""
 
     zones: list[KeptZone] = field(default_factory=list)
     databases: list[PowerDns] = field(default_factory=list)
+    """PowerDNS servers whose zones are in a database, and so cannot be listed from files."""
     troubles: list[str] = field(default_factory=list)
+    """Error messages for configurations that could not be read."""
     is_serving: bool = False
+    """Whether any name server is running."""
 
     def keepers(self, name: str) -> list[KeptZone]:
-        """The closest zone of ``name``, as each server keeps it; primaries before copies."""
+        """Return each server's entry for the closest zone containing ``name``.
+
+        Secondaries are returned only if there is no primary.
+        """
         zone = longest_zone(name, {one.zone for one in self.zones})
         found = [one for one in self.zones if one.zone == zone]
         return [one for one in found if not one.copied_from] or found
 
 
 def look_around(proc: Path = Path("/proc"), root: Path = Path("/")) -> Machine:
-    """What the running servers keep; if none runs, what the installed ones would."""
+    """Discover the zones of the running name servers or, if none runs, of the installed ones."""
     running = list(_running(proc))
     machine = _read(running)
     machine.is_serving = bool(running)
@@ -99,12 +105,12 @@ def _read(found: list[_Installation]) -> Machine:
     for program, path, chroot in dict.fromkeys(found):
         try:
             zones = program.read(path) if chroot == NO_CHROOT else named_zones(path, chroot)
-            # All or none: the zones before an error may lack their keys.
+            # Take all zones of a file or none: those parsed before an error may lack their keys.
             machine.zones += list(zones)
             if program.name == "pdns_server" and (pdns := read_powerdns(path)).has_database:
                 machine.databases.append(pdns)
         except NotReadable as error:
-            # The path of root may not lead to it.
+            # Show the full path of dnslb, since it may not be on root's PATH.
             machine.troubles.append(f"{error}: run sudo {sys.argv[0]} init")
         except DnslbError as error:
             machine.troubles.append(str(error))
@@ -112,13 +118,13 @@ def _read(found: list[_Installation]) -> Machine:
 
 
 def _running(proc: Path) -> Iterator[_Installation]:
-    """The servers in our network, with their configurations."""
+    """Yield the configuration of each name server that runs in our network namespace."""
     ours = _network(proc / "self")
     for entry in sorted(proc.glob("[0-9]*"), key=lambda one: int(one.name)):
         try:
             words = os.fsdecode((entry / "cmdline").read_bytes()).split("\0")
         except OSError:
-            continue  # it has ended meanwhile
+            continue  # the process has exited
         program = next((one for one in PROGRAMS if Path(words[0]).name == one.name), None)
         if program is None or _network(entry) not in (None, ours):
             continue
@@ -127,7 +133,7 @@ def _running(proc: Path) -> Iterator[_Installation]:
 
 
 def _network(process: Path) -> str | None:
-    """None if this user may not see it."""
+    """Return the id of a process's network namespace, or None if this user may not read it."""
     try:
         return os.readlink(process / "ns" / "net")
     except OSError:
@@ -140,7 +146,7 @@ def _installation(program: Program, words: list[str], process: Path) -> _Install
     # NSD has -t, too, but the paths in its configuration include the chroot.
     chroot = Path(options.get("-t") or "/") if program.name == "named" else NO_CHROOT
     if not chroot.is_absolute():
-        # Relative to a working directory that the server has left.
+        # The path is relative to the server's former working directory, so ask /proc for its root.
         chroot = Path(os.path.realpath(process / "root"))
     for flag in program.flags:
         if flag in options:
@@ -150,7 +156,8 @@ def _installation(program: Program, words: list[str], process: Path) -> _Install
             )
     places = [Path(one) for one in program.places]
     found = [one for one in places if os.path.lexists(chroot / one.relative_to("/"))]
-    # Only root may enter some chroots. Reading the usual file then reports that.
+    # Some chroots are accessible only to root. Try the default file, so that reading it reports the
+    # permission error.
     found += places if chroot != NO_CHROOT else []
     return _Installation(program, found[0], chroot) if found else None
 

@@ -1,4 +1,6 @@
-"""A zone as a name server on this machine keeps it, whichever server that is."""
+"""A server-independent description of a local zone, and helpers shared by the configuration
+parsers.
+"""
 
 from __future__ import annotations
 
@@ -20,27 +22,29 @@ NO_CHROOT = Path("/")
 
 
 class NotReadable(DnslbError):
-    """A file of a name server that only others may read."""
+    """The current user has no permission to read a name server's file."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeptZone:
-    """``server``: how people call it. ``address``: where it answers on this machine.
-
-    ``keys``: files with TSIG keys that may change the zone. ``is_dynamic``: the server changes the
-    ``file`` itself. ``reload``: the command that loads it again. ``copied_from``: the servers that
-    the zone is copied from. ``view``: "" if there are none.
-    """
+    """A zone as configured in a name server on this machine."""
 
     zone: str
     server: str
+    """The name server's display name, such as "Knot"."""
     address: tuple[str, int]
+    """The local address and port at which the server answers queries."""
     file: Path | None = None
     keys: tuple[Path, ...] = ()
+    """The files with the TSIG keys that may update the zone."""
     is_dynamic: bool = False
+    """Whether the zone accepts dynamic updates, so that the server rewrites ``file`` itself."""
     reload: str = ""
+    """The command that makes the server reload the zone."""
     copied_from: tuple[str, ...] = ()
+    """The primaries, if the zone is a secondary."""
     view: str = ""
+    """The BIND view that contains the zone; "" if there are no views."""
 
 
 def read_text(path: Path) -> str:
@@ -80,9 +84,10 @@ def included(pattern: str, directory: Path, chroot: Path = NO_CHROOT) -> Iterato
 
 
 def outside(chroot: Path, path: Path) -> Path:
-    """Return where this process finds the file that a server in ``chroot`` calls ``path``.
+    """Translate a path inside a server's ``chroot`` to the path that this process must open.
 
-    Symbolic links are followed as the server would follow them. Raises `DnslbError`.
+    Symbolic links are resolved as the server would resolve them. Raises `DnslbError` for a link
+    loop.
     """
     if chroot == NO_CHROOT:
         return path
@@ -103,9 +108,9 @@ def outside(chroot: Path, path: Path) -> Path:
 
 
 def to_port(text: str, place: str) -> int:
-    """Parse a port number. Raises `DnslbError` that starts with ``place``."""
+    """Parse a port number. Raises a `DnslbError` whose message starts with ``place``."""
     if not re.fullmatch("[0-9]{1,5}", text) or int(text) > 65535:
-        # A long value may be the next line joined to this one, with a secret.
+        # Do not print a long value: it may include a continuation line that contains a secret.
         shown = f" {text!r}" if len(text) <= 8 else ""
         raise DnslbError(f"{place}: invalid port{shown}: expected a number up to 65535")
     return int(text) or DNS_PORT

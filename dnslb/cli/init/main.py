@@ -1,7 +1,8 @@
-"""``dnslb init NAME...``: writes a configuration for names as DNS has them. DNS stays as it is.
+"""``dnslb init NAME...``: generates a configuration from existing DNS records, without changing
+DNS.
 
-Standard output has the configuration alone, so that it can be sent to a file. What people should
-know goes to standard error.
+Only the configuration goes to standard output, so that it can be redirected. All messages go to
+standard error.
 """
 
 from __future__ import annotations
@@ -52,7 +53,10 @@ NAMES_MAX = 100
 
 
 def run(argv: Sequence[str]) -> int:
-    """Return the exit code of ``dnslb plan``. Raises `DnslbError`, also for an unready name."""
+    """Run ``dnslb init``, and return the exit code of ``dnslb plan`` for the new configuration.
+
+    Raises `DnslbError` if the configuration is incomplete or a name could not fail over.
+    """
     given = split(argv, INIT.options, USAGE)
     if not given.words:
         raise DnslbError(f"which names? For example dnslb init www.example.org; usage: {USAGE}")
@@ -115,7 +119,10 @@ def _read(word: str) -> Wanted:
 
 
 def _choose(flags: Sequence[str]) -> Chosen | None:
-    """``-provider`` and what belongs to it. Raises `DnslbError`."""
+    """Return the provider selected by ``--provider`` and its flags, or None if none were given.
+
+    Raises `DnslbError` for other flags and for literal secrets.
+    """
     settings: dict[str, str] = {}
     for argument in scan(flags, FLAGS_BY_NAME):
         flag, value = FLAGS_BY_NAME[argument.name], argument.value or ""
@@ -127,7 +134,7 @@ def _choose(flags: Sequence[str]) -> Chosen | None:
             raise DnslbError(
                 f"-{flag.name}: give env:NAME or file:PATH, since the configuration is printed"
             )
-        # Relative paths would lead from where the daemon starts.
+        # Make paths absolute, since the daemon may start in another directory.
         settings[flag.key] = str(Path(value).absolute()) if flag.kind is PATH else value
     if not settings:
         return None
@@ -147,7 +154,7 @@ def _write(path: Path, text: str) -> None:
 
 
 def _plan(text: str) -> int:
-    """Shows what dnslb would change with this configuration."""
+    """Run ``dnslb plan`` with the configuration ``text``, and return its exit code."""
     from dnslb.cli import plan  # noqa: PLC0415 - lazy: it needs the whole daemon
 
     _say("dnslb plan with this configuration:")

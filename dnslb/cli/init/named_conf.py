@@ -1,7 +1,7 @@
-"""Reads the configuration of `named`: the zones that it keeps, and the keys that may change them.
+"""Parses BIND's named.conf to find its zones, and the TSIG keys that may update them.
 
-The files say more than ``named-checkconf -p``, which does not show in which of them a key stands.
-No secret leaves `_Parser`. As in `named`, keywords and the names of ACLs are case-insensitive.
+``named-checkconf -p`` is not used, since it does not show which file contains each key. `_Parser`
+discards all secrets. As in `named`, keywords and ACL names are case-insensitive.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ _TOKEN = re.compile(
 
 
 class Statement(NamedTuple):
-    """A statement of the configuration, with the statements in its braces."""
+    """One named.conf statement, with the nested statements in its braces."""
 
     words: tuple[str, ...]
-    """The first one is in lower case."""
+    """The keyword, in lower case, followed by its arguments."""
     block: tuple[Statement, ...]
     file: Path
     line: int = 1
@@ -50,11 +50,14 @@ class Statement(NamedTuple):
         return f"{self.file}:{self.line}"
 
     def all(self, keyword: str) -> Iterator[Statement]:
-        """Those in its block that begin with ``keyword``."""
+        """Yield the nested statements that begin with ``keyword``."""
         return (one for one in self.block if one.words[:1] == (keyword,))
 
     def value(self, keyword: str) -> str | None:
-        """Return the value of the last such statement in its block. Raises `DnslbError`."""
+        """Return the value of the last nested ``keyword`` statement.
+
+        Raises `DnslbError` if malformed.
+        """
         value = None
         for one in self.all(keyword):
             if len(one.words) != 2:
@@ -66,7 +69,7 @@ class Statement(NamedTuple):
 class _Token(NamedTuple):
     text: str
     is_mark: bool
-    """Whether it is a brace or a semicolon."""
+    """Whether the token is a brace or a semicolon."""
     line: int
 
 
@@ -83,16 +86,16 @@ def _tokens(text: str, path: Path) -> Iterator[_Token]:
 
 
 class _Parser:
-    """Reads a configuration with all that it includes. Raises `DnslbError`."""
+    """Parses a named.conf and the files that it includes. Raises `DnslbError` for syntax errors."""
 
     def __init__(self, directory: Path, chroot: Path) -> None:
-        # Where relative includes start, inside the chroot. The option `directory` changes it.
+        # The base of relative include paths, inside the chroot. The `directory` option changes it.
         self._directory = directory
         self._chroot = chroot
         self._files: list[Path] = []
 
     def read(self, path: Path, around: tuple[Statement, ...] = ()) -> list[Statement]:
-        """Return the statements of a file. ``around``: the blocks that it is included in."""
+        """Return the statements of a file, which is included inside the blocks ``around``."""
         if len(self._files) > INCLUDES_DEEP_MAX:
             raise DnslbError(f"{path} includes itself")
         self._files.append(path)
@@ -139,7 +142,7 @@ class _Parser:
         return statements
 
     def _expanded(self, statement: Statement, around: tuple[Statement, ...]) -> list[Statement]:
-        """Return the statement, or what it includes."""
+        """Return the statement itself or, for an include, the statements of the included files."""
         match statement.words:
             case ("include", pattern):
                 files = included(pattern, self._directory, self._chroot)
@@ -195,7 +198,7 @@ def _key(name: str) -> str:
 
 
 def _keys(scopes: Iterable[Statement]) -> dict[str, Path]:
-    """Key → the file with its statement."""
+    """Return the file that defines each TSIG key, by key name."""
     return {
         _key(one.words[1]): one.file
         for scope in scopes
@@ -210,7 +213,7 @@ def _updaters(
     acls: Mapping[str, tuple[Statement, ...]],
     options: Statement,
 ) -> list[str] | None:
-    """The keys that may change the zone; None if it is static."""
+    """Return the names of the keys that may update the zone, or None if the zone is static."""
     for policy in zone.all("update-policy"):
         if [word.lower() for word in policy.words[1:]] == ["local"]:
             return [_key(options.value("session-keyname") or SESSION_KEY_NAME)]

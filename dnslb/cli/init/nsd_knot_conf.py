@@ -1,4 +1,4 @@
-"""Reads the configurations of NSD and Knot, which consist of clauses with ``key: value``."""
+"""Parses NSD and Knot configurations, which both consist of clauses with ``key: value`` lines."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from dnslb.errors import DnslbError
 INCLUDES_DEEP_MAX = 10
 NSD_CONF, NSD_ZONES, NSD_LIST = "/etc/nsd/nsd.conf", "/etc/nsd", "/var/lib/nsd/zone.list"
 KNOT_CONF, KNOT_STORAGE, KNOT_FILE = "/etc/knot/knot.conf", "/var/lib/knot", "%s.zone"
-"""Where Debian's packages have them."""
+"""The default paths in Debian's packages."""
 _NSD_CLAUSES = ("server", "verify", "key", "pattern", "zone", "tls-auth", "remote-control")
 _NSD_WORD = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s"]+)|(")""")
 _KNOT_WORD = re.compile(r"""\#.*|"([^"]*)"|'([^']*)'|([^\s,\[\]"]+)|(")""")
@@ -33,23 +33,27 @@ _KEYWORD = re.compile(r"([a-z][\w-]*):", re.IGNORECASE)
 
 @dataclass(frozen=True, slots=True)
 class Clause:
-    """``values``: all that were given for each key, in their order."""
+    """One section or list item of a configuration, such as a ``zone:`` clause."""
 
     kind: str
     file: Path
     values: dict[str, list[str]] = field(default_factory=dict)
+    """All values given for each key, in order."""
 
     def all(self, key: str) -> list[str]:
         return self.values.get(key, [])
 
     def value(self, key: str) -> str | None:
-        """The last one."""
+        """Return the last value of ``key``, or None."""
         return self.all(key)[-1] if self.all(key) else None
 
 
 def read_clauses(path: Path, *, by_name: bool, depth: int = 0) -> Iterator[Clause]:
-    """``by_name``: NSD begins a clause with certain keywords; Knot with one that is not indented,
-    or a hyphen. Raises `DnslbError`."""
+    """Yield the clauses of a configuration and its includes. Raises `DnslbError` for syntax errors.
+
+    ``by_name`` selects NSD's syntax, in which certain keywords start a clause. In Knot's, an
+    unindented keyword or a hyphen does.
+    """
     if depth > INCLUDES_DEEP_MAX:
         raise DnslbError(f"{path} includes itself")
     clause, kind, key, count = Clause("", path), "", "", 0
@@ -96,19 +100,23 @@ def _check_value(kind: str, key: str, word: str, count: int, place: str) -> None
 
 
 def nsd_zones(path: Path) -> Iterator[KeptZone]:
-    """Raises `DnslbError`."""
+    """Yield the zones in an NSD configuration.
+
+    Raises `DnslbError` if it is unreadable or invalid.
+    """
     clauses = list(read_clauses(path, by_name=True))
     patterns = {one.value("name"): one for one in clauses if one.kind == "pattern"}
     server = _joined(clauses, "server")
     directory = Path(server.value("zonesdir") or NSD_ZONES)
-    # nsd.conf(5) says that it is off by default; since 4.0 it is on (nsd-checkconf -o).
+    # nsd.conf(5) says that remote control is off by default, but since 4.0 it is on (see
+    # nsd-checkconf -o).
     enabled = _joined(clauses, "remote-control").value("control-enable") or "yes"
     is_controlled = enabled.lower() != "no"
     control = "nsd-control" if str(path) == NSD_CONF else f"nsd-control -c {path}"
     zones = [one for one in clauses if one.kind == "zone"]
     listed = Path(server.value("zonelistfile") or NSD_LIST)
     if not _is_missing(directory / listed):
-        # Those that nsd-control has added: "add ZONE PATTERN".
+        # Zones added with nsd-control are listed as "add ZONE PATTERN".
         for line in read_text(directory / listed).split("\n"):
             match line.split():
                 case ["add", name, pattern]:
@@ -143,7 +151,7 @@ def _is_missing(path: Path) -> bool:
 
 
 def _joined(clauses: list[Clause], kind: str) -> Clause:
-    """All clauses of a kind that there is only one of."""
+    """Merge all clauses of one kind, such as ``server``, into a single clause."""
     joined = Clause(kind, Path())
     for one in clauses:
         if one.kind == kind:
@@ -155,7 +163,7 @@ def _joined(clauses: list[Clause], kind: str) -> Clause:
 def _of_pattern(
     clause: Clause, key: str, patterns: Mapping[str | None, Clause], depth: int = 0
 ) -> list[str]:
-    """The values in a clause, or in the patterns that it includes."""
+    """Return the values of ``key`` in a clause, or else in the NSD patterns that it includes."""
     found = clause.all(key)
     for name in () if found or depth > INCLUDES_DEEP_MAX else clause.all("include-pattern"):
         if name in patterns:
@@ -164,7 +172,7 @@ def _of_pattern(
 
 
 def _expanded(file: str, zone: str) -> str:
-    """The file of a zone, where the name of the file has placeholders (nsd.conf(5))."""
+    """Expand the placeholders in the name of an NSD zone file (nsd.conf(5))."""
     labels = zone.split(".")
     for placeholder, number in (("%z", 1), ("%y", 2), ("%x", 3)):
         file = file.replace(placeholder, labels[-number] if number <= len(labels) else ".")
@@ -174,7 +182,10 @@ def _expanded(file: str, zone: str) -> str:
 
 
 def knot_zones(path: Path) -> Iterator[KeptZone]:
-    """Raises `DnslbError`."""
+    """Yield the zones in a Knot configuration.
+
+    Raises `DnslbError` if it is unreadable or invalid.
+    """
     clauses = list(read_clauses(path, by_name=False))
     server = _joined(clauses, "server")
     control = "knotc" if str(path) == KNOT_CONF else f"knotc -c {path}"

@@ -1,4 +1,4 @@
-"""Reads the configuration of PowerDNS: zone files, or a database and how to change it."""
+"""Parses pdns.conf to find PowerDNS's zone files, or its database backend and how to update it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dnslb.cli.init.local_zone import (
 from dnslb.cli.init.named_conf import named_zones
 
 CONFIG_DIRECTORIES = ("/etc/powerdns", "/etc/pdns")
-"""Of the packages of Debian and Fedora."""
+"""The configuration directories of the Debian and Fedora packages."""
 DEFAULT_API = ("127.0.0.1", 8081)
 _WITH_PORT = re.compile(r"\[(.*)\](?::(.*))?|([^:]*):([^:]*)")
 _COMMENT = re.compile(r"(?<!\S)#.*")
@@ -27,19 +27,23 @@ _COMMENT = re.compile(r"(?<!\S)#.*")
 
 @dataclass(frozen=True, slots=True)
 class PowerDns:
-    """``files``: zones of the backend ``bind``. ``has_database``: whether there may be more."""
+    """The settings of a local PowerDNS server that matter to ``dnslb init``."""
 
     address: tuple[str, int]
     files: tuple[KeptZone, ...]
+    """The zones of the ``bind`` backend."""
     has_database: bool
+    """Whether another backend is configured, which may serve more zones."""
     takes_updates: bool
     has_api: bool
     api_address: tuple[str, int] | None
-    """Where the API listens or would listen on loopback; None if it does not listen there."""
+    """The loopback address of the API, even if it is disabled; None if it does not listen on
+    loopback.
+    """
 
 
 def read_powerdns(path: Path) -> PowerDns:
-    """Raises `DnslbError`."""
+    """Parse pdns.conf and its includes. Raises `DnslbError` if they are unreadable or invalid."""
     settings = _read(path)
     directory = settings.get("include-dir")
     for file in included("*.conf", Path(directory)) if directory else ():
@@ -105,7 +109,7 @@ def _read(path: Path, known: dict[str, str] | None = None) -> dict[str, str]:
     settings = dict(known or {})
     for number, key, is_more, value in _lines(read_text(path)):
         settings[key] = f"{settings[key]},{value}" if is_more and settings.get(key) else value
-        # Checked here, where the file and the line are known.
+        # Validate ports here, so that an error can name the file and line.
         if key in ("local-port", "webserver-port") and value:
             to_port(settings[key], f"{path}:{number}")
         elif key == "local-address":

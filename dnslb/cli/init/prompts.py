@@ -1,6 +1,6 @@
-"""Asks at the terminal what only a person knows. The answers stand in the configuration.
+"""Interactive prompts for what ``dnslb init`` cannot detect. The answers go into the configuration.
 
-Without a terminal nobody is asked, and comments in the configuration say what is open.
+Without a terminal there are no prompts, and comments in the configuration list the open questions.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ from dnslb.providers.octodns.write_behaviour import DANGER
 
 
 def _ask(question: str) -> str:
-    """Not on standard output, where the configuration goes."""
+    """Prompt on standard error, since the configuration goes to standard output, and return the
+    reply.
+    """
     print(f"{question} ", end="", file=sys.stderr, flush=True)
     if not (line := sys.stdin.readline()):
         raise DnslbError("nothing was typed, and nothing was written")
@@ -35,7 +37,7 @@ def is_anybody_there() -> bool:
 
 
 def with_addresses(site: Site) -> Site:
-    """For a name that is not in DNS yet."""
+    """Prompt for the addresses of a name that is not in DNS yet, and return the updated site."""
     if site.standing.addresses or site.standing.alias:
         return site
     while True:
@@ -48,7 +50,9 @@ def with_addresses(site: Site) -> Site:
 
 
 def with_answers(site: Site) -> Site:
-    """What the visit has left open."""
+    """Ask the operator to confirm a guessed port, or to drop servers that seem not to serve the
+    site.
+    """
     if site.port_is == "open" and site.port:
         question = f"{site.name} is no web site. The port that its clients use [{site.port}]:"
         while (text := _ask(question)) and not is_port(text):
@@ -67,7 +71,10 @@ def with_answers(site: Site) -> Site:
 
 
 def with_acceptance(place: Place) -> Place:
-    """Some services leave a name without addresses for a moment at each change."""
+    """Ask the operator to accept a DNS service's unsafe write behaviour, if it has one.
+
+    Some services briefly leave a name without addresses during each change.
+    """
     if place.service is None or not (kind := place.service.wants_acceptance):
         return place
     if not _confirms(f"{place.service.title}: {DANGER[kind]}. Accept that?"):

@@ -1,4 +1,6 @@
-"""Reads names as dnslb will see them, through the provider of its configuration."""
+"""Reads names through the configured provider, so that ``dnslb init`` sees what the daemon will
+see.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +18,20 @@ from dnslb.model.records import RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
 
 FOR_NOW = ("-election=singleton", "-owner-id=init")
-"""Flags that a configuration needs before its provider can be used."""
+"""Placeholder flags that make an incomplete configuration valid enough to open its provider."""
 
 
 class Read(NamedTuple):
-    """``owner_id``: of the dnslb that writes the zone already."""
+    """What the provider returned for one name."""
 
     zone: str
     standing: Standing
     owner_id: str | None
+    """The owner id in the zone's ownership marker, if another dnslb already manages the zone."""
 
 
 async def read_names(config: Config, names: Iterable[str]) -> Mapping[str, Read]:
-    """Raises `DnslbError`."""
+    """Return the zone, records and owner of each name. Raises `DnslbError` if one has no zone."""
     publication = make_publication(config, Clock(), beside=True)
     try:
         zones: dict[str, list[str]] = {}
@@ -56,7 +59,7 @@ async def _read_zone(publication: Publication, zone: str, names: list[str]) -> d
 
 
 def _wildcards(name: str, zone: str) -> list[str]:
-    """What may answer for a name that has no records, the closest first."""
+    """Return the wildcard names that could match ``name``, the closest first."""
     return [f"*.{one.partition('.')[2]}" for one in ancestors(name.removeprefix("*."), zone)]
 
 
@@ -72,7 +75,10 @@ def _standing(reading: ZoneReading, name: str, wildcards: Iterable[str]) -> Stan
 
 
 async def rehearse(config: Config, zone: str, name: str) -> None:
-    """Whether the addresses of ``name`` may be changed. Raises `DnslbError`."""
+    """Test, without writing, whether the provider would allow updates to ``name``.
+
+    Raises `DnslbError` if it would not.
+    """
     publication = make_publication(config, Clock(), beside=True)
     try:
         if publication.rehearse is not None:

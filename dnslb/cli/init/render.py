@@ -1,4 +1,4 @@
-"""The text of a configuration, with what was found out as comments."""
+"""Renders the configuration that ``dnslb init`` generates, with its findings as comments."""
 
 from __future__ import annotations
 
@@ -26,7 +26,10 @@ _WHY_PORT = {
 
 
 def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
-    """TOML, which `dnslb check` takes. ``owner_id``: what a person has chosen."""
+    """Return the TOML configuration for these sites.
+
+    ``owner_id`` is the operator's choice, if any.
+    """
     place = sites[0].place
     zones = list(dict.fromkeys(site.place.zone for site in sites))
     lines = ['election = "singleton"  # one instance; docs/cluster.md has three']
@@ -59,7 +62,11 @@ def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
 
 
 def _owner(sites: Sequence[Site], chosen: str | None) -> Iterator[str]:
-    """Without a choice that of whoever writes there already, since a zone can have only one."""
+    """Yield the lines that set ``owner-id``.
+
+    Unless the operator chose one, reuse the id in the zone's marker, since a zone has only one
+    owner.
+    """
     known = None if chosen else next((site for site in sites if site.owner_id), None)
     if known is not None:
         yield from _comment(about_owner(known))
@@ -68,7 +75,7 @@ def _owner(sites: Sequence[Site], chosen: str | None) -> Iterator[str]:
 
 
 def about_owner(site: Site) -> str:
-    """Where another dnslb writes the zone already."""
+    """Return the warning that another dnslb already manages the site's zone."""
     return (
         f"another dnslb writes {site.place.zone} with the owner id {site.owner_id}: if it is to go "
         "on, add the names to its configuration, and do not run this one; addresses that it has "
@@ -77,7 +84,7 @@ def about_owner(site: Site) -> str:
 
 
 def _comment(text: str) -> Iterator[str]:
-    # TOML has no control characters in comments, and servers may send some.
+    # TOML forbids control characters in comments, and a server's response may contain them.
     shown = "".join(one if one.isprintable() else " " for one in text)
     yield from textwrap.wrap(
         shown, COLUMNS, initial_indent="# ", subsequent_indent="# ", break_long_words=False
@@ -95,7 +102,7 @@ def _endpoints(site: Site) -> str:
 
 
 def remark(site: Site) -> str:
-    """What a person should know of a name."""
+    """Return a note for the operator on what was found for a name, and what to do about it."""
     standing, name, visit = site.standing, site.name, site.visit
     if standing.alias:
         return (

@@ -1,4 +1,4 @@
-"""Finds out what a configuration needs: where names are kept, their addresses, and who answers."""
+"""Gathers facts for ``dnslb init``: each name's zone and addresses, and which servers respond."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SMTP = 25
 
 
 class Wanted(NamedTuple):
-    """``port``: what its clients use; 0 for a web site."""
+    """A name given on the command line, and the port that its clients use (0 for a website)."""
 
     name: str
     port: int = 0
@@ -29,24 +29,27 @@ class Wanted(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Site:
-    """A name with what is known of it.
-
-    ``port``: of a service that is no web site, and how that is known. ``owner_id``: of a dnslb that
-    writes its zone already. ``visit``: None if there is nothing to visit.
-    """
+    """A DNS name, and everything that ``dnslb init`` has found out about it."""
 
     name: str
     place: Place
     standing: Standing
     port: int = 0
+    """The TCP port to check; 0 for a website."""
     port_is: Literal["given", "mail", "open"] = "given"
+    """How the port was determined: given by the operator, implied by an MX record, or found open.
+    """
     owner_id: str | None = None
+    """The owner id of another dnslb that already manages the zone."""
     receives_mail: bool = False
     visit: Visit | None = None
+    """The result of probing the web servers; None if they were not probed."""
 
     @property
     def is_odd(self) -> bool:
-        """Whether a person should look at it, and ``dnslb plan`` will not say so."""
+        """Whether the name needs the operator's attention for a reason that ``dnslb plan`` will not
+        show.
+        """
         is_lost = self.visit is not None and bool(self.visit.lost)
         return is_lost or bool(self.standing.wildcard) or not self.standing.addresses
 
@@ -54,7 +57,10 @@ class Site:
 async def find_sites(
     wanted: Sequence[Wanted], machine: Machine, chosen: Chosen | None
 ) -> list[Site]:
-    """Asks the provider, or the name servers. Raises `DnslbError`."""
+    """Find the zone and records of each name, from the provider or the name servers.
+
+    Raises `DnslbError` if that fails, or if the names need different providers.
+    """
     places: dict[str, Place] = {}
 
     async def look(name: str) -> None:
@@ -88,7 +94,7 @@ def _check_one_writer(places: Sequence[Place]) -> None:
 
 
 async def _read(place: Place, names: Sequence[str]) -> dict[str, Site]:
-    """What the zone has."""
+    """Read the records of names in one zone from the provider, or else by DNS queries."""
     sites: dict[str, Site] = {}
     if place.config is not None:
         try:
@@ -96,7 +102,8 @@ async def _read(place: Place, names: Sequence[str]) -> dict[str, Site]:
                 there = replace(place, zone=read.zone)
                 sites[name] = Site(name, there, read.standing, owner_id=read.owner_id)
         except DnslbError:
-            # A service may refuse what is in the environment, which `dnslb plan` tells.
+            # A hosted service may reject the credentials in the environment. `dnslb plan` reports
+            # that later.
             if place.service is None:
                 raise
     for name in names:
@@ -114,7 +121,7 @@ async def _ask(questions: ZoneQuestions, name: str, service: Service | None) -> 
 
 
 async def visit_sites(sites: Sequence[Site]) -> list[Site]:
-    """Tries their servers."""
+    """Probe the servers of all sites, and return the sites with the results."""
     published: dict[str, list[str]] = {}
     for site in sites:
         for address in site.standing.addresses:
@@ -137,10 +144,11 @@ async def _visit(site: Site, visitor: Visitor) -> Site:
     if site.port or not addresses:
         return site
     visit = await visitor.visit(site.name, addresses)
-    # A tool for certificates may answer at port 80 for some seconds.
+    # On a mail server, port 80 does not prove a website: an ACME client may be listening there
+    # briefly.
     if site.receives_mail and not (visit.way and visit.way.protocol == "https"):
         return replace(site, port=SMTP, port_is="mail")
-    # A web server that is down now may have other ports open.
+    # Do not look for other ports on a likely website, whose web server may only be down for now.
     is_web = site.name.startswith("www.") or site.name == site.place.zone
     if visit.way is None and not is_web and (port := await visitor.find_port(addresses)):
         return replace(site, port=port, port_is="open")

@@ -1,4 +1,4 @@
-"""Tries web servers once, as visitors use the published name."""
+"""Probes the servers behind a name once, with the requests that a web client would send."""
 
 from __future__ import annotations
 
@@ -31,29 +31,34 @@ from dnslb.sources.prober.result import CheckFailed
 AT_ONCE_MAX = 200
 PORT_S_MAX = 3.0
 USUAL_PORTS = (5432, 3306, 6379, 5672, 1883, 8883, 389, 636, 993, 25)
-"""Of services that are no web sites: databases, messages, directories and mail."""
+"""Well-known ports of non-web services: databases, message brokers, LDAP and mail."""
 NOBODY = "dnslb-asks-for-nobody.invalid"
-"""A host that no server can have (RFC 6761 6.4)."""
+"""A host name that no server can legitimately serve (RFC 6761 6.4)."""
 
 _FIRST_PAGE = re.compile(FIRST_PAGE.encode())
 
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """What was seen of the servers of a name. ``way`` None: nobody answers. ``lost``: servers that
-    show the same page for any host, and probably have lost this site."""
+    """The result of probing the servers of one name."""
 
     seen: tuple[Seen, ...]
     way: Way | None
+    """The auto-detected check; None if no server responded."""
     lost: tuple[str, ...] = ()
+    """Servers that return the same page for any Host header, and so probably no longer serve this
+    site.
+    """
 
     def without(self, servers: Collection[str]) -> Visit:
         return Visit(tuple(one for one in self.seen if one.host not in servers), self.way)
 
 
 class Visitor:
-    """``published``: address → the names that it is published under, which redirects may lead to.
-    At most `AT_ONCE_MAX` connections are open."""
+    """Probes servers over HTTP, HTTPS and TCP, with at most `AT_ONCE_MAX` open connections.
+
+    ``published`` maps each address to its DNS names, which are the allowed targets of redirects.
+    """
 
     def __init__(self, published: Mapping[str, Collection[str]]) -> None:
         self._published = published
@@ -61,7 +66,7 @@ class Visitor:
         self._limit = trio.CapacityLimiter(AT_ONCE_MAX)
 
     async def prepare(self) -> None:
-        """Reads the certificates that this machine trusts."""
+        """Load this machine's trusted CA certificates."""
         await self._trust.prepare()
 
     async def visit(self, name: str, addresses: Sequence[str]) -> Visit:
@@ -87,8 +92,11 @@ class Visitor:
     async def _lost(
         self, servers: Sequence[Endpoint], seen: Sequence[Seen], way: Way
     ) -> tuple[str, ...]:
-        """If all servers are alike, they may have only one site. Then only pages count that web
-        servers show after their installation."""
+        """Return the servers that appear to serve a default page instead of this site.
+
+        If all servers ignore the Host header, they may simply host a single site. In that case only
+        a web server's stock welcome page counts.
+        """
         living = {one.host for one in seen if one.protocol == way.protocol and one.shows_page}
         pages: dict[str, bytes | None] = {}
 
@@ -106,7 +114,7 @@ class Visitor:
         return tuple(sorted(new.union(same)))
 
     async def _page_for_anybody(self, monitor: Monitor) -> bytes | None:
-        """The page of a server, if it shows the same one to a host that does not exist."""
+        """Return a server's page if it also serves that page for a nonexistent host, else None."""
         http = replace(monitor.http or HttpOptions(), body="x", server_name=server_name(monitor))
         pages = []
         for host in (monitor.host_header, NOBODY):
@@ -121,7 +129,7 @@ class Visitor:
         return pages[0][1] if pages[0] == pages[1] and pages[0][0] == 200 else None
 
     async def find_port(self, addresses: Sequence[str]) -> int:
-        """The usual port that is open at most of the servers; 0 if none is."""
+        """Return the port in `USUAL_PORTS` that is open on the most servers, or 0 if none is."""
         open_at = dict.fromkeys(USUAL_PORTS, 0)
 
         async def knock(address: str, port: int) -> None:
@@ -134,5 +142,5 @@ class Visitor:
             for address in addresses:
                 for port in USUAL_PORTS:
                     nursery.start_soon(knock, address, port)
-        best = max(USUAL_PORTS, key=lambda port: open_at[port])  # the first of equals
+        best = max(USUAL_PORTS, key=lambda port: open_at[port])  # ties go to the earlier port
         return best if open_at[best] else 0

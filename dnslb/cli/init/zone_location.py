@@ -1,4 +1,4 @@
-"""Where a zone is kept, as settings of dnslb."""
+"""Finds where a zone is hosted, and derives the provider settings that dnslb needs to update it."""
 
 from __future__ import annotations
 
@@ -34,39 +34,46 @@ _HOW_TO_UPDATE = "-provider bind -bind-server HOST -bind-key-file FILE"
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """``zone``: "" while only the provider knows it. ``keeper``: who has it, for people; "" if they
-    have said so. ``servers``: those that can be asked about it.
-
-    ``settings``: of the provider; none if a person has to choose one: ``missing`` says what.
-    ``config``: with these settings; None if it lacks something, such as a password. ``file``: of
-    the zone, where dnslb changes that. ``octodns``: the table of that name.
-    """
+    """Where a zone is hosted, and the provider settings for updating it."""
 
     zone: str
+    """The zone's name; "" until it has been read from the provider."""
     keeper: str
+    """A description of the zone's host for messages; "" if the operator chose the provider."""
     servers: tuple[Server, ...] = ()
+    """The name servers to query for the zone's records."""
     settings: Mapping[str, str] = field(default_factory=dict)
+    """The provider's TOML settings; empty if the operator must choose a provider."""
     file: Path | None = None
+    """The zone file, if dnslb is to edit it directly."""
     octodns: Mapping[str, str] = field(default_factory=dict)
+    """The contents of the ``[octodns]`` table."""
     service: Service | None = None
     missing: str = ""
+    """Instructions for the operator if no provider could be determined."""
     config: Config | None = field(default=None, compare=False, repr=False)
+    """The configuration loaded from these settings; None if it is incomplete, for example without a
+    password.
+    """
 
     @property
     def writer(self) -> object:
-        """Equal for zones that one provider of dnslb can write."""
+        """A key that is equal for all zones that a single provider configuration can update."""
         return self.settings, self.octodns, self.file is None
 
 
 class Chosen(NamedTuple):
-    """A provider that a person has chosen with flags. ``settings``: those flags as keys."""
+    """The provider that the operator selected with flags.
+
+    ``settings`` has those flags as TOML keys.
+    """
 
     config: Config
     settings: Mapping[str, str]
 
 
 async def find_place(name: str, machine: Machine, chosen: Chosen | None) -> Place:
-    """Raises `DnslbError`, whose sentence says what to do."""
+    """Find where the zone of ``name`` is hosted. Raises `DnslbError` with advice if that fails."""
     if chosen is not None:
         return _chosen(chosen)
     if keepers := machine.keepers(name):
@@ -129,8 +136,11 @@ async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
 
 
 async def _with_key(name: str, place: Place, keys: Sequence[Path]) -> Place:
-    """With a key that may change the addresses of ``name``: others may be there for certificates or
-    DHCP. Raises `DnslbError`."""
+    """Return ``place`` configured with the first TSIG key that may update the addresses of
+    ``name``.
+
+    Other keys may be meant for ACME or DHCP. Raises `DnslbError` if no key works.
+    """
     (server,) = place.servers
     why: DnslbError | None = None
     for key in keys:
@@ -151,7 +161,7 @@ async def _with_key(name: str, place: Place, keys: Sequence[Path]) -> Place:
 
 
 def _load(toml: str) -> Config:
-    """Raises `DnslbError` with all that is wrong."""
+    """Load a configuration from TOML text. Raises one `DnslbError` that lists all errors."""
     with tempfile.NamedTemporaryFile("w", suffix=".toml", encoding="utf-8") as file:
         file.write(toml)
         file.flush()
@@ -162,7 +172,10 @@ def _load(toml: str) -> Config:
 
 
 def _in_database(zone: str, server: Server, database: PowerDns) -> Place:
-    """Return a PowerDNS zone with the steps to write it: by the API, unless only updates are on."""
+    """Return the location of a zone in a PowerDNS database, with setup steps for the operator.
+
+    The steps use the API, unless only DNS updates are enabled.
+    """
     if database.takes_updates and not database.has_api:
         missing = (
             f"PowerDNS keeps {zone} in a database, which dnslb changes by signed updates: make a "
@@ -190,13 +203,14 @@ async def _elsewhere(name: str, machine: Machine) -> Place:
     if machine.is_serving and (zone := await zone_at(HERE, name)):
         if machine.troubles:
             raise DnslbError(f"{zone} is kept on this machine, but {machine.troubles[0]}")
-        # Added while the server runs, or by a catalog zone.
+        # The zone was added at run time or by a catalog zone, so no file lists it.
         missing = (
             f"{zone} is kept on this machine, but no configuration shows how: name a key that may "
             "change it with -provider bind -bind-server 127.0.0.1 -bind-key-file FILE"
         )
         return Place(zone, "a name server on this machine", (HERE,), missing=missing)
-    # The zone may belong to a server that is down because of this very problem.
+    # Mention unreadable configurations: the zone may belong to a server that is down because of
+    # that error.
     unread = "".join(f". A local name server was skipped: {one}" for one in machine.troubles[:1])
     try:
         zone, servers, hosts = await _look_up(name)
@@ -226,7 +240,7 @@ def at_service(zone: str, servers: tuple[Server, ...], service: Service) -> Plac
     place = Place(
         zone, service.title, servers, settings, octodns=service.arguments, service=service
     )
-    with suppress(DnslbError):  # which `dnslb plan` tells
+    with suppress(DnslbError):  # `dnslb plan` reports the error later
         return replace(
             place, config=_load("\n".join([*toml_lines([place]), *octodns_lines(place)]))
         )
@@ -234,7 +248,7 @@ def at_service(zone: str, servers: tuple[Server, ...], service: Service) -> Plac
 
 
 async def _look_up(name: str) -> tuple[str, tuple[Server, ...], tuple[str, ...]]:
-    """The zone of a name, and the addresses and names of its servers."""
+    """Resolve the zone of a name, and return it with its name servers and their host names."""
     try:
         zone, hosts = await SystemResolver().find_zone(name.removeprefix("*."))
         if "." not in zone:
@@ -262,14 +276,14 @@ def is_address(text: str) -> bool:
 
 
 async def _addresses(host: str) -> tuple[str, ...]:
-    """Raises `LookupFailed`."""
+    """Return the IP addresses of a host. Raises `LookupFailed` if it cannot be resolved."""
     if is_address(host):
         return (host,)
     return (await SystemResolver().find_addresses(f"{host}.")).records
 
 
 def toml_lines(place: Sequence[Place]) -> list[str]:
-    """The settings of the provider that writes all of these zones."""
+    """Return the TOML lines that configure the provider shared by all of these zones."""
     first = place[0]
     lines = [f"{key} = {json.dumps(value)}" for key, value in first.settings.items()]
     if (file := first.file) is None or "file-dir" in first.settings:
@@ -288,7 +302,7 @@ def octodns_lines(place: Place) -> list[str]:
 
 
 def _is_usual(zone: str, file: Path, directory: Path) -> bool:
-    """Whether dnslb finds the file by itself."""
+    """Return whether the file provider would find this zone file without a ``file-zones`` entry."""
     usual = (f"{zone}.zone", f"db.{zone}", f"{zone}.db")
     if file.parent != directory or file.name not in usual:
         return False
