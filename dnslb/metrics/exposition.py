@@ -1,7 +1,7 @@
 """The Prometheus text format 0.0.4: metrics as values, and their bytes.
 
-By hand: prometheus_client appends ``_total`` to the names of counters, and its import alone takes
-longer than the daemon may take to be ready.
+This is written by hand because prometheus_client appends ``_total`` to every counter, which would
+rename the counters taken over from the Go program.
 """
 
 from __future__ import annotations
