@@ -104,7 +104,7 @@ async def test_a_token_beside_a_failing_plug_in_is_used_with_a_warning(
         client = world.client(world.place.kubeconfig("both", plug_in("/nope/aws") | by_path))
         assert await client.read(Kind.LEASE, NAME) is None
         (record,) = caplog.records
-        assert record.name == "dnslb.election.kubernetes.connection"
+        assert record.name == "dnslb.election.kubernetes.api_server"
         assert "Its plug-in /nope/aws gave none" in record.getMessage()
 
 
