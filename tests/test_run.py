@@ -116,3 +116,9 @@ def test_packages_that_are_there_are_not_upgraded(machine: Machine) -> None:
     machine.upgrades.write_text(SIMULATED.partition("\n")[2])
     machine.run("tests/test_run.py")
     assert [call.split()[-1] for call in machine.installed] == ["python3-venv"] * 2
+
+
+def test_quick_run_installs_no_system_package_even_as_root(machine: Machine) -> None:
+    done = machine.run("--quick", DNSLB_REQUIRE_REAL="1")
+    assert "install the package python3-venv" in done.stderr
+    assert machine.calls.read_text() == ""
