@@ -18,6 +18,7 @@ from dnslb.journal.line_format import to_bytes
 from dnslb.journal.recorder import SYNC_EVERY_S, WRITE_EVERY_S
 from dnslb.journal.transcript import Transcript
 from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.reason import Reason
 from tests.decide.world import World, balancer, settings
 
 AGENTS = ("a1", "a2", "a3", "a4", "a5")
@@ -39,8 +40,8 @@ class Bench:
 
     def report(self, agent: str, votes: bytes) -> Report:
         now, monitors = self.world.now, self.world.settings.monitors
-        texts = {i: "connection refused" for i, vote in enumerate(votes) if vote == DOWN}
-        return Report(agent, monitors, votes, now.mono, now.wall, texts)
+        reasons = {i: Reason("refused") for i, vote in enumerate(votes) if vote == DOWN}
+        return Report(agent, monitors, votes, now.mono, now.wall, reasons)
 
     def step(self, event: Event) -> None:
         now = self.world.now

@@ -49,6 +49,7 @@ from dnslb.journal.files import JournalFiles, files_in
 from dnslb.journal.line_format import FORMAT, Began, to_bytes
 from dnslb.journal.transcript import Transcript
 from dnslb.model.health import DOWN, UP, Report
+from dnslb.model.reason import Reason
 from dnslb.model.records import RRset, RRsetKey, ZoneReading
 from tests.bench.bench_hoster import Daemon, Files, own, wait_until
 from tests.decide.world import World, balancer, settings
@@ -266,11 +267,11 @@ def record_a_day(directory: Path) -> None:
     world.start()
     monitors = world.settings.monitors
     for turn in range(24 * 360):  # An agent without news reports every ten seconds.
-        votes, texts = bytearray([UP]) * ENDPOINTS, {}
+        votes, reasons = bytearray([UP]) * ENDPOINTS, {}
         if turn % 60 in range(30, 36):
-            votes[turn // 60 * 100], texts[turn // 60 * 100] = DOWN, "connection refused"
+            votes[turn // 60 * 100], reasons[turn // 60 * 100] = DOWN, Reason("refused")
         now = world.now
-        world.feed(ReportArrived(Report("a1", monitors, bytes(votes), now.mono, now.wall, texts)))
+        world.feed(ReportArrived(Report("a1", monitors, bytes(votes), now.mono, now.wall, reasons)))
         ends_mono = now.mono + 10
         while (due_mono := world.controller.deadline() or math.inf) < ends_mono:
             world.now = world.now.later(due_mono - world.now.mono + 1e-6)
