@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from dnslb.model.lease import FencingToken
+from tests.conformance.convergence import ConvergenceSuite
 from tests.conformance.fence import FenceBench, FenceSuite
 from tests.conformance.provider import ProviderSuite
 from tests.providers.hosted_stage import CLASSES, Host, HostedBench, host
@@ -28,11 +29,12 @@ class TestHostedServices:
     test_write = ProviderSuite.test_write_does_exactly_what_the_plan_says
     test_removal = ProviderSuite.test_rrset_can_be_removed_and_return
     test_readiness = ProviderSuite.test_first_withdrawal_succeeds_if_the_readiness_check_passes
+    test_quiet_minute = ConvergenceSuite.test_a_quiet_minute_follows_each_write
     test_fence_is_taken = FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out
 
 
 @pytest.mark.long
-class TestHostedServicesInFull(ProviderSuite, FenceSuite):
+class TestHostedServicesInFull(ProviderSuite, FenceSuite, ConvergenceSuite):
     async def mark(self, bench: FenceBench, token: FencingToken) -> None:
         assert isinstance(bench, HostedBench)
         bench.mark(token)
