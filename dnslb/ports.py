@@ -200,9 +200,17 @@ class Provider(Protocol):
     async def find_zone(self, name: str) -> str | None:
         """The zone that serves ``name`` here; None when this provider has none for it."""
 
-    async def read(self, zone: str, names: frozenset[str], *, scan: bool = False) -> ZoneReading:
+    async def read(
+        self,
+        zone: str,
+        names: frozenset[str],
+        *,
+        scan: bool = False,
+        configured: frozenset[RRsetKey] = frozenset(),
+    ) -> ZoneReading:
         """Reads the records at ``names``; one that is missing in the result is known to be absent.
-        ``scan``: nothing waits for it, so it should cost the server as little as possible."""
+        ``scan``: nothing waits for it, so it should cost the server as little as possible.
+        ``configured``: the RRsets that a failover may create, for `Capabilities.probes_rrsets`."""
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
         """Does all that can be done before sending: connects, signs, waits for the call budget, and

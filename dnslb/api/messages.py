@@ -377,6 +377,8 @@ class Why(TypedDict):
     sources: NotRequired[list[str]]
     answered: NotRequired[list[str]]
     alone: NotRequired[str]
+    blockers: NotRequired[list[str]]
+    """Each reason why the name cannot fail over, with its fix; missing if none is known."""
 
 
 class CommandRequest(TypedDict):

@@ -21,7 +21,8 @@ from dnslb.control.served_records import answered
 from dnslb.errors import NotKept
 from dnslb.model.instant import Now
 from dnslb.model.names import at_provider
-from dnslb.model.status import ChangeView, LoadBalancerView, Status
+from dnslb.model.records import RRsetKey
+from dnslb.model.status import ChangeView, LoadBalancerView, Status, ZoneView
 
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 CHANGES_MAX = 20
@@ -59,9 +60,21 @@ def why_message(
     }
     if view.published is not None and given != sorted(view.published):
         message["answered"] = given
+    if zone is not None and (blockers := _blockers(view, zone)):
+        message["blockers"] = blockers
     if message["provider"] and status.meant(view.name, status.loadbalancers)[1:]:
         message["alone"] = at_provider(view.name, message["provider"])
     return message
+
+
+def _blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
+    """Return each reason why the name cannot fail over, with its fix."""
+    keys = (RRsetKey(view.name, rtype) for rtype in ("A", "AAAA"))
+    blockers = map(zone.blockers.get, keys)
+    reasons = list(dict.fromkeys(str(blocker) for blocker in blockers if blocker))
+    if zone.error and not zone.refused:
+        reasons.append(f"the zone cannot be read or written: {zone.error}")
+    return reasons
 
 
 def why_message_at(
@@ -82,6 +95,7 @@ def why_message_at(
     before = [change for change in own if (_written(change) or now.wall) <= at_wall]
     present = why_message(status, view, now)
     present.pop("answered", None)
+    present.pop("blockers", None)
     return {
         **present,
         "published": _published_at(view, own, at_wall),

@@ -9,6 +9,7 @@ import os
 from base64 import b64encode
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
+from functools import cache
 from typing import TYPE_CHECKING, Protocol
 
 from dnslb import __version__
@@ -33,7 +34,7 @@ from dnslb.journal.recorder import Recorder
 from dnslb.metrics.families import Counters
 from dnslb.model.loadbalancer import Monitor
 from dnslb.model.names import plain_name
-from dnslb.model.records import ServerSerial
+from dnslb.model.records import ServedText, ServerSerial
 from dnslb.net.clock import Clock
 from dnslb.net.dns.lookup import Resolver
 from dnslb.ports import (
@@ -48,6 +49,7 @@ if TYPE_CHECKING:
     from dnslb.providers.bind.server import TsigKey
     from dnslb.providers.zonefile.reload_verification import Ask
     from dnslb.verify.dns_query import Exchange
+    from dnslb.verify.served_text import ServedTexts
     from dnslb.verify.servers import ServerFinder
 
 
@@ -129,23 +131,38 @@ def _file(config: Config, file: FileConfig, clock: Clock, beside: bool) -> Publi
     servers = config.verify.servers
     suffix = f"-{config.provider_name}" if config.provider_name else ""
     keeps_files = not beside and _keeps_files(config)
+
+    @cache
+    def served_texts() -> ServedTexts:
+        from dnslb.verify.served_text import ServedTexts  # noqa: PLC0415 - lazy: start-up
+
+        exchange, finder = make_questions(config, publication)
+        return ServedTexts(finder, exchange)
+
+    async def ask_text(zone: str, name: str) -> Collection[ServedText]:
+        return await served_texts().ask(zone, name)
+
     provider = ZoneFileProvider(
         file.directory,
-        None if config.dry_run else file.reload_command,
+        file.reload_command,
         file.shared,
         clock,
         ask=_ask_serials(servers) if servers else None,
         named=dict(file.zones),
         memory=config.state_dir / f"zone-files{suffix}.json" if keeps_files else None,
+        ask_text=ask_text if config.verify.enabled else None,
+        verify_timeout_s=config.verify.timeout_s,
+        dry_run=config.dry_run,
     )
 
     def reload(new: Config) -> None:
-        if new.file is not None and not config.dry_run:
+        if new.file is not None:
             provider.use_reload_command(new.file.reload_command)
 
-    return Publication(
+    publication = Publication(
         provider,
         rehearse=provider.rehearse,
+        caveat=provider.caveat,
         name_servers=provider.name_servers,
         addresses=provider.addresses,
         serials=provider.serials,
@@ -157,6 +174,7 @@ def _file(config: Config, file: FileConfig, clock: Clock, beside: bool) -> Publi
         aclose=provider.aclose,
         finds_at_once=200,
     )
+    return publication
 
 
 def _ask_serials(servers: tuple[tuple[str, int], ...]) -> Ask:
@@ -240,6 +258,7 @@ def _bind(bind: BindConfig, owner_id: str, clock: Clock) -> Publication:
         provider,
         provider.fence,
         rehearse=provider.rehearse,
+        caveat=provider.caveat,
         clock_skew_s=lambda: provider.clock_skew_s,
         primary=lambda: provider.server,
         key=lambda: provider.signer,

@@ -241,6 +241,8 @@ class ReadZone:
     zone: str
     names: frozenset[str]
     scan: bool = False
+    configured: frozenset[RRsetKey] = frozenset()
+    """The RRsets of all endpoints and fallbacks, if the provider probes its permission for each."""
     """Whether this is a periodic re-read that nothing waits for, so it may be slow."""
 
 

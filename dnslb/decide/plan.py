@@ -32,9 +32,10 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.loadbalancer import rtype_of
 from dnslb.model.operator_commands import OperatorState, Pause
-from dnslb.model.records import Change, RRset, RRsetKey
+from dnslb.model.records import Cause, Change, RRset, RRsetKey
 from dnslb.model.status import Attention
 
+_TEST_WRITE = "tests whether the name servers load the zone file; no address changes"
 _NO_VERDICT = ("unknown", "frozen")
 Kept = dict[RRsetKey, frozenset[str]]
 """The addresses that each RRset must keep for now, because their withdrawal is not allowed."""
@@ -195,7 +196,9 @@ class Planner:
         yield from self._add_changes(zone, draft.different, kept, inputs, out)
         self._delete_released(zone, inputs, out)
         if zone.serial_fell and inputs.settings.drift == "restore" and not out.changes:
-            self._renew_one(draft, inputs)
+            self._renew_one(draft, inputs, phrases.RAISES_SERIAL, "drift")
+        elif zone.needs_test_write and not out.changes:
+            self._renew_one(draft, inputs, _TEST_WRITE, "configuration")
         out.held = questions.with_drops(out.held, inputs.operator)
         return out
 
@@ -469,7 +472,7 @@ class Planner:
             else:
                 out.changes.append(change)
 
-    def _renew_one(self, draft: Draft, inputs: PlanningInputs) -> None:
+    def _renew_one(self, draft: Draft, inputs: PlanningInputs, reason: str, cause: Cause) -> None:
         """Rewrite one owned RRset unchanged, to increment the zone's serial."""
         zone, out = draft.zone, draft.out
         for balancer in draft.balancers:
@@ -478,14 +481,15 @@ class Planner:
                 existing = zone.rrsets.get(key)
                 if existing is None or not is_as_left(existing, inputs.decisions.owned.get(key)):
                     continue
-                text = phrases.RAISES_SERIAL
-                change = Change(key, existing, existing, text, "drift", renews=True)
+                change = Change(key, existing, existing, reason, cause, renews=True)
                 out.open.add(key.name)
                 pause = inputs.pause_on(zone.name, key.name)
                 if pause is None:
                     out.changes.append(change)
-                else:
+                elif cause == "drift":
                     out.waiting.append((change, phrases.paused(pause)))
+                else:
+                    continue  # Another name may not be paused, and nobody waits for a test.
                 return
 
     def _delete_released(self, zone: Zone, inputs: PlanningInputs, out: ZonePlan) -> None:

@@ -248,7 +248,7 @@ class StatusBuilder:
             if zone is None:
                 views.pop(name, None)
             else:
-                views[name] = zone.to_view(settings.provider_of(name))
+                views[name] = zone.to_view(settings)
             planned = () if plan is None else plan.troubles
             self._attention.put_zone(name, zone, planned, settings, now)
             yield

@@ -334,7 +334,7 @@ class Writer:
             return False
         if zone.write_trouble is not None or zone.quarantine.trouble is not None:
             return False
-        if zone.serial_fell:
+        if zone.serial_fell or zone.needs_test_write:
             return False
         if name in self._open.get(zone.name, ()) or name in zone.cnames:
             return False

@@ -105,6 +105,7 @@ class _Read(msgspec.Struct, omit_defaults=True):
     proxied: list[str] = []
     wildcards: dict[str, Wildcard] = {}
     calls: int = 1
+    needs_test_write: bool = False
 
 
 class _Written(msgspec.Struct, omit_defaults=True):
@@ -190,6 +191,7 @@ def _told(event: Event) -> tuple[str, object]:
                 proxied=sorted(reading.proxied),
                 wildcards=dict(reading.wildcards),
                 calls=reading.calls,
+                needs_test_write=reading.needs_test_write,
             )
         case WriteEnded(WriteOutcome(plan, Failure() as failure, took_s)):
             return "written", _Written(plan.zone, plan.id, took_s, failure=failure)
@@ -242,6 +244,7 @@ def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Eve
             blockers={key: blocker for blocker, keys in read.blockers for key in keys},
             wildcards=read.wildcards,
             calls=read.calls,
+            needs_test_write=read.needs_test_write,
         )
         return ZoneRead(ReadOutcome(read.zone, reading))
     if name == "written":

@@ -6,6 +6,9 @@ from dataclasses import dataclass
 
 from dnslb.errors import ProviderError, ProviderRefusal
 
+RELOAD_UNTESTED = "reload-untested"
+"""The kind of the ``info`` alert for zone files whose reload is untested."""
+
 
 @dataclass(frozen=True, slots=True)
 class Blocker:
@@ -18,6 +21,16 @@ class Blocker:
 
     def __str__(self) -> str:
         return f"{self.cause}; {self.fix}" if self.fix else self.cause
+
+
+@dataclass(frozen=True, slots=True)
+class Caveat:
+    """Something that a failover depends on, and that cannot be established without a write."""
+
+    text: str
+    """What was not tested and how to test it. It names no zone, so that equal ones are grouped."""
+    is_warning: bool = False
+    """Whether the set-up gives a reason for doubt."""
 
 
 class WriteBlocked(ProviderRefusal):

@@ -74,6 +74,8 @@ class ZoneReading:
     verify their records."""
     calls: int = 1
     """What this reading took from the provider's `Capabilities.call_limits`."""
+    needs_test_write: bool = False
+    """The provider asks for a change that `Change.renews` an RRset, to test its servers."""
 
 
 _HALF = 1 << 31
@@ -100,7 +102,8 @@ class Change:
     """One RRset from ``before`` (None: absent) to ``after`` (None: removed).
 
     ``empties_because``: why the RRset may vanish; a change that empties one without is refused.
-    ``renews``: the RRset is written as it stands, only to raise the serial of its zone.
+    ``renews``: the RRset is written as it stands, only to raise the serial of its zone or as a
+    test write.
     """
 
     key: RRsetKey
@@ -254,6 +257,20 @@ class ServerSerial(NamedTuple):
     speaks: bool = True
 
 
+class ServedText(NamedTuple):
+    """The TXT records that one authoritative server returns for a name."""
+
+    serial: int
+    """Of the zone at that server."""
+    texts: tuple[str, ...]
+    is_guessed: bool
+    """The server is not in `-verify-servers`, so it may have another zone of the same name."""
+
+
+LOAD_S_MIN = 90.0
+"""The least time that a server gets to load a zone file by itself. CoreDNS looks once a minute."""
+
+
 class Expected(NamedTuple):
     """An RRset that all name servers should answer: as the provider accepted it (None: removed),
     with the plan and the time. Without a plan: as it was read after the lease began."""
@@ -360,6 +377,8 @@ class Capabilities:
     refused_s_max: float | None = None
     call_limits: CallLimits | None = None
     """The service's rate limits, of which routine calls use at most half; None without any."""
+    probes_rrsets: bool = False
+    """A reading checks the permission for each RRset, also for those that do not exist yet."""
 
     def __post_init__(self) -> None:
         if self.fenced and not self.marked:

@@ -22,6 +22,7 @@ class Blocking(World):
     blockers: dict[str, Blocker]
     refuses = True
     failure = Failure("refused", "not allowed")
+    needs_test_write = False
     attempts = 0
     readings = 0
 
@@ -29,10 +30,13 @@ class Blocking(World):
         self.readings += 1
         reading = super()._read(zone, names)
         found = {RRsetKey(name, "A"): one for name, one in self.blockers.items() if name in names}
-        return reading if isinstance(reading, Failure) else replace(reading, blockers=found)
+        if isinstance(reading, Failure):
+            return reading
+        return replace(reading, blockers=found, needs_test_write=self.needs_test_write)
 
     def _write(self, plan: Plan) -> WriteEnded:
         self.attempts += 1
+        self.needs_test_write = False
         if self.refuses and any(change.key.name in self.blockers for change in plan.changes):
             return WriteEnded(WriteOutcome(plan, self.failure))
         return super()._write(plan)
@@ -134,7 +138,41 @@ def test_blocked_name_whose_writes_end_unknown_does_not_delay_a_later_failover()
     assert world.not_failed_over() == NAMES[:1]
 
 
-def test_blocked_names_share_one_back_off() -> None:
+def test_back_off_of_one_cause_does_not_delay_a_name_with_another() -> None:
+    world = started({NAMES[0]: INCLUDED, NAMES[1]: Blocker("its key is denied")})
+    world.vote_all({pair(0)[0]: "down"})
+    world.wait(3)
+    assert world.attempts == 1
+    world.refuses = False
+    world.vote_all({pair(1)[0]: "down"})
+    world.wait(3)
+    assert world.dns(NAMES[1]) == (pair(1)[1],)
+
+
+def test_new_address_family_is_probed_at_once() -> None:
+    capabilities = Capabilities(probes_rrsets=True)
+    world = World(settings(balancer(NAMES[0], *pair(0)), capabilities=capabilities))
+    world.start()
+    world.hold_reads = True
+    world.feed(SettingsChanged(replace(world.settings, loadbalancers=(balancer(NAMES[0], "::1"),))))
+    (read,) = world.reads_held
+    assert read.configured == {RRsetKey(NAMES[0], "AAAA")}
+
+
+def test_test_write_changes_no_address_and_waits_for_the_end_of_a_pause() -> None:
+    world = started({})
+    assert world.command("pause").ok
+    world.needs_test_write = True
+    world.command("sync")
+    world.wait(5)
+    assert (world.attempts, world.status.changes) == (0, ())
+    assert world.command("resume").ok
+    world.wait(60)
+    (plan,) = world.applied
+    assert [change.before == change.after for change in plan.changes] == [True]
+
+
+def test_names_with_the_same_blocker_share_one_back_off() -> None:
     world = started(dict.fromkeys(NAMES, INCLUDED))
     world.fail_one_endpoint_of_each()
     world.wait(95)

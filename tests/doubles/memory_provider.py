@@ -107,7 +107,14 @@ class MemoryProvider:
         await self._suffer("find_zone")
         return longest_zone(name, self._zones)
 
-    async def read(self, zone: str, names: frozenset[str], *, scan: bool = False) -> ZoneReading:
+    async def read(
+        self,
+        zone: str,
+        names: frozenset[str],
+        *,
+        scan: bool = False,
+        configured: frozenset[RRsetKey] = frozenset(),
+    ) -> ZoneReading:
         await self._suffer("read")
         there = self._get(zone)
         return ZoneReading(

@@ -13,7 +13,7 @@ import trio
 
 from dnslb.errors import ProviderError
 from dnslb.model.lease import FencingToken, Takeover
-from dnslb.model.records import Capabilities, Plan, Receipt, ZoneReading
+from dnslb.model.records import Capabilities, Plan, Receipt, RRsetKey, ZoneReading
 
 
 @dataclass
@@ -43,7 +43,14 @@ class ScriptedProvider:
         _raise_next(self.find_errors)
         return next((z for z in self.zones if name.endswith(z)), None)
 
-    async def read(self, zone: str, names: frozenset[str], *, scan: bool = False) -> ZoneReading:
+    async def read(
+        self,
+        zone: str,
+        names: frozenset[str],
+        *,
+        scan: bool = False,
+        configured: frozenset[RRsetKey] = frozenset(),
+    ) -> ZoneReading:
         self.calls.append(f"scan {zone}" if scan else f"read {zone}")
         await trio.sleep(self.read_s)
         _raise_next(self.read_errors)

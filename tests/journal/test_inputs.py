@@ -153,7 +153,7 @@ def test_none_is_forgotten() -> None:
             ZoneReading,
             (
                 "zone names rrsets cnames basis hidden shows_marker marker serial_fell blockers "
-                "wildcards proxied calls"
+                "wildcards proxied calls needs_test_write"
             ),
         ),
         (RRset, "key ttl values basis"),

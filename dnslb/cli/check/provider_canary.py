@@ -273,10 +273,13 @@ class Canary:
         prepared = await self._provider.prepare(plan, token)
         try:
             with self._sending():
-                await prepared.send()
+                receipt = await prepared.send()
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
                 await prepared.aclose()
+        for notice in receipt.notices:
+            # With zone files, a notice means that the reload command failed.
+            self._tell("warning" if self._config.file is None else "error", notice)
         return self._mono() - began_mono
 
     @contextmanager

@@ -115,6 +115,8 @@ class Examination:
             self._tell(await look_at_marker(self._publication.fence, zone, self._config.owner_id))
         if names:
             await self._rehearse(zone, names)
+            if finding := await look_at_caveat(self._publication, zone):
+                self._tell(finding)
 
     async def _rehearse(self, zone: str, names: list[str]) -> None:
         if self._publication.rehearse is None:
@@ -142,6 +144,17 @@ class Examination:
         way = "ahead of" if skew_s > 0 else "behind"
         sentence = f"its clock is {abs(skew_s):.0f} s {way} ours: set both by NTP"
         self._tell(Finding("warning", provider, sentence))
+
+
+async def look_at_caveat(publication: Publication, zone: str) -> Finding | None:
+    """Report what only a write can show about ``zone``, or what an earlier write has shown."""
+    try:
+        caveat = None if publication.caveat is None else await publication.caveat(zone)
+    except ProviderError as error:
+        return Finding("error", zone, str(error))
+    if caveat is None:
+        return None
+    return Finding("warning" if caveat.is_warning else "info", zone, caveat.text)
 
 
 async def look_at_marker(fence: Fence, zone: str, owner_id: str | None) -> Finding:
@@ -179,6 +192,13 @@ def _standing(reading: ZoneReading, name: str) -> Finding:
             "remove it, or take the name out of the configuration"
         )
         return Finding("error", name, sentence)
+    if (wildcard := reading.wildcards.get(name)) is not None:
+        sentence = (
+            f"is answered by the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}), which a "
+            "record of its own would end: dnslb holds its first record until you run 'dnslbctl "
+            "approve', and it cannot fail over before that; 'dnslb plan' shows what would be lost"
+        )
+        return Finding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")]
     shown = "; ".join(
         f"{rrset.key.rtype} {', '.join(rrset.values)} (TTL {rrset.ttl})" for rrset in found if rrset

@@ -15,6 +15,7 @@ from dnslb.daemon.publish.provider_bundle import Publication
 from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.lease import FencingToken, Takeover
 from dnslb.model.names import at_provider, known_as, plain_name, provider_in
+from dnslb.model.readiness import Caveat
 from dnslb.model.records import (
     Capabilities,
     Change,
@@ -77,12 +78,17 @@ def with_views(publication: Publication, provider: str) -> Publication:
         assert rehearse is not None
         return await rehearse(plain_name(zone), [plain_name(name) for name in names])
 
+    async def caveat_plainly(zone: str) -> Caveat | None:
+        assert publication.caveat is not None
+        return await publication.caveat(plain_name(zone))
+
     return replace(
         publication,
         provider=_Provider(publication.provider, requests),
         fence=fence and _Fence(fence, requests),
         review=review and review_plan,
         rehearse=rehearse and rehearse_plainly,
+        caveat=publication.caveat and caveat_plainly,
         end_requests=requests.end,
     )
 
@@ -127,12 +133,20 @@ class _Provider:
             zone = await self._provider.find_zone(plain_name(name))
         return zone and _back(name)(zone)
 
-    async def read(self, zone: str, names: frozenset[str], *, scan: bool = False) -> ZoneReading:
+    async def read(
+        self,
+        zone: str,
+        names: frozenset[str],
+        *,
+        scan: bool = False,
+        configured: frozenset[RRsetKey] = frozenset(),
+    ) -> ZoneReading:
         with self._requests.one():
             if not provider_in(zone):
-                return await self._provider.read(zone, names, scan=scan)
+                return await self._provider.read(zone, names, scan=scan, configured=configured)
             asked, back = frozenset(map(plain_name, names)), _back(zone)
-            found = await self._provider.read(plain_name(zone), asked, scan=scan)
+            keys = frozenset(_key(key, plain_name) for key in configured)
+            found = await self._provider.read(plain_name(zone), asked, scan=scan, configured=keys)
         return replace(
             found,
             zone=zone,

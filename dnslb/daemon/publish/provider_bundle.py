@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import trio
 
 from dnslb.config.config import Config
+from dnslb.model.readiness import Caveat
 from dnslb.model.records import Plan, TakeBack
 from dnslb.ports import Alerts, Fence, Provider, ZoneNews
 
@@ -46,6 +47,9 @@ class Publication:
     provider: Provider
     fence: Fence | None = None
     rehearse: Rehearse | None = None
+    caveat: Callable[[str], Awaitable[Caveat | None]] | None = None
+    """Returns what only a write can show about a zone. Raises `ProviderError` if an earlier write
+    has shown that a failover would not work."""
     clock_skew_s: Callable[[], float | None] = lambda: None
     name_servers: NameServers | None = None
     addresses: Callable[[str], Awaitable[tuple[str, ...] | None]] | None = None

@@ -421,7 +421,9 @@ class ZoneWorker:
         result: ZoneReading | Failure | None = None
         with trio.move_on_after(context.patience_s(READ_S_MAX)):
             try:
-                result = await context.provider.read(self._zone, wanted.names, scan=wanted.scan)
+                result = await context.provider.read(
+                    self._zone, wanted.names, scan=wanted.scan, configured=wanted.configured
+                )
             except ProviderError as error:
                 result = context.failure(error)
         if result is None:

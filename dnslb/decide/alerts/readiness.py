@@ -7,7 +7,6 @@ from collections.abc import Container, Mapping
 from dnslb.decide.phrases import listed
 from dnslb.decide.zones.zone import Zone
 from dnslb.model.decision_settings import Settings
-from dnslb.model.proxying import proxy_blockers
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import NOT_READY, Attention
@@ -35,8 +34,7 @@ class ReadinessAlerts:
             or built[1] is not settings
             or built[3] is not zone.proxied
         ):
-            lbs = (settings.by_name[one] for one in zone.proxied if one in settings.by_name)
-            rows = _alerts(name, {**proxy_blockers(lbs), **zone.blockers}, settings.by_name)
+            rows = _alerts(name, zone.all_blockers(settings), settings.by_name)
             built = self._built[name] = zone.blockers, settings, rows, zone.proxied
         return built[2]
 

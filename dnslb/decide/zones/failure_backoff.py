@@ -106,7 +106,8 @@ class Quarantine:
     off first.
 
     RRsets that failed the readiness check need no search. They are still tried, since the check may
-    be out of date, but alone and after all others, and one refusal makes all of them wait.
+    be out of date, but alone and after all others. A refusal makes those with the same blocker
+    wait, too, and no others.
     """
 
     def __init__(self) -> None:
@@ -119,7 +120,7 @@ class Quarantine:
         self._blockers: Mapping[RRsetKey, Blocker] = {}
         self._disproved: set[Blocker] = set()
         """The blockers that a successful write has disproved; their RRsets are sent normally."""
-        self._blocked_until_mono = float("-inf")
+        self._blocked_until_mono: dict[Blocker, float] = {}
 
     def note_blockers(self, blockers: Mapping[RRsetKey, Blocker]) -> None:
         """Use a new result of the readiness check. If a blocker is gone, all back-off ends."""
@@ -163,10 +164,9 @@ class Quarantine:
             sound = [u for u in sound if any(change.withdrawn for change in units[u])] or sound
         due = [u for u, refused in self._refused.items() if refused.not_before_mono <= now.mono]
         due = [unit for unit in due if unit in units]
-        if now.mono < self._blocked_until_mono:
-            due = [unit for unit in due if unit not in blocked]
-        else:
-            due += blocked - self._refused.keys()
+        due += blocked - self._refused.keys()
+        if waiting := {one for one, until in self._blocked_until_mono.items() if now.mono < until}:
+            due = [unit for unit in due if waiting.isdisjoint(self._blockers_of(units[unit]))]
         chosen = sound[: self._at_most] or sorted(due, key=self._last_tried)[:1]
         return [change for unit in chosen for change in units[unit]]
 
@@ -193,8 +193,7 @@ class Quarantine:
         trouble = add_failure(before.trouble if before else None, failure, now)
         wait_s = backoff_s(trouble.failures, failure)
         self._refused[unit] = _Refused(trouble, now.mono + wait_s)
-        if self._blockers_of(changes):
-            self._blocked_until_mono = now.mono + wait_s
+        self._blocked_until_mono |= dict.fromkeys(self._blockers_of(changes), now.mono + wait_s)
         if failure.refused_s_max is not None:
             # One retry shows whether the cause is gone, so the refused RRsets take turns.
             next_mono = now.mono + min(wait_s, REFUSED_S_MAX / len(self._refused))
@@ -206,7 +205,8 @@ class Quarantine:
         """Record a successful write; if it included a refused RRset, retry the others at once."""
         self._has_accepted = True
         if self._blockers:
-            self._disproved |= self._blockers_of(changes)
+            # A test write leaves the RRset alone, so it proves nothing about its blocker.
+            self._disproved |= self._blockers_of(c for c in changes if not c.renews)
         units = _units(changes)
         if self._refused.keys() & units.keys():
             self.keep(self._refused.keys() - units.keys())
@@ -215,20 +215,20 @@ class Quarantine:
     def keep(self, units: Collection[RRsetKey]) -> None:
         """Forget all refusals except those of ``units``, the RRsets that still need a change."""
         if not units:
-            self._is_split, self._blocked_until_mono = False, float("-inf")
+            self._is_split, self._blocked_until_mono = False, {}
         for unit in self._refused.keys() - set(units):
             del self._refused[unit]
 
     def retry(self) -> None:
         """End all back-off, because the cause of the refusals may be gone."""
-        self._blocked_until_mono = float("-inf")
+        self._blocked_until_mono.clear()
         for unit, refused in self._refused.items():
             self._refused[unit] = refused._replace(not_before_mono=float("-inf"))
 
     def next_due(self, mono: float) -> float:
         """Return when the next quarantined RRset may be retried; infinity if none is waiting."""
         due = [refused.not_before_mono for refused in self._refused.values()]
-        due.append(self._blocked_until_mono)
+        due += self._blocked_until_mono.values()
         return min((at for at in due if at > mono), default=float("inf"))
 
     @property

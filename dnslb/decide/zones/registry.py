@@ -16,6 +16,7 @@ from dnslb.decide.zones.zone import Zone
 from dnslb.model.decision_settings import NO_PROVIDER, Settings
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
+from dnslb.model.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.names import plain_name
 from dnslb.model.operator_commands import scopes_over
 from dnslb.model.records import (
@@ -65,6 +66,11 @@ _ASKED_A_PASS = 50
 """The most zone requests that start in one pass."""
 
 
+def _rrsets_of(lb: LoadBalancer) -> set[RRsetKey]:
+    """Return an RRset for each address family among the endpoints and fallbacks of ``lb``."""
+    return {RRsetKey(lb.name, rtype_of(one)) for one in (*lb.addresses, *lb.policy.fallback)}
+
+
 class Zones:
     """The registry of all managed zones, and of the zone that each name belongs to.
 
@@ -106,6 +112,7 @@ class Zones:
         """
         before, self._settings = self._settings, settings
         self.pacing.configure(settings)
+        self._recheck_new_rtypes(before)
         if before.providers == settings.providers:
             return []
         old, new = before.provider_of, settings.provider_of
@@ -113,6 +120,26 @@ class Zones:
         for zone in moved:
             self.by_name[zone].leave_writes_behind()
         return moved
+
+    def _recheck_new_rtypes(self, before: Settings) -> None:
+        """Repeat the readiness check of names that have gained or lost an address family."""
+        settings = self._settings
+        if not any(provider.capabilities.probes_rrsets for provider in settings.providers):
+            return
+        for lb in settings.loadbalancers:
+            old, zone = before.by_name.get(lb.name), self.of_owner.get(lb.name)
+            if zone is None or old is lb or (old and _rrsets_of(old) == _rrsets_of(lb)):
+                continue
+            if settings.provider_of(zone).capabilities.probes_rrsets:
+                self.touch([zone])
+
+    def _to_probe(self, zone: str, names: Iterable[str]) -> frozenset[RRsetKey]:
+        """Return the RRsets that a failover of ``names`` may write, if the provider probes them."""
+        settings = self._settings
+        if not settings.provider_of(zone).capabilities.probes_rrsets:
+            return frozenset()
+        lbs = (settings.by_name[name] for name in names if name in settings.by_name)
+        return frozenset(key for lb in lbs for key in _rrsets_of(lb))
 
     def _contact(self, name: str) -> _Contact:
         """Return the state of the provider that serves this name or zone."""
@@ -387,7 +414,8 @@ class Zones:
                     continue
                 scan = not (zone.touched or zone.is_unread(members))
                 zone.begin_reading()
-                actions.append(ReadZone(name, frozenset(members), scan))
+                configured = self._to_probe(name, members)
+                actions.append(ReadZone(name, frozenset(members), scan, configured))
                 self.news.add(name)
         return actions
 

@@ -7,10 +7,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from dnslb.decide.zones.failure_backoff import FailureStreak, Quarantine, add_failure, backoff_s
-from dnslb.model.decision_settings import ProviderSettings
+from dnslb.model.decision_settings import Settings
 from dnslb.model.instant import Now
 from dnslb.model.lease import FencingToken
 from dnslb.model.names import is_within, plain_name
+from dnslb.model.proxying import proxy_blockers
 from dnslb.model.readiness import Blocker
 from dnslb.model.records import (
     PAUSE_S_MAX,
@@ -117,6 +118,8 @@ class Zone:
     missing: bool = False
     """Whether the provider has reported, since the last read, that the zone does not exist."""
     serial_fell: bool = False
+    needs_test_write: bool = False
+    """See `ZoneReading.needs_test_write`."""
     """Whether the serial must be incremented for secondaries; see `ZoneReading.serial_fell`."""
     wildcards: dict[str, Wildcard] = field(default_factory=dict)
     """The wildcard that currently matches each name; see `ZoneReading.wildcards`."""
@@ -208,6 +211,8 @@ class Zone:
         known = (self.names_read, self.rrsets, self.cnames, self.hidden)
         if self.wildcards != reading.wildcards or self.proxied != reading.proxied:
             return False
+        if self.needs_test_write != reading.needs_test_write:
+            return False
         is_in_doubt = self.stale or self.missing or self.serial_fell or reading.serial_fell
         return not (is_in_doubt or self.came_from or self.unanswered) and known == (
             reading.names,
@@ -230,6 +235,7 @@ class Zone:
         self.names_read = reading.names
         self.basis = reading.basis
         self.serial_fell = reading.serial_fell
+        self.needs_test_write = reading.needs_test_write
         self._note_blockers(reading.blockers)
         self.read_mono, self.read_wall = now.mono, now.wall
         self.reading = False
@@ -259,6 +265,8 @@ class Zone:
         if receipt.basis is not None:
             self.basis = receipt.basis
         self.serial_fell = False
+        if any(change.renews for change in plan.changes):
+            self.needs_test_write = False
         self.success_wall = now.wall
         self.quarantine.record_success(plan.changes)
         if not self.outstanding:
@@ -375,8 +383,15 @@ class Zone:
             due.append(self.read_mono + download_s)
         return min((at for at in due if at > mono), default=float("inf"))
 
-    def to_view(self, provider: ProviderSettings) -> ZoneView:
-        trouble = self.trouble
+    def all_blockers(self, settings: Settings) -> Mapping[RRsetKey, Blocker]:
+        """Return the provider's blockers, and those in the configuration of proxied names."""
+        if not self.proxied:
+            return self.blockers
+        lbs = (settings.by_name[name] for name in self.proxied if name in settings.by_name)
+        return {**proxy_blockers(lbs), **self.blockers}
+
+    def to_view(self, settings: Settings) -> ZoneView:
+        trouble, provider = self.trouble, settings.provider_of(self.name)
         return ZoneView(
             name=self.name,
             last_read_wall=self.read_wall,
@@ -397,5 +412,5 @@ class Zone:
             silent=self.silent,
             unsure=frozenset(key.name for key in (*self.keys_under_way(), *self.unanswered)),
             proxied=self.proxied,
-            blockers=self.blockers,
+            blockers=self.all_blockers(settings),
         )

@@ -6,7 +6,7 @@ After a conflict it is read and judged again (`safety.md` 2.2).
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from functools import partial
 
 import dns.rcode
@@ -42,14 +42,20 @@ class Rfc2136Fence:
     stands in it is remembered for each zone.
 
     ``watch``: is given what the zone's own few names hold. It is asked for along with the marker,
-    and confirmed by taking it, so that no reading is needed after that."""
+    and confirmed by taking it, so that no reading is needed after that. ``on_written``: is called
+    with the zone and the record of each marker that the server has accepted."""
 
     def __init__(
-        self, link: ServerLink, reader: ZoneReader, watch: ZoneWatch | None = None
+        self,
+        link: ServerLink,
+        reader: ZoneReader,
+        watch: ZoneWatch | None = None,
+        on_written: Callable[[str, bytes], None] = lambda zone, rdata: None,
     ) -> None:
         self._link = link
         self._reader = reader
         self._watch = watch
+        self._on_written = on_written
         self._seen: dict[str, tuple[FencingToken, bytes]] = {}
 
     async def read(self, zone: str) -> FencingToken | None:
@@ -86,6 +92,7 @@ class Rfc2136Fence:
                 "again."
             )
         self._seen[zone] = (token, rdata)
+        self._on_written(zone, rdata)
         return listed
 
     async def _take_at_once(
@@ -127,6 +134,7 @@ class Rfc2136Fence:
         if answer.rcode != dns.rcode.NOERROR:
             return None
         self._seen[zone] = (token, rdata)
+        self._on_written(zone, rdata)
         if self._watch is not None and look is not None:
             self._watch.keep(look, glance, observed)
         return marker.listed_names(zone, map(_strings, found.records.rdatas))

@@ -45,23 +45,28 @@ async def denied_rrsets(
         return {}
     if (refusal := await _refusal(link, zone, Update(zone), marked=marked)) is not None:
         return dict.fromkeys(keys, blocker_of(refusal))
-    found: dict[RRsetKey, Blocker] = {}
+    found: dict[str, list[str]] = {}
     probes = 0
     denied.reverse()
     while denied:
         batch = denied.pop()
         if len(batch) == 1:
-            found[batch[0]] = _denial(link, zone, batch[0].name)
+            found.setdefault(batch[0].name, []).append(batch[0].rtype)
         elif probes < SEARCH_PROBES_MAX:
             halves = batch[len(batch) // 2 :], batch[: len(batch) // 2]
             denied += [half for half in halves if await _is_denied(link, zone, half)]
             probes += len(halves)
-    return found
+    return {
+        RRsetKey(name, rtype): _denial(link, zone, name, rtypes)
+        for name, rtypes in found.items()
+        for rtype in rtypes
+    }
 
 
-def _denial(link: ServerLink, zone: str, name: str) -> Blocker:
+def _denial(link: ServerLink, zone: str, name: str, rtypes: Sequence[str]) -> Blocker:
     server = link.server
-    cause = f"the server {server} refuses to change {name} for {server.key_words}"
+    records = f"the {' and '.join(rtypes)} records of {name}"
+    cause = f"the server {server} refuses to change {records} for {server.key_words}"
     if server.key is None:
         return Blocker(cause, "set bind-key-file to a key that may change it")
     return Blocker(

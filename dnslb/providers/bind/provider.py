@@ -25,7 +25,7 @@ from dnslb.errors import (
     ProviderRefusal,
 )
 from dnslb.model.lease import FencingToken
-from dnslb.model.readiness import Blocker
+from dnslb.model.readiness import Blocker, Caveat
 from dnslb.model.records import Capabilities, Change, Plan, Receipt, RRset, RRsetKey, ZoneReading
 from dnslb.net.clock import Clock
 from dnslb.net.dns.wire import Request, Signer, query
@@ -51,6 +51,7 @@ from dnslb.providers.bind.server import (
     no_host,
     update_error,
 )
+from dnslb.providers.bind.signing import ServedMarkers, signing_caveat
 from dnslb.providers.bind.soa_polling import ZoneWatch
 from dnslb.providers.bind.update_messages import (
     MessageTooLarge,
@@ -100,7 +101,9 @@ class Rfc2136Provider:
         self._link.on_move = self._forget
         self._reader = ZoneReader(self._link)
         self._watch = ZoneWatch(self._link, self._clock)
-        self._fence = Rfc2136Fence(self._link, self._reader, self._watch) if ownership else None
+        self._markers = ServedMarkers(self._link, self._reader, self._clock)
+        fence = Rfc2136Fence(self._link, self._reader, self._watch, self._markers.expect)
+        self._fence = fence if ownership else None
         self._capabilities = Capabilities(
             fenced=ownership,
             marked=ownership,
@@ -110,6 +113,7 @@ class Rfc2136Provider:
             verifiable=True,
             pause_s=0.05,
             refused_s_max=REFUSED_S_MAX,
+            probes_rrsets=True,
         )
         # Which names another zone has taken, and why, until they are read again.
         self._elsewhere: dict[str, dict[str, str]] = {}
@@ -125,6 +129,7 @@ class Rfc2136Provider:
         self._elsewhere.clear()
         self._no_transfer.clear()
         self._denied.clear()
+        self._markers.forget()
         self._watch.forget()
 
     @property
@@ -142,7 +147,14 @@ class Rfc2136Provider:
         async with self._link.at_one_server():
             return await self._reader.find_zone(name)
 
-    async def read(self, zone: str, names: frozenset[str], *, scan: bool = False) -> ZoneReading:
+    async def read(
+        self,
+        zone: str,
+        names: frozenset[str],
+        *,
+        scan: bool = False,
+        configured: frozenset[RRsetKey] = frozenset(),
+    ) -> ZoneReading:
         """Few names by direct queries, many by one transfer where that is permitted. What costs
         the server least is also the fastest, so that ``scan`` makes no difference."""
         async with self._link.at_one_server():
@@ -158,9 +170,12 @@ class Rfc2136Provider:
                     if records.rdatas:
                         values = (str(ipaddress.ip_address(rdata)) for rdata in records.rdatas)
                         rrsets[key] = RRset(key, records.ttl, tuple(sorted(values)))
-            blockers = await self._denied_of(zone, rrsets)
+            new = {k for k in configured if k.name not in cnames and k.name not in elsewhere}
+            blockers = await self._denied_of(zone, rrsets.keys() | new)
             absent = names.difference(cnames, elsewhere, (key.name for key in rrsets))
             wildcards = await WildcardFinder(self._link, self._reader, zone).find(absent)
+        if (unserved := self._markers.blocker(zone)) is not None:
+            blockers = at_names(names, unserved) | blockers
         known = self._elsewhere.setdefault(zone, {})
         for name in names & known.keys():
             del known[name]
@@ -247,9 +262,15 @@ class Rfc2136Provider:
             "PowerDNS reveal a rule for single names only at the first real change)"
         )
 
+    async def caveat(self, zone: str) -> Caveat | None:
+        """Return what `rehearse` cannot show about ``zone``. Raises `ProviderError`."""
+        return await signing_caveat(self._link, zone, marked=self._fence is not None)
+
     async def watch(self, news: ZoneNews) -> None:
         """Notices what others change at the server, until cancelled."""
-        await self._watch.run(news)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._markers.run, news)
+            await self._watch.run(news)
 
     @property
     def signer(self) -> Signer | None:

@@ -317,7 +317,8 @@ class ZoneReader:
         raise ProviderTemporary(
             f"What the server {self._link.server} answers for {', '.join(list(suspects)[:3])} and "
             f"what stands in {zone} keep differing: somebody changes it all the time, or the "
-            "signed version of the zone lags behind."
+            "signed version of the zone lags behind. If named logs 'no active private keys', "
+            "restore the DNSSEC keys of the zone and restart named."
         )
 
     async def holds(self, zone: str, prerequisites: list[Prerequisite]) -> bool | None:

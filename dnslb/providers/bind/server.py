@@ -235,9 +235,10 @@ def update_error(
     if rcode == dns.rcode.SERVFAIL:
         # It may be about the records of one name: the others of the zone must not wait for it.
         return ProviderRefusal(
-            f"The server {server} could not carry out an update of {zone} (SERVFAIL): look into "
-            "its log for a full disk, a journal (.jnl) that named may not write, or a name with "
-            "more addresses than 'max-records-per-type' or more types of records than "
+            f"The server {server} could not carry out an update of {zone} (SERVFAIL). Its log "
+            "names the cause: a signed zone whose private keys named cannot read ('no active "
+            "private keys'), a full disk, a journal (.jnl) that named may not write, or a name "
+            "with more addresses than 'max-records-per-type' or more types of records than "
             "'max-types-per-name' allows (100 each)."
         )
     return _unexpected(server, zone, rcode, "an update")

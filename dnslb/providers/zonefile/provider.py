@@ -17,9 +17,15 @@ from typing import NamedTuple, TypeVar
 
 import trio
 
-from dnslb.errors import OutcomeUnknown, ProviderError, ProviderRefusal, ProviderTemporary
+from dnslb.errors import (
+    OutcomeUnknown,
+    ProviderConflict,
+    ProviderError,
+    ProviderRefusal,
+    ProviderTemporary,
+)
 from dnslb.model.lease import FencingToken
-from dnslb.model.readiness import Blocker, blocker_of
+from dnslb.model.readiness import Blocker, Caveat, blocker_of
 from dnslb.model.records import Capabilities, Plan, Receipt, RRsetKey, TakeBack, ZoneReading
 from dnslb.net.clock import Clock
 from dnslb.ports import Alerts, ZoneNews
@@ -44,6 +50,13 @@ from dnslb.providers.zonefile.edit import (
 from dnslb.providers.zonefile.parser import ZoneText, parse
 from dnslb.providers.zonefile.readiness import text_blockers
 from dnslb.providers.zonefile.reload import ReloadCommand, ReloadQueue
+from dnslb.providers.zonefile.reload_marker import (
+    ReloadMarker,
+    can_hold_marker,
+    marker_in,
+    with_marker,
+)
+from dnslb.providers.zonefile.reload_probe import AskText, ProbedFile, ReloadProbe
 from dnslb.providers.zonefile.reload_verification import (
     OTHERS_S,
     OURS_S,
@@ -118,7 +131,8 @@ def _command_of(text: str | None) -> ReloadCommand | None:
 class ZoneFileProvider:
     """``directory``: that of the zone files. ``reload_command``: runs after each write. ``shared``:
     other instances see the same files. ``ask``: returns what the servers that read them have
-    loaded. ``memory``: a file of this process, to remember versions across restarts. Raises
+    loaded. ``memory``: a file of this process, to remember versions across restarts. ``ask_text``,
+    ``verify_timeout_s``: see `ReloadProbe`. In a dry run, the command is never run. Raises
     `ConfigError` for an invalid command."""
 
     def __init__(
@@ -130,15 +144,29 @@ class ZoneFileProvider:
         ask: Ask | None = None,
         named: Mapping[str, Path] | None = None,
         memory: Path | None = None,
+        *,
+        ask_text: AskText | None = None,
+        verify_timeout_s: float = 0.0,
+        dry_run: bool = False,
     ) -> None:
         self._files = disk.ZoneFiles(directory, named)
         self._versions = Versions(memory)
-        command = _command_of(reload_command)
+        configured = _command_of(reload_command)
+        command = None if dry_run else configured
+        self._dry_run = dry_run
         self._reloads = ReloadQueue(command, self._path, self._digest_of, self._versions)
         self._capabilities = Capabilities(
             shared=shared, verifiable=True, pause_s=0.05 if command is None else 1.0
         )
         self._clock = clock or Clock()
+        self._probe = ReloadProbe(
+            ask_text,
+            self._probed_file,
+            configured,
+            self._clock,
+            timeout_s=verify_timeout_s,
+            dry_run=dry_run,
+        )
         self._news: ZoneNews | None = None
         self._known: dict[str, _KnownFile] = {}
         self._tried: dict[str, _Tried] = {}
@@ -168,7 +196,8 @@ class ZoneFileProvider:
 
     def _watch_loading(self, ask: Ask) -> LoadedWatch:
         def waits(zone: str) -> bool:
-            return zone in self._unreadable or self._reloads.is_due(zone)
+            is_reported = zone in self._unreadable or self._probe.blocker(zone) is not None
+            return is_reported or self._reloads.is_due(zone)
 
         return LoadedWatch(self._zones, ask, self._path, waits, self._clock)
 
@@ -178,8 +207,10 @@ class ZoneFileProvider:
 
     def use_reload_command(self, text: str | None) -> None:
         """From now on. Raises `ConfigError` for an invalid one."""
-        if text != (self._reloads.command and self._reloads.command.text):
-            self._reloads.use(_command_of(text))
+        if text != (self._probe.command and self._probe.command.text):
+            command = _command_of(text)
+            self._reloads.use(None if self._dry_run else command)
+            self._probe.use(command)
 
     async def find_zone(self, name: str) -> str | None:
         """The longest zone, label by label, that has a file here. Raises `ProviderRefusal` for
@@ -187,7 +218,14 @@ class ZoneFileProvider:
         wall = self._clock.now().wall
         return await self._search.find(name, lambda name: self._find_zone(name, wall))
 
-    async def read(self, zone: str, names: frozenset[str], *, scan: bool = False) -> ZoneReading:
+    async def read(
+        self,
+        zone: str,
+        names: frozenset[str],
+        *,
+        scan: bool = False,
+        configured: frozenset[RRsetKey] = frozenset(),
+    ) -> ZoneReading:
         wall = self._clock.now().wall
         return await self._in_thread(lambda: self._read(zone, names, wall))
 
@@ -195,6 +233,10 @@ class ZoneFileProvider:
         """Return what a reading without blockers has shown, for ``dnslb check provider``."""
         await trio.lowlevel.checkpoint()
         return f"{self._path(zone)} can be replaced by a new version"
+
+    async def caveat(self, zone: str) -> Caveat:
+        """Return what is unknown about the reload of a zone that was read; see `ReloadProbe`."""
+        return await self._probe.caveat(zone)
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedZoneFile:
         """Makes the new version of the file, and writes it beside the old one, synced. A file
@@ -215,9 +257,34 @@ class ZoneFileProvider:
 
     def _lay_beside(self, plan: Plan, wall: float) -> PreparedZoneFile:
         with self._revising:
-            new = self._revise(plan, wall)
+            marker = ReloadMarker.at(wall) if self._is_test_write(plan) else None
+            new = self._revise(plan, wall) if marker is None else self._mark(plan, marker, wall)
             data = new.text.text.encode("latin-1")
-        return PreparedZoneFile(self, plan, new, data, disk.lay_beside(new.snapshot, data))
+        write = PreparedZoneFile(self, plan, new, data, disk.lay_beside(new.snapshot, data))
+        write.marker = marker
+        return write
+
+    def _is_test_write(self, plan: Plan) -> bool:
+        return self._probe.wants_write(plan.zone) and all(c.renews for c in plan.changes)
+
+    def _mark(self, plan: Plan, marker: ReloadMarker, wall: float) -> _KnownFile:
+        """Return the file with a new reload marker and a higher serial as its only changes."""
+        zone, names = plan.zone, frozenset(change.key.name for change in plan.changes)
+        known, path = self._load(zone, names, wall), str(self._path(zone))
+        present = rrsets_of(known.text, locate(known.text, names))
+        if any(present.get(change.key) != change.before for change in plan.changes):
+            raise ProviderConflict(f"{path} has changed since it was read; reading it again")
+        newest = self._versions.newest_serial(zone)
+        raised = revise(known.text, replace(plan, changes=()), path, newest)
+        # The servers accept this TTL, since the file has it already.
+        ttl = min(rrset.ttl for rrset in present.values())
+        return self._parse(known.snapshot, with_marker(raised, marker, ttl), zone, raised.names)
+
+    def _probed_file(self, zone: str) -> ProbedFile | None:
+        known = self._known.get(zone)
+        if known is None or not can_hold_marker(known.text):
+            return None
+        return ProbedFile(self._path(zone), marker_in(known.text), self._versions.serials(zone))
 
     async def _judge(self, write: PreparedZoneFile) -> None:
         """Raises `ProviderRefusal` for a change for which servers would refuse the whole zone.
@@ -273,12 +340,14 @@ class ZoneFileProvider:
             nursery.start_soon(self._ignored.run, alerts)
             nursery.start_soon(self._reloads.run, alerts)
             nursery.start_soon(self._versions.run)
+            nursery.start_soon(self._probe.run, alerts)
             if self._loaded is not None:
                 nursery.start_soon(self._loaded.run, alerts)
 
     async def watch(self, news: ZoneNews) -> None:
         """Notices changes of the files by others, until cancelled."""
         self._news = news
+        self._probe.follow(news)
         async with trio.open_nursery() as nursery:
             files = FileWatch(self._in_thread, self._watched_signatures, self._clock)
             nursery.start_soon(files.run, news)
@@ -468,6 +537,10 @@ class ZoneFileProvider:
         self._unread.discard(zone)
         known = self._load(zone, names, wall, parsed=True)
         editor = Editor(known.text, names, str(self._path(zone)))
+        blockers = self._blockers(known, editor, names)
+        can_write = any(key not in blockers for key in editor.rrsets)
+        if (not_loaded := self._probe.blocker(zone)) is not None:
+            blockers = {**at_names(names, not_loaded), **blockers}
         return ZoneReading(
             zone=zone,
             names=names,
@@ -476,7 +549,8 @@ class ZoneFileProvider:
             wildcards=wildcards_of(known.text, names, known.snapshot.path),
             basis=known.snapshot.digest,
             serial_fell=self._serial_in_the_way(zone) is not None,
-            blockers=self._blockers(known, editor, names),
+            blockers=blockers,
+            needs_test_write=can_write and self._probe.wants_write(zone),
         )
 
     def _blockers(
@@ -551,7 +625,10 @@ class ZoneFileProvider:
             raise
         finally:
             self._replacing.discard(zone)
-        self._note_version(known, OURS_S)
+        # Without a command, the server has to notice the new file by itself.
+        self._note_version(known, OURS_S if self._reloads.command else self._probe.load_s_max)
+        if write.marker is not None:
+            self._probe.note_written(zone, write.marker)
         failure = None
         self._to_review.pop(zone, None)
         with trio.move_on_after(RELOAD_S_MAX) as waiting:
@@ -577,6 +654,7 @@ class PreparedZoneFile:
         self.beside: Path | None = beside
         self.risky: frozenset[RiskyChange] = frozenset()
         self.judges: Serials = {}
+        self.marker: ReloadMarker | None = None
 
     async def send(self) -> Receipt:
         return await self._provider.replace(self)

@@ -34,6 +34,7 @@ class ReloadCommand:
         if not self._arguments:
             raise ConfigError("file-reload-command is empty; a command was expected")
         self.text = text
+        self.program = self._arguments[0]
         self._timeout_s = TIMEOUT_S if timeout_s is None else timeout_s
 
     @property

@@ -1,0 +1,117 @@
+"""Detects a signed zone whose server cannot sign changes, as when its private keys are missing.
+
+Only a write shows this: `named` signs nothing for an update that changes nothing. If it signs the
+zone in place, it refuses the update with SERVFAIL. With ``inline-signing`` it accepts the update
+into the unsigned zone and keeps serving the old signed one, so the new marker is queried.
+"""
+
+from __future__ import annotations
+
+import logging
+from functools import partial
+from typing import NamedTuple
+
+import trio
+
+from dnslb.errors import ProviderError
+from dnslb.model.names import marker_name
+from dnslb.model.readiness import Blocker, Caveat
+from dnslb.net.clock import Clock
+from dnslb.net.dns.wire import RRSIG, TXT, query
+from dnslb.ports import ZoneNews
+from dnslb.providers.bind.connections import AT_ONCE, ServerLink
+from dnslb.providers.bind.reader import ZoneReader
+from dnslb.providers.bind.update_messages import Prerequisite
+
+TICK_S = 5.0
+SIGN_S_MAX = 15.0
+"""How long a server may take to serve an update that it has accepted."""
+log = logging.getLogger(__name__)
+
+
+async def signing_caveat(link: ServerLink, zone: str, *, marked: bool) -> Caveat | None:
+    """Return what is untested in a signed zone, or None if unsigned. Raises `ProviderError`."""
+    response = await link.ask(partial(query, zone, "SOA", edns=True, dnssec=True))
+    if response.find(zone, RRSIG) is None:
+        return None
+    later = "tests it by writing the marker" if marked else "finds out only at its first change"
+    return Caveat(
+        "the zone is signed, and whether the server has the private keys to sign a change was not "
+        f"tested: test it with 'dnslb check provider --canary NAME'; a running dnslb {later}",
+        is_warning=True,
+    )
+
+
+class _Written(NamedTuple):
+    rdata: bytes
+    deadline_mono: float
+
+
+class ServedMarkers:
+    """Checks that the primary serves each marker that it has accepted: one query for each zone."""
+
+    def __init__(self, link: ServerLink, reader: ZoneReader, clock: Clock) -> None:
+        self._link = link
+        self._reader = reader
+        self._clock = clock
+        self._written: dict[str, _Written] = {}
+        """The markers that were not seen in a response yet."""
+        self._unserved: set[str] = set()
+
+    def expect(self, zone: str, rdata: bytes) -> None:
+        """Note a marker that the server has just accepted."""
+        self._written[zone] = _Written(rdata, self._clock.now().mono + SIGN_S_MAX)
+
+    def forget(self) -> None:
+        """Drop all results, since the zones are on another server now."""
+        self._written.clear()
+        self._unserved.clear()
+
+    def blocker(self, zone: str) -> Blocker | None:
+        """Return why no change of ``zone`` would be served, if that is so."""
+        if zone not in self._unserved:
+            return None
+        return Blocker(
+            f"the server {self._link.server} accepts updates of {zone} but does not serve them, "
+            "as with inline-signing when the private DNSSEC keys are missing",
+            "see the log of named; if it has 'no active private keys', restore the .private files "
+            f"in the key-directory of {zone}, readable by named, and restart named",
+        )
+
+    async def run(self, news: ZoneNews) -> None:
+        """Query until cancelled, and have a zone read again when its result changes."""
+        while True:
+            await trio.sleep(TICK_S)
+            ours = news.zones() if self._written else ()
+            zones = [zone for zone in ours if zone in self._written]
+            before = set(self._unserved)
+            try:
+                for at in range(0, len(zones), AT_ONCE):
+                    if not self._link.is_crowded:
+                        await self._check(zones[at : at + AT_ONCE])
+            except ProviderError as error:
+                # The SOA polling raises the alert for a server that does not respond.
+                log.debug("the markers could not be queried: %s", error)
+            news.touched(before ^ self._unserved)
+
+    async def _check(self, zones: list[str]) -> None:
+        expected = [self._written.get(zone) for zone in zones]
+        queries = [partial(query, marker_name(zone), "TXT") for zone in zones]
+        responses = await self._link.ask_all(queries)
+        for zone, written, response in zip(zones, expected, responses, strict=True):
+            if written is None:
+                continue
+            served = response.find(marker_name(zone), TXT)
+            is_open = served is None or written.rdata not in served.rdatas
+            if is_open and self._clock.now().mono < written.deadline_mono:
+                continue
+            # If the zone does not have the marker either, another writer has replaced it.
+            accepted = Prerequisite(marker_name(zone), "TXT", (written.rdata,))
+            is_open = is_open and bool(await self._reader.holds(zone, [accepted]))
+            if self._written.get(zone) is not written:
+                continue
+            if is_open:
+                self._unserved.add(zone)
+            else:
+                del self._written[zone]
+                self._unserved.discard(zone)

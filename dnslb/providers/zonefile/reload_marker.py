@@ -1,0 +1,64 @@
+"""The reload marker: a TXT record in a zone file that shows whether name servers load it. Pure.
+
+The serial cannot show that. A server that signs the zone, or Knot with ``difference-no-serial``,
+keeps its own serial and may ignore a file in which nothing else has changed.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from dnslb.providers.zonefile.edit import cut_above
+from dnslb.providers.zonefile.parser import ZoneText
+
+_LABEL = "_dnslb-reload"
+_PREFIX = "dnslb reload test "
+_NAME_LENGTH_MAX = 253
+_LINE = re.compile(
+    rf'^{_LABEL}[^;"\n]*"({_PREFIX}(\d{{4}}-\d\d-\d\dT\d\d:\d\d:\d\dZ))"', re.MULTILINE | re.ASCII
+)
+
+
+class ReloadMarker(NamedTuple):
+    """The text of the record, and the time that it states."""
+
+    text: str
+    written_wall: float
+
+    @classmethod
+    def at(cls, wall: float) -> ReloadMarker:
+        """Return the marker for a write at this time."""
+        return cls(f"{_PREFIX}{datetime.fromtimestamp(wall, UTC):%Y-%m-%dT%H:%M:%SZ}", wall // 1)
+
+
+def marker_owner(zone: str) -> str:
+    """Return the name of the record. It is not the ownership marker's, which has another format."""
+    return f"{_LABEL}.{zone}"
+
+
+def can_hold_marker(text: ZoneText) -> bool:
+    """Return whether name servers would load and serve the record in this zone."""
+    owner = marker_owner(text.zone)
+    return len(owner) <= _NAME_LENGTH_MAX and cut_above(text, owner) is None
+
+
+def marker_in(text: ZoneText) -> ReloadMarker | None:
+    """Return the marker in a file, or None if it has no valid one."""
+    lines = (_LINE.search(entry.text) for entry in text.entries if _PREFIX in entry.text)
+    found = next(filter(None, lines), None)
+    try:
+        return found and ReloadMarker(found[1], datetime.fromisoformat(found[2]).timestamp())
+    except ValueError:
+        return None  # Somebody has edited the date; the next test replaces it.
+
+
+def with_marker(text: ZoneText, marker: ReloadMarker, ttl: int) -> str:
+    """Return the file with ``marker`` in place of the previous one, or else on a new last line."""
+    whole = text.text
+    if found := _LINE.search(whole):
+        return f"{whole[: found.start(1)]}{marker.text}{whole[found.end(1) :]}"
+    if not whole.endswith(("\n", "\r")):
+        whole += text.newline
+    return f'{whole}{marker_owner(text.zone)}.\t{ttl}\tIN\tTXT\t"{marker.text}"{text.newline}'

@@ -1,0 +1,291 @@
+"""Finds out before the first failure whether name servers load the zone files that dnslb changes.
+
+Each zone is tested once per lease, and again with another reload command:
+
+    UNTESTED --a server has the zone--> WANTED --marker written--> WRITTEN --served--> PASSED
+
+In WANTED, readings ask the controller for a test write, so the lease, pauses and dry runs apply as
+to any write. A marker that no server serves in time blocks all names of the zone. If it is served
+later, that may have been a manual reload, so the test is repeated, and only passing it ends the
+blocker.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass
+from enum import Enum, auto
+from pathlib import Path
+from typing import NamedTuple
+
+import trio
+
+from dnslb.model.readiness import RELOAD_UNTESTED, Blocker, Caveat, WriteBlocked
+from dnslb.model.records import LOAD_S_MIN, ServedText, is_newer
+from dnslb.net.clock import Clock
+from dnslb.ports import Alerts, ZoneNews
+from dnslb.providers.zonefile.reload import ReloadCommand
+from dnslb.providers.zonefile.reload_marker import ReloadMarker, marker_owner
+
+TICK_S = 2.0
+STARTS_PER_TICK = 10
+"""Each test costs a reload and a zone transfer, and there can be thousands of zones."""
+QUERIES_AT_ONCE = 8
+FAILED_AGAIN_S = 10.0
+RESTART_S = 60.0
+"""The wait before a test that could not start, or whose marker was removed, is tried again."""
+REPORT_AFTER_S = 10.0
+"""A test that takes longer is shown as ``info``."""
+
+AskText = Callable[[str, str], Awaitable[Collection[ServedText]]]
+"""Zone and name → the TXT records that each server with that zone returns for the name."""
+
+
+class ProbedFile(NamedTuple):
+    """What the probe needs to know of a zone file."""
+
+    path: Path
+    marker: ReloadMarker | None
+    serials: tuple[int, int] | None
+    """The first serial that the file is known to have had, and the newest."""
+
+
+class _Stage(Enum):
+    UNTESTED = auto()
+    WANTED = auto()
+    WRITTEN = auto()
+    PASSED = auto()
+
+
+@dataclass(slots=True)
+class _Test:
+    began_mono: float
+    stage: _Stage = _Stage.UNTESTED
+    due_mono: float = float("-inf")
+    """When the servers are queried next."""
+    marker: ReloadMarker | None = None
+    deadline_mono: float = float("inf")
+    """By when ``marker`` must be served."""
+    is_late: bool = False
+    blocker: Blocker | None = None
+    lacks_server: bool = False
+
+
+class ReloadProbe:
+    """Tests the reload of each zone of the lease holder, and reports what is known without a test.
+
+    ``ask`` is None if no server may be queried. ``file_of`` returns None for a zone that was not
+    read yet or cannot hold the marker. In a dry run, no test write is requested.
+    """
+
+    def __init__(
+        self,
+        ask: AskText | None,
+        file_of: Callable[[str], ProbedFile | None],
+        command: ReloadCommand | None,
+        clock: Clock,
+        *,
+        timeout_s: float = 0.0,
+        dry_run: bool = False,
+    ) -> None:
+        self._ask = ask
+        self._file_of = file_of
+        self._clock = clock
+        self._dry_run = dry_run
+        self._tests: dict[str, _Test] = {}
+        self._news: ZoneNews | None = None
+        self.command = command
+        self.load_s_max = max(timeout_s, LOAD_S_MIN)
+
+    def use(self, command: ReloadCommand | None) -> None:
+        """Test all zones again, with another command."""
+        changed = [zone for zone in self._tests if self.blocker(zone) or self.wants_write(zone)]
+        self.command, self._tests = command, {}
+        self._reread(*changed)
+
+    def wants_write(self, zone: str) -> bool:
+        """Return whether a new marker should be written. May be called from any thread."""
+        test = self._tests.get(zone)
+        return test is not None and test.stage is _Stage.WANTED and not self._dry_run
+
+    def blocker(self, zone: str) -> Blocker | None:
+        """Return the result of a failed test. May be called from any thread."""
+        test = self._tests.get(zone)
+        return None if test is None else test.blocker
+
+    def note_written(self, zone: str, marker: ReloadMarker) -> None:
+        """Start waiting for a marker that is now in the file."""
+        if (test := self._tests.get(zone)) is not None:
+            test.stage, test.marker, test.is_late = _Stage.WRITTEN, marker, False
+            test.due_mono = self._clock.now().mono
+            test.deadline_mono = test.due_mono + self.load_s_max
+
+    async def caveat(self, zone: str) -> Caveat:
+        """Return what cannot be established without a write.
+
+        Raises `WriteBlocked` if the servers do not serve the marker of an earlier test.
+        """
+        file = self._file_of(zone)
+        if self._ask is not None and file is not None and file.marker is not None:
+            servers = await self._ask(zone, marker_owner(zone))
+            if self._is_overdue(file.marker, servers):
+                raise WriteBlocked(self._not_loaded(zone, file))
+        return _caveat(self.command, is_tested=self._ask is not None)
+
+    def follow(self, news: ZoneNews) -> None:
+        """Take the zones to test from ``news``, and announce results there."""
+        self._news = news
+
+    async def run(self, alerts: Alerts) -> None:
+        """Run the tests until cancelled."""
+        limiter = trio.CapacityLimiter(QUERIES_AT_ONCE)
+        while self._ask is not None:
+            await trio.sleep(TICK_S)
+            async with trio.open_nursery() as nursery:
+                for zone in self._due_zones():
+                    nursery.start_soon(self._step, zone, self._tests[zone], limiter)
+            self._report(alerts)
+
+    def _due_zones(self) -> list[str]:
+        mono, before = self._clock.now().mono, self._tests
+        zones = () if self._news is None else self._news.zones()
+        self._tests = {zone: before.get(zone) or _Test(mono) for zone in zones}
+        due = [(zone, test) for zone, test in self._tests.items() if test.due_mono <= mono]
+        # Those never tried first, so that zones without a server do not use up every turn.
+        due.sort(key=lambda pair: pair[1].due_mono)
+        untested = [zone for zone, test in due if test.stage is _Stage.UNTESTED]
+        written = [zone for zone, test in due if test.stage is _Stage.WRITTEN]
+        return written + untested[:STARTS_PER_TICK]
+
+    async def _step(self, zone: str, test: _Test, limiter: trio.CapacityLimiter) -> None:
+        assert self._ask is not None
+        if (file := self._file_of(zone)) is None:
+            test.due_mono = self._clock.now().mono
+            return
+        async with limiter:
+            servers = await self._ask(zone, marker_owner(zone))
+        before = self.wants_write(zone), test.blocker
+        if test.stage is _Stage.UNTESTED:
+            self._start(zone, test, file, servers)
+        else:
+            self._judge(zone, test, file, servers)
+        if (self.wants_write(zone), test.blocker) != before:
+            self._reread(zone)
+
+    def _start(
+        self, zone: str, test: _Test, file: ProbedFile, servers: Collection[ServedText]
+    ) -> None:
+        mono = self._clock.now().mono
+        test.lacks_server = not any(_serves_file(server, file) for server in servers)
+        if test.lacks_server:
+            test.due_mono = mono + RESTART_S
+        elif file.marker is not None and self._is_overdue(file.marker, servers):
+            # An earlier run has tested already, and a restart must not hide its result.
+            test.stage, test.marker, test.deadline_mono = _Stage.WRITTEN, file.marker, mono
+            self._judge(zone, test, file, servers)
+        else:
+            test.stage, test.began_mono = _Stage.WANTED, mono
+
+    def _judge(
+        self, zone: str, test: _Test, file: ProbedFile, servers: Collection[ServedText]
+    ) -> None:
+        assert test.marker is not None
+        mono = self._clock.now().mono
+        if _is_served(test.marker, servers) and test.is_late:
+            test.stage = _Stage.WANTED
+        elif _is_served(test.marker, servers):
+            test.stage, test.blocker = _Stage.PASSED, None
+        elif file.marker != test.marker:
+            test.stage, test.due_mono = _Stage.UNTESTED, mono + RESTART_S
+        elif mono >= test.deadline_mono:
+            test.is_late, test.due_mono = True, mono + FAILED_AGAIN_S
+            if servers:
+                test.blocker = self._not_loaded(zone, file)
+
+    def _is_overdue(self, marker: ReloadMarker, servers: Collection[ServedText]) -> bool:
+        is_old = self._clock.now().wall >= marker.written_wall + self.load_s_max
+        return is_old and bool(servers) and not _is_served(marker, servers)
+
+    def _reread(self, *zones: str) -> None:
+        if self._news is not None:
+            self._news.touched(zones)
+
+    def _not_loaded(self, zone: str, file: ProbedFile) -> Blocker:
+        cause = (
+            f"no name server served the test record {marker_owner(zone)} within "
+            f"{self.load_s_max:g} s after dnslb wrote it to {file.path}"
+        )
+        if self.command is None:
+            return Blocker(
+                f"{cause}, and no file-reload-command is set",
+                'set file-reload-command, such as "rndc reload {zone}", and run dnslbctl reload; '
+                "if something else reloads the zone less often, raise verify-timeout",
+            )
+        return Blocker(
+            cause,
+            "check that file-reload-command works, that the server reads this file and accepts it "
+            "(see its log), and that verify-servers names that server; then reload the zone",
+        )
+
+    def _report(self, alerts: Alerts) -> None:
+        """Show the zones of which it is not known yet whether a failover would be served."""
+        began_by = self._clock.now().mono - REPORT_AFTER_S
+        unknown = {
+            zone: test
+            for zone, test in self._tests.items()
+            if test.began_mono <= began_by and test.blocker is None
+            if test.stage in (_Stage.WANTED, _Stage.WRITTEN)
+            or (test.lacks_server and self.command is None)
+        }
+        if not unknown:
+            alerts.clear(RELOAD_UNTESTED)
+            return
+        zone = min(unknown)
+        zones = f"{zone} and {len(unknown) - 1} more zones" if len(unknown) > 1 else zone
+        why, step = self._why_unknown(unknown[zone])
+        sentence = f"it is not known whether name servers load changes to {zones}: {why}"
+        alerts.put("info", RELOAD_UNTESTED, "zone files", sentence, step)
+
+    def _why_unknown(self, test: _Test) -> tuple[str, str]:
+        if test.lacks_server:
+            why = "no file-reload-command is set, and no server was found that serves the file"
+            return why, "name the server that reads the file in verify-servers"
+        if test.stage is _Stage.WRITTEN:
+            why = "the test record is not served yet"
+            return why, f"wait; a server has {self.load_s_max:g} s to load the file"
+        if self._dry_run:
+            return "a dry run writes no test record", "run dnslb without -dry-run"
+        why = "no test record is written while the zone is paused or dnslb cannot change it"
+        return why, "resume DNS updates, or resolve the other alerts of the zone"
+
+
+def _is_served(marker: ReloadMarker, servers: Collection[ServedText]) -> bool:
+    """Return whether any server has the marker. Those that lag are the verifier's concern."""
+    return any(marker.text in server.texts for server in servers)
+
+
+def _serves_file(server: ServedText, file: ProbedFile) -> bool:
+    """Return whether a server has this zone, and not another one of the same name, as a view."""
+    if not server.is_guessed or file.marker is not None:
+        return True
+    if file.serials is None:
+        return False
+    first, newest = file.serials
+    return not (is_newer(first, server.serial) or is_newer(server.serial, newest))
+
+
+def _caveat(command: ReloadCommand | None, *, is_tested: bool) -> Caveat:
+    test = "test it with 'dnslb check provider --canary NAME'; a running dnslb tests it at startup"
+    if not is_tested:
+        test = "with verify-servers off, a running dnslb does not test it either"
+    unknown = f"whether a name server loads a changed file was not tested: {test}"
+    if command is None:
+        text = "no file-reload-command is set, which BIND, Knot, NSD and gdnsd 3 need"
+        return Caveat(f"{text}; {unknown}", is_warning=True)
+    if shutil.which(command.program) is None:
+        where = "" if os.sep in command.program else " in the PATH of this shell"
+        text = f"file-reload-command: {command.program!r} is not an executable program{where}"
+        return Caveat(f"{text}; {unknown}", is_warning=True)
+    return Caveat(f"file-reload-command was not run, so {unknown}")

@@ -1,0 +1,44 @@
+"""Queries the name servers of a zone for the TXT records at a name."""
+
+from __future__ import annotations
+
+import trio
+
+from dnslb.model.records import ServedText
+from dnslb.net.dns.wire import TXT
+from dnslb.verify.dns_query import Exchange, Question, Server, Silence, counts, to_serial
+from dnslb.verify.servers import ASK_S_MAX, NotKnown, ServerFinder
+
+
+class ServedTexts:
+    """Shows which version of a zone each of its servers has, by a TXT record in it."""
+
+    def __init__(self, finder: ServerFinder, exchange: Exchange) -> None:
+        self._finder = finder
+        self._exchange = exchange
+
+    async def ask(self, zone: str, name: str) -> list[ServedText]:
+        """Return the response of each server that is authoritative for ``zone``."""
+        try:
+            found = await self._finder.find(zone)
+        except NotKnown:
+            return []  # The verifier reports that.
+        served: list[ServedText] = []
+        async with trio.open_nursery() as nursery:
+            for server in found.servers:
+                nursery.start_soon(self._ask, server, zone, name, served)
+        return served
+
+    async def _ask(self, server: Server, zone: str, name: str, served: list[ServedText]) -> None:
+        soa = Question(zone, "SOA")
+        response = await self._exchange.exchange(server, soa, ASK_S_MAX)
+        serial = response if isinstance(response, Silence) else to_serial(soa, response)
+        if isinstance(serial, Silence):
+            return
+        response = await self._exchange.exchange(server, Question(name, "TXT"), ASK_S_MAX)
+        if isinstance(response, Silence) or not counts(response):
+            return
+        records = response.find(name, TXT)
+        # Only records of one string matter, and its first byte is its length.
+        texts = tuple(rdata[1:].decode("latin-1") for rdata in records.rdatas) if records else ()
+        served.append(ServedText(serial, texts, server.guessed))

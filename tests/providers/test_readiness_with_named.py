@@ -1,0 +1,160 @@
+"""Set-ups of a real `named` in which a failover would fail though everything can be read."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection
+from functools import partial
+from pathlib import Path
+
+import pytest
+import trio
+
+from dnslb.cli.check.provider_readonly import Examination, Finding
+from dnslb.config.config import Config
+from dnslb.config.load import load_config
+from dnslb.daemon.factory import make_publication
+from dnslb.errors import ProviderRefusal
+from dnslb.model.records import Change, Plan, RRsetKey
+from dnslb.net.clock import Clock
+from tests.patience import PATIENCE_S
+from tests.providers.board import Board
+from tests.providers.rfc2136_stage import TOKEN, WWW, ZONE, ShiftedClock, fence_of, provider_on
+from tests.system.named import POLICY, Named, NamedZone, StartNamed
+
+NAMES = frozenset({WWW})
+RECORD = "www A 192.0.2.1\n"
+
+
+class News:
+    """Implements `ZoneNews` for one zone."""
+
+    def __init__(self) -> None:
+        self._send, self._receive = trio.open_memory_channel[str](100)
+
+    def zones(self) -> Collection[str]:
+        return [ZONE]
+
+    def touched(self, zones: Collection[str]) -> None:
+        for zone in zones:
+            self._send.send_nowait(zone)
+
+    def silent(self, why: str | None) -> None:
+        assert why is None
+
+    async def wait_touched(self) -> None:
+        with trio.fail_after(PATIENCE_S):
+            await self._receive.receive()
+
+
+async def test_denied_type_of_a_standby_is_a_blocker_before_it_exists(named: StartNamed) -> None:
+    server = named(NamedZone(ZONE, RECORD, 'update-policy { grant "dnslb-key." zonesub A TXT; };'))
+    ipv4, ipv6 = RRsetKey(WWW, "A"), RRsetKey(WWW, "AAAA")
+    async with provider_on(server) as provider:
+        assert not (await provider.read(ZONE, NAMES, configured=frozenset({ipv4}))).blockers
+        assert await provider.caveat(ZONE) is None
+        reading = await provider.read(ZONE, NAMES, configured=frozenset({ipv4, ipv6}))
+    assert list(reading.blockers) == [ipv6]
+    assert f"the AAAA records of {WWW}" in reading.blockers[ipv6].cause
+
+
+async def signed_without_keys(named: StartNamed, inline: str) -> Named:
+    options = f"{POLICY} dnssec-policy default; inline-signing {inline};"
+    server = named(NamedZone(ZONE, RECORD, options))
+    async with provider_on(server) as provider:
+        with trio.fail_after(PATIENCE_S):
+            while (caveat := await provider.caveat(ZONE)) is None:  # noqa: ASYNC110
+                await trio.sleep(0.02)
+    assert caveat.is_warning
+    assert "private keys" in caveat.text
+    for key in server.directory.glob("K*.private"):
+        key.unlink()
+    return server
+
+
+async def test_servfail_of_a_zone_without_private_keys_names_that_cause(named: StartNamed) -> None:
+    server = await signed_without_keys(named, "no")
+    async with provider_on(server) as provider:
+        with pytest.raises(ProviderRefusal, match=r"SERVFAIL.*'no active private keys'"):
+            await fence_of(provider).take(ZONE, TOKEN)
+    assert "no active private keys" in server.log
+
+
+async def test_inline_signed_zone_that_does_not_serve_the_marker_is_blocked(
+    named: StartNamed, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("dnslb.providers.bind.signing.TICK_S", 0.02)
+    server, clock, news = await signed_without_keys(named, "yes"), ShiftedClock(), News()
+    async with (
+        provider_on(server, takes=TOKEN, clock=clock) as provider,
+        trio.open_nursery() as nursery,
+    ):
+        assert not (await provider.read(ZONE, NAMES)).blockers
+        nursery.start_soon(provider.watch, news)
+        clock.mono += 60
+        while not (blockers := (await provider.read(ZONE, NAMES)).blockers):
+            await news.wait_touched()
+        nursery.cancel_scope.cancel()
+    assert "does not serve them" in blockers[RRsetKey(WWW, "A")].cause
+
+
+def file_config(server: Named, home: Path, *more: str) -> Config:
+    flags = ["-election", "singleton", "-instance-id", "t1", "-provider", "file", *more]
+    flags += ["-file-dir", str(server.directory), "-verify-servers", f"127.0.0.1:{server.port}"]
+    return load_config([*flags, "-lb", f"{WWW}=http://127.0.0.1:9"], {"HOME": str(home)})
+
+
+async def check_provider(config: Config, clock: Clock) -> list[Finding]:
+    findings: list[Finding] = []
+    await Examination(config, make_publication(config, clock, beside=True), findings.append).run()
+    return [finding for finding in findings if finding.level != "ok"]
+
+
+@pytest.mark.parametrize("command", ["", "true", "rndc"])
+async def test_zone_file_is_blocked_unless_named_serves_the_test_record(
+    named: StartNamed, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    monkeypatch.setattr("dnslb.providers.zonefile.reload_probe.TICK_S", 0.02)
+    server, clock, news = named(NamedZone(ZONE, RECORD, "")), ShiftedClock(), News()
+    works = command == "rndc"
+    command = shlex.join(server.rndc_command("reload", "{zone}")) if works else command
+    config = file_config(server, tmp_path, *(["-file-reload-command", command] if command else []))
+    file = server.directory / f"{ZONE}.db"
+    before = file.read_text()
+    (untested,) = await check_provider(config, clock)
+    assert (untested.level, file.read_text()) == ("info" if command else "warning", before)
+    assert "was not tested" in untested.sentence
+
+    publication = make_publication(config, clock, beside=True)
+    provider = publication.provider
+    assert publication.run is not None
+    assert publication.watch is not None
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(publication.run, Board())
+        nursery.start_soon(publication.watch, news)
+        while not (reading := await provider.read(ZONE, NAMES)).needs_test_write:
+            await news.wait_touched()
+        (rrset,) = reading.rrsets.values()
+        change = Change(rrset.key, rrset, rrset, "a test", "configuration", renews=True)
+        await (await provider.prepare(Plan(ZONE, (change,), 1, reading.basis), TOKEN)).send()
+        assert file.read_text().startswith(before.replace("hostmaster 1 ", "hostmaster 2 "))
+        with trio.fail_after(PATIENCE_S):
+            serial = partial(trio.to_thread.run_sync, server.serial, ZONE)
+            while works and await serial() != 2:  # noqa: ASYNC110
+                await trio.sleep(0.02)
+        clock.mono = clock.wall = 100
+        while not (works or (await provider.read(ZONE, NAMES)).blockers):
+            await news.wait_touched()
+        nursery.cancel_scope.cancel()
+    (finding,) = await check_provider(config, clock)
+    assert finding.level == ("info" if works else "error")
+
+
+async def test_check_provider_warns_of_a_name_that_a_wildcard_answers_for(
+    named: StartNamed, tmp_path: Path
+) -> None:
+    server = named(NamedZone(ZONE, "* A 192.0.2.9\n* MX 10 ns1\n", ""))
+    findings = await check_provider(file_config(server, tmp_path), Clock())
+    (finding,) = [finding for finding in findings if finding.subject == WWW]
+    assert finding.level == "warning"
+    assert f"wildcard *.{ZONE} (A, MX)" in finding.sentence
