@@ -1,8 +1,8 @@
-"""Entry points of the command line: ``dnslbctl``, and ``raftadmin`` for its ``raft`` verb.
+"""Entry points of the `dnslbctl` and `raftadmin` programs.
 
-Turns words into a verb's call, and whatever goes wrong into one sentence and an exit code: 0
-done, 1 refused or failed, 2 usage, 3 no daemon reached, 4 no leader within the time-out, 5 done but
-standard output took no more of the answer.
+Parses the arguments, runs the command, and turns any failure into one error message and an exit
+code: 0 success, 1 refused or failed, 2 usage error, 3 daemon unreachable, 4 no leader within the
+timeout, 5 the command succeeded but its output could not be written.
 """
 
 from __future__ import annotations
@@ -22,25 +22,26 @@ PIPE_CLOSED = 141
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    """Runs ``dnslbctl`` with these words, or those of the process; returns the exit code."""
+    """Run `dnslbctl` with the given arguments (default: `sys.argv`) and return the exit code."""
     return _end_well(_run, [*(sys.argv[1:] if words is None else words)])
 
 
 def _end_well(run: Callable[[list[str]], int], words: list[str]) -> int:
+    """Run a program, mapping Ctrl-C and failures of standard output to exit codes."""
     streams.open_closed()
     try:
         code = run(words)
-        sys.stdout.flush()  # at exit Python would answer a failure with a traceback
+        sys.stdout.flush()  # a failed flush at exit would print a traceback
         return code
     except KeyboardInterrupt:
         return INTERRUPTED
     except OSError as error:
         if error.filename is not None:
             raise
-        # What fails elsewhere is translated there: this is standard output.
+        # Other I/O errors are translated where they occur, so this one is from standard output.
         streams.discard_output()
         if isinstance(error, BrokenPipeError):
-            return PIPE_CLOSED  # its reader has seen enough
+            return PIPE_CLOSED  # the reader, such as `head`, closed the pipe
         sys.stderr.write(f"dnslbctl: standard output: {error.strerror or error}\n")
         return OUTPUT_LOST
 
@@ -58,6 +59,7 @@ def _run(words: list[str]) -> int:
 
 
 def _carry_out(call: Call) -> int:
+    """Run a parsed command line, print any `Failed` error, and return the exit code."""
     from dnslbctl import cli  # noqa: PLC0415 - as above
 
     if call.has("--version"):
@@ -86,7 +88,7 @@ def _carry_out(call: Call) -> int:
 
 
 def raftadmin(words: Sequence[str] | None = None) -> int:
-    """Runs ``raftadmin``: the commands of ``dnslbctl raft`` as scripts for raftadmin know them."""
+    """Run `raftadmin`, the drop-in replacement for the Go program, and return the exit code."""
     return _end_well(_run_raftadmin, [*(sys.argv[1:] if words is None else words)])
 
 

@@ -1,8 +1,8 @@
-"""The command line: one table of verbs and options, and its parser.
+"""The table of dnslbctl's commands and options, and the command-line parser.
 
-Help, shell completion and the reference test read the same table. argparse would take a tenth of a
-whole ``dnslbctl status``, and ``raft`` has a word order of its own. Raises `Usage` for anything it
-does not know; no word may be abbreviated.
+Help, shell completion and the test of the reference page all read this table. argparse is not used
+because it would add a tenth to the run time of `dnslbctl status`, and because `raft` has its own
+argument order. Anything unknown raises `Usage`; abbreviations are not accepted.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ _DURATION_S_MAX = 10 * 365 * 86400
 
 
 class Usage(Exception):
-    """The command line is wrong; ``verb`` names whose usage helps, "" the program's own."""
+    """A command-line error.
+
+    `verb` is the command whose usage line should be printed, or "" for the program's own.
+    """
 
     def __init__(self, sentence: str, verb: str = "") -> None:
         super().__init__(sentence)
@@ -28,8 +31,11 @@ class Usage(Exception):
 
 
 class Option:
-    """``--name VALUE``, or a flag when ``value`` is empty. ``choices``: what each part of the value
-    can be, with commas between them. ``completes``: what kind of word the value is."""
+    """A command-line option: `--name VALUE`, or a boolean flag if `value` is empty.
+
+    `choices` lists the allowed values, of which several can be given with commas. `completes` is
+    the kind of word that shell completion offers for the value.
+    """
 
     __slots__ = ("choices", "completes", "name", "required", "text", "value")
 
@@ -53,8 +59,12 @@ class Option:
 
 
 class Verb:
-    """``arguments``: as in the usage; brackets and dots say how many there are, from ``least`` to
-    ``most``. ``free``: any number. ``completes``: what kind of word each of them is."""
+    """The definition of one dnslbctl command: its name, summary, arguments and options.
+
+    `arguments` is written as in the usage line; its brackets and dots determine the minimum
+    (`least`) and maximum (`most`) number of arguments. With `free`, any number is accepted.
+    `completes` is the kind of word that shell completion offers for them.
+    """
 
     __slots__ = ("arguments", "completes", "least", "most", "name", "options", "text")
 
@@ -80,7 +90,10 @@ class Verb:
 
 
 class Call:
-    """A command line that was understood. ``given``: options as written, flags as ""."""
+    """A parsed command line.
+
+    `given` maps the name of each option that was given to its value, which is "" for flags.
+    """
 
     __slots__ = ("arguments", "given", "verb")
 
@@ -91,6 +104,7 @@ class Call:
         return option in self.given
 
     def seconds(self, option: str, default: float) -> float:
+        """Return the value of a duration option in seconds, or `default` if it was not given."""
         return duration_s(self.given[option]) if option in self.given else default
 
 
@@ -216,12 +230,12 @@ _LISTED_BY = {
     "overridden": "overrides",
     "released": "status",
 }
-"""The verb that shows the words of a kind."""
+"""For each kind of argument, the command that lists its valid values."""
 HANDED_OVER = ("config", "pki")
-"""Verbs whose words all belong to the program that they are handed to."""
+"""Commands that are passed on to `dnslb` with their arguments unparsed."""
 
 COMPLETE = "__complete"
-"""What the completion scripts call for words that only the daemon knows."""
+"""The hidden command that the shell completion scripts call to get candidates."""
 
 
 def find_verb(name: str) -> Verb | None:
@@ -229,19 +243,19 @@ def find_verb(name: str) -> Verb | None:
 
 
 def find_option(name: str, options: Sequence[Option]) -> Option | None:
-    """With one dash or two, as with dnslb; some have a short form."""
+    """Return the option with this name, accepting one dash, two dashes or its short form."""
     name = _SHORT.get(name, name)
     return next((option for option in options if option.name in (name, f"-{name}")), None)
 
 
 def parse(words: Sequence[str]) -> Call:
-    """Reads the words after the program's name; raises `Usage`."""
+    """Parse the arguments after the program name, raising `Usage` if they are invalid."""
     given: dict[str, str] = {}
     rest = _take_options([*words], OPTIONS, given, "", stop=True)
     if "--help" in given or "--version" in given or not rest:
         return Call("", [], given)
     name, *rest = rest
-    if name in ("help", "version"):  # as other programs have it
+    if name in ("help", "version"):  # accepted as commands too, as in git and go
         given[f"--{name}"] = ""
         return Call(_known_verb(rest[0]).name if rest else "", [], given)
     if name == COMPLETE:
@@ -267,8 +281,10 @@ def _known_verb(name: str) -> Verb:
 def _take_options(
     words: list[str], allowed: Sequence[Option], given: dict[str, str], verb: str, *, stop: bool
 ) -> list[str]:
-    """Moves options from ``words`` into ``given``; returns the others. ``stop``: at the first
-    word that is no option, since those after it have another reader."""
+    """Move the options in `words` into `given`, and return the positional arguments.
+
+    With `stop`, parsing ends at the first positional argument, and the rest is returned unparsed.
+    """
     rest: list[str] = []
     while words:
         word = words.pop(0)
@@ -300,7 +316,8 @@ def _take_options(
 
 
 def _check(verb: Verb, arguments: list[str], given: dict[str, str]) -> None:
-    # An empty word comes from a variable that is not set.
+    """Validate a command's arguments and its own options, raising `Usage` on the first error."""
+    # An empty argument usually comes from an unset shell variable.
     if len([word for word in arguments if word.strip()]) < verb.least:
         listed = _LISTED_BY.get(verb.completes)
         where = f": dnslbctl {listed} lists them" if listed else ""
@@ -314,7 +331,7 @@ def _check(verb: Verb, arguments: list[str], given: dict[str, str]) -> None:
     for option in verb.options:
         if option.required and not given.get(option.name, "").strip():
             raise Usage(f"{verb.name} needs {option.usage}: {option.text}", verb.name)
-        if option.value and given.get(option.name) == "":  # as from a variable that is not set
+        if option.value and given.get(option.name) == "":  # probably an unset shell variable
             raise Usage(f"{option.name} needs a value: {option.name} {option.value}", verb.name)
         for part in parts(given.get(option.name, "")) if option.choices else ():
             if part not in option.choices:
@@ -323,12 +340,12 @@ def _check(verb: Verb, arguments: list[str], given: dict[str, str]) -> None:
 
 
 def parts(value: str) -> list[str]:
-    """What stands between the commas of an option's value, in small letters."""
+    """Split a comma-separated option value into lowercase items."""
     return [part.strip().casefold() for part in value.split(",")] if value else []
 
 
 def check_options(call: Call) -> None:
-    """What holds for the options of every verb; raises `Usage`."""
+    """Validate durations and connection options, raising `Usage` on the first error."""
     given, verb = call.given, call.verb
     for name in ("--timeout", "--for"):
         if name in given and (name, given[name]) != ("--for", FOREVER):
@@ -347,7 +364,10 @@ def check_options(call: Call) -> None:
 
 
 def duration_s(text: str) -> float:
-    """Seconds of ``90``, ``1.5``, ``30m``, ``2h``, ``1h30m`` or ``7d``; raises ValueError."""
+    """Convert a duration such as `90`, `1.5`, `30m`, `1h30m` or `7d` to seconds.
+
+    Raises ValueError if it is malformed, zero or longer than ten years.
+    """
     found = _DURATION.fullmatch(text)
     seconds = sum(float(n) * _UNITS[u] for n, u in _PART.findall(text)) if found else 0.0
     if not 0 < seconds <= _DURATION_S_MAX:
@@ -356,7 +376,7 @@ def duration_s(text: str) -> float:
 
 
 def nearest(word: str, known: Sequence[str]) -> str:
-    """``; did you mean ...?``, or nothing."""
+    """Return "; did you mean X?" for the closest match in `known`, or "" if none is close."""
     import difflib  # noqa: PLC0415 - only after a typing mistake
 
     near = difflib.get_close_matches(word, known, 1, 0.6)

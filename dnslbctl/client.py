@@ -1,7 +1,8 @@
-"""The client of the control API: blocking, over a control socket or the network.
+"""A blocking client for the control API, over a Unix socket or the network.
 
-An answer is whole or an error; every wait has an end; nothing is sent twice. HTTP/1.0 by hand:
-http.client doubles the start-up time of the whole program. Scripts may import this module.
+A response is either complete or an error, every wait has a timeout, and no request is executed
+twice. HTTP/1.0 is implemented here because importing http.client would double the program's startup
+time. This module is public: scripts may import it.
 """
 
 from __future__ import annotations
@@ -37,12 +38,12 @@ if TYPE_CHECKING:
 HEAD_LINES_MAX = 64
 LINE_BYTES_MAX = 1024 * 1024
 HEARTBEAT_LOST_S = 10.0
-"""`Client.lines` gives up after so much silence."""
+"""Seconds without data after which `Client.lines` gives up."""
 QUIET_S = 3.0
-"""`Client.watch` gives up after so much silence; its stream has a heartbeat every second."""
+"""Seconds without data after which `Client.watch` gives up; heartbeats come every second."""
 CHUNK_BYTES = 256 * 1024
 TLS_ALERT = b"\x15\x03"
-# An order that waits is silent for long. The kernel finds out within 10 s that its host is gone.
+# A command with --wait can be idle for minutes. TCP keepalive detects a dead host within 10 s.
 _KEEP_ALIVE = (
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPIDLE", 4), 4),
@@ -53,9 +54,9 @@ _UNRESERVED = frozenset("ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz012
 
 MEMBERS_MAX = 64
 HOPS_MAX = 3
-"""So many times a request may be sent on to another member."""
+"""The maximum number of times a request is redirected to another member."""
 PROBE_S = 2.0
-"""How long one of several members may take to answer before the next one is asked."""
+"""Seconds to wait for one member's response before trying the next member."""
 PAUSE_S = 0.2
 WITHOUT_TLS = (
     "hung up before it answered: where it was started with -raft-ca it wants --ca, --crt and --key"
@@ -68,19 +69,23 @@ BY_OTHER_WAYS = (
 
 
 class Reply:
-    """The decoded ``value``, with the daemon's time ``at`` and its ``version``. ``stale``: why the
-    answer may be out of date, or ""; ``missing``: what may be missing from it, or ""."""
+    """A successful response of the control API."""
 
     def __init__(self, headers: Mapping[str, str], value: Any) -> None:
+        # The decoded JSON body.
         self.value = value
+        # The daemon's clock at the time of the response (RFC 3339).
         self.at = headers[TIME_HEADER.lower()]
+        # The daemon's version.
         self.version = headers[VERSION_HEADER.lower()]
+        # Why the response may be out of date, or "".
         self.stale = headers.get(STALE_HEADER.lower(), "")
+        # What may be missing from the response, or "".
         self.missing = headers.get(MISSING_HEADER.lower(), "")
 
 
 class Deadline:
-    """The instant ``seconds`` from now; `renew` sets it anew."""
+    """A deadline `seconds` from now on the monotonic clock; `renew` restarts it."""
 
     def __init__(self, seconds: float) -> None:
         self.renew(seconds)
@@ -95,8 +100,10 @@ class Deadline:
 
 
 class _Source(io.RawIOBase):
-    """The bytes of a socket until the deadline, however slowly they arrive. With ``silence_s`` each
-    read may take that long instead."""
+    """A raw stream that reads from a socket until a deadline, however slowly data arrives.
+
+    If `silence_s` is set, it replaces the deadline with a timeout for each read.
+    """
 
     def __init__(self, sock: socket.socket, deadline: Deadline) -> None:
         self.silence_s: float | None = None
@@ -115,29 +122,35 @@ class _Source(io.RawIOBase):
 
 
 class Client:
-    """One daemon by the path of its control socket; ``timeout_s`` limits each whole exchange."""
+    """A client for one daemon, addressed by the path of its control socket.
+
+    `timeout_s` limits each request as a whole, from connecting to the end of the response.
+    """
 
     stranger = "is not dnslb, or broke off in the head of its answer"
-    """Completes "the daemon at PATH ..." for a server that is not dnslb."""
+    """The end of the error message "the daemon at PATH ..." if the server is not dnslb."""
     mute = "broke off before it answered"
-    """The same for one that closes the connection without an answer."""
+    """The end of that error message if the server closes the connection without a response."""
     host = ""
-    """Where the daemon runs; "" is this machine."""
+    """The host on which the daemon runs; "" means this machine."""
 
     def __init__(self, path: str, timeout_s: float) -> None:
         self.path = path
         self.timeout_s = timeout_s
 
     def probe(self) -> None:
-        """Connects and hangs up; raises `Unreached`."""
+        """Check that the daemon accepts connections, raising `Unreached` if it does not."""
         self._connect(self.timeout_s).close()
 
     def get(self, target: str) -> Reply:
-        """The answer to ``GET /v1<target>``; raises `Failed`."""
+        """Send `GET /v1<target>` and return the response, raising `Failed` on any error."""
         return self._exchange("GET", target, b"", self.timeout_s)
 
     def post(self, target: str, value: object, wait_s: float = 0.0) -> Reply:
-        """The answer to a POST; the daemon may take ``wait_s`` before it answers."""
+        """Send `value` as JSON in a POST request and return the response.
+
+        `wait_s` is added to the timeout, for commands that take the daemon time to complete.
+        """
         try:
             return self._exchange("POST", target, encode(value), wait_s + self.timeout_s)
         except Broken as error:
@@ -146,8 +159,10 @@ class Client:
     def lines(
         self, target: str, on_missing: Callable[[str], None] = lambda sentence: None
     ) -> Iterator[dict[str, Any]]:
-        """The objects of a stream of JSON lines as they arrive, until the daemon ends it.
-        ``on_missing`` is told if some may be missing."""
+        """Yield the objects of a JSON Lines stream as they arrive, until the daemon closes it.
+
+        `on_missing` is called with an explanation if the daemon reports that some may be missing.
+        """
         deadline = Deadline(self.timeout_s)
         with self._connect(deadline.left_s) as sock:
             stream = io.BufferedReader(_Source(sock, deadline))
@@ -162,15 +177,18 @@ class Client:
                 while line := stream.readline(LINE_BYTES_MAX):
                     if not line.endswith(b"\n"):
                         raise Broken(self.path, "broke off in the middle of a line")
-                    if line.strip():  # a blank one is a heartbeat
+                    if line.strip():  # blank lines are heartbeats
                         yield to_value(self.path, line, dict)
                     deadline.renew(deadline.seconds)
             except OSError as error:
                 raise self.broken(error, deadline.seconds) from error
 
     def watch(self, connect_s: float | None = None) -> Iterator[dict[str, Any]]:
-        """The events of ``/watch``: a snapshot (with the key ``row``), then deltas; always ends by
-        raising `Failed`. ``connect_s``: limit for the connection alone."""
+        """Yield the events of `/watch`: first a snapshot (it has the key `row`), then deltas.
+
+        The iterator always ends by raising `Failed`. `connect_s` is a separate timeout for
+        connecting.
+        """
         deadline = Deadline(self.timeout_s)
         with self._connect(connect_s or self.timeout_s) as sock:
             source = _Source(sock, deadline)
@@ -199,7 +217,7 @@ class Client:
         raise Broken(self.path, "ended the stream: it is stopping")
 
     def _read_events(self, stream: BinaryIO) -> Iterator[bytes]:
-        """The data of each server-sent event; an incomplete last one is dropped."""
+        """Yield the data of each server-sent event, dropping an incomplete last one."""
         data = None
         while line := stream.readline(BODY_BYTES_MAX):
             if line.startswith(b"data: "):
@@ -251,7 +269,7 @@ class Client:
         try:
             sock.sendall(head.encode("ascii") + body)
         except BrokenPipeError:
-            pass  # a refusal may stand there already, and says more than we could
+            pass  # the daemon may already have sent an error response, which is more useful
         except OSError as error:
             raise self.broken(error, self.timeout_s) from error
 
@@ -275,17 +293,18 @@ class Client:
         return int(words[1]), headers
 
     def broken(self, error: OSError, limit_s: float) -> Unreached:
-        """The exception for a connection that failed after it was made."""
+        """Return the exception to raise when an established connection fails."""
         if isinstance(error, TimeoutError):
             return Broken(self.path, f"did not answer within {limit_s:.3g} s")
         return Broken(self.path, f"broke the connection off ({error.strerror or error})")
 
 
 class RemoteClient(Client):
-    """One member of a raft cluster by its address; ``credentials`` None: without TLS.
+    """A client for one member of a Raft cluster, addressed by host and port.
 
-    Follows an answer that sends it on: to the leader, or to the control socket of a member on this
-    machine. Such an answer says that nothing was done, so nothing is done twice.
+    Without `credentials` it does not use TLS. It follows redirects to the leader, or to the control
+    socket of a member on this machine. A redirect means that the request was not executed, so
+    following it never runs a command twice.
     """
 
     stranger = f"is not a raft address of dnslb: {BY_OTHER_WAYS}"
@@ -312,7 +331,7 @@ class RemoteClient(Client):
             return self._follow(error)._exchange(method, target, body, timeout_s)
 
     def _follow(self, error: Elsewhere) -> Client:
-        """The client to ask instead; raises `Failed` where the answer may not send us there."""
+        """Return a client for the target of a redirect, raising `Failed` if it is not allowed."""
         if error.socket:
             if not (self._is_local and error.socket.startswith("/")):
                 raise error
@@ -344,7 +363,7 @@ class RemoteClient(Client):
             raise self.unreached(error, timeout_s) from error
 
     def unreached(self, error: Exception, timeout_s: float) -> Unreached:
-        """The exception for a connection that could not be made, TLS included."""
+        """Return the exception to raise when connecting or the TLS handshake fails."""
         why = ""
         if isinstance(error, OSError) and not isinstance(error, ConnectionRefusedError):
             why = self.credentials.why_refused(error) if self.credentials else ""
@@ -362,7 +381,8 @@ class RemoteClient(Client):
         return f"no daemon is reached at {self.path}: {getattr(error, 'strerror', '') or error}"
 
     def broken(self, error: OSError, limit_s: float) -> Unreached:
-        # In TLS 1.3 a server checks our certificate after we sent the request, which is lost then.
+        # In TLS 1.3 the server verifies the client certificate after the request was sent, so a
+        # rejection shows up here. The request was not executed.
         why = self.credentials.why_told(error) if self.credentials else ""
         if why:
             return Unreached(f"no daemon is reached at {self.path}: {why}")
@@ -372,9 +392,10 @@ class RemoteClient(Client):
 def find_leader(
     members: Sequence[str], timeout_s: float, credentials: Credentials | None = None
 ) -> RemoteClient:
-    """The client of the leader; raises `NoLeader`, or `Unreached` when no member answers.
+    """Return a client for the current leader, found by querying the given members.
 
-    The member that others name as the leader has to confirm it.
+    A leader named by another member must confirm that it leads. Raises `Unreached` if no member
+    responds, and `NoLeader` if no leader appears within `timeout_s`.
     """
     deadline = Deadline(timeout_s)
     while True:
@@ -397,8 +418,10 @@ def find_leader(
 def find_members(
     members: Sequence[str], timeout_s: float, credentials: Credentials | None = None
 ) -> list[RemoteClient]:
-    """Clients of all members, beginning with the first one that is reached, leader or not; raises
-    `Unreached` when none is."""
+    """Return a client for every member, starting with the first reachable one.
+
+    That member need not be the leader. Raises `Unreached` if none is reachable.
+    """
     clients = [RemoteClient(member, timeout_s, credentials) for member in members]
     reasons = {}
     for number, client in enumerate(clients):
@@ -414,7 +437,10 @@ def find_members(
 
 
 class _Probe:
-    """Asks a member who leads, then asks that one. ``reasons`` gets why a member was no help."""
+    """One attempt to find the leader: query a member, then confirm with the leader it names.
+
+    Each member that did not lead to a confirmed leader gets an explanation in `reasons`.
+    """
 
     def __init__(
         self, timeout_s: float, credentials: Credentials | None, reasons: dict[str, str]
@@ -423,10 +449,10 @@ class _Probe:
         self._credentials = credentials
         self._reasons = reasons
         self.heard = False
-        """Whether any member answered."""
+        """Whether any member responded."""
 
     def ask(self, member: str) -> str | None:
-        """The address of the leader, confirmed by the leader itself."""
+        """Return the address of the leader that `member` names, if that leader confirms it."""
         named = self._named_by(member)
         if named is None or named == member:
             return named
@@ -436,7 +462,7 @@ class _Probe:
         return None
 
     def _named_by(self, member: str) -> str | None:
-        """The address of the leader as ``member`` knows it; its own when it leads itself."""
+        """Return the leader's address according to `member`, or None if it cannot name one."""
         client = RemoteClient(member, self._timeout_s, self._credentials)
         try:
             status = client.get("/status").value
@@ -466,12 +492,12 @@ def _listed(reasons: Mapping[str, str]) -> str:
 
 
 def _short(why: str) -> str:
-    """``why`` without the parts that the whole message says once."""
+    """Remove from one member's error the parts that the combined message states only once."""
     return why.removeprefix("no daemon is reached: ").removesuffix(f"; {BY_OTHER_WAYS}")
 
 
 def split_address(text: str) -> tuple[str, int]:
-    """Host and port of ``host:port`` or ``[v6]:port``; raises ValueError."""
+    """Split `host:port` or `[v6]:port` into host and port, raising ValueError if malformed."""
     host, colon, port = text.rpartition(":")
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
@@ -487,8 +513,11 @@ def split_address(text: str) -> tuple[str, int]:
 
 
 def _to_ascii(host: str) -> str:
-    """The name in ASCII (RFC 5891, without its checks: a wrong name is not found). Python's own
-    sockets and TLS turn ß into ss, which is another domain."""
+    """Encode an internationalized host name as ASCII (RFC 5891).
+
+    The name is not validated, since an invalid one simply fails to resolve. Python's own IDNA codec
+    is avoided because it turns ß into ss, which is a different domain.
+    """
     import unicodedata  # noqa: PLC0415 - few host names need it
 
     labels = unicodedata.normalize("NFKC", host).lower().split(".")
@@ -499,14 +528,16 @@ def _to_ascii(host: str) -> str:
 
 
 def query(**fields: str | None) -> str:
-    """``?name=value&...`` of the fields that are not None."""
+    """Build the query string `?name=value&...` from the fields that are not None."""
     parts = [f"{name}={quote(value)}" for name, value in fields.items() if value is not None]
     return f"?{'&'.join(parts)}" if parts else ""
 
 
 def quote(text: str) -> str:
-    """Percent-encodes all but letters, digits and ``-._~`` (RFC 3986 2.3). Not by urllib, which is
-    slow to import."""
+    """Percent-encode everything except letters, digits and `-._~` (RFC 3986, section 2.3).
+
+    urllib is not used because it is slow to import.
+    """
     return "".join(
         chr(byte) if chr(byte) in _UNRESERVED else f"%{byte:02X}"
         for byte in text.encode("utf-8", "surrogateescape")
@@ -514,7 +545,7 @@ def quote(text: str) -> str:
 
 
 def to_value(path: str, data: bytes, kind: type | tuple[type, ...]) -> Any:
-    """Decodes an answer of the daemon at ``path``; raises `Broken` unless it is of a ``kind``."""
+    """Decode a JSON response, raising `Broken` if it is malformed or not of type `kind`."""
     try:
         value = decode(data)
     except Malformed as error:
@@ -525,10 +556,10 @@ def to_value(path: str, data: bytes, kind: type | tuple[type, ...]) -> Any:
 
 
 def refusal(path: str, status: int, body: bytes) -> Failed:
-    """The exception for an answer with an HTTP status other than 200."""
+    """Return the exception that corresponds to a response with an HTTP status other than 200."""
     try:
         value = decode(body)
-    except Malformed:  # the server's own refusals are one line of text
+    except Malformed:  # errors from the HTTP server itself are one line of plain text
         value = {"error": body[:1000].decode("utf-8", "replace").strip()}
     said = value if isinstance(value, dict) else {}
     sentences, leader, kind = said.get("sentences"), said.get("leader"), said.get("kind")
@@ -546,7 +577,7 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
 
 
 def why_unreached(path: str, error: OSError) -> str:
-    """Why no connection to the socket ``path`` could be made, as a sentence."""
+    """Return the error message for a failed connection to the control socket at `path`."""
     if isinstance(error, FileNotFoundError):
         return f"no daemon is reached: there is no socket {path}; is dnslb running?"
     if isinstance(error, ConnectionRefusedError):

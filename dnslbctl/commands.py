@@ -1,6 +1,7 @@
-"""What each verb does: asks the daemon, prints the answer, returns the exit code.
+"""The handler of each dnslbctl command: it calls the daemon, prints, and returns an exit code.
 
-Standard output holds the answer and nothing else; failures raise `Failed` and go to standard error.
+Only the result goes to standard output. Failures raise `Failed`, which is printed to standard
+error.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ WAIT_TIMEOUT_S = 600.0
 AGAIN_S = 0.5
 COMPLETION_TIMEOUT = "2"
 MATCHING_MAX = 20
-"""Endpoints that are listed before a command for all of them."""
+"""The maximum number of matching endpoints listed before a command that affects them all."""
 NO_TERMINAL = (
     "the interactive console needs a terminal for its input and output: "
     "dnslbctl status shows what needs a person, dnslbctl --help lists the verbs"
@@ -41,7 +42,7 @@ NO_TERMINAL = (
 
 
 def console(session: Session) -> int:
-    """Also without a verb: the interactive console, at a terminal and nowhere else."""
+    """Start the interactive console, which requires a terminal. This is the default command."""
     dumb = os.environ.get("TERM", "dumb") in ("", "dumb")
     if dumb or not (sys.stdin.isatty() and sys.stdout.isatty()):
         raise Failed(NO_TERMINAL)
@@ -51,7 +52,7 @@ def console(session: Session) -> int:
     opening = Opening(watched[0], session.terminal)
     try:
         from dnslbctl.console.launch import run  # noqa: PLC0415 - no verb may load Textual
-    except BaseException:  # a ^C, too
+    except BaseException:  # including Ctrl-C
         opening.undo()
         raise
     opening.end()
@@ -62,7 +63,7 @@ def console(session: Session) -> int:
 
 
 def look(session: Session) -> int:
-    """Takes the verb's view, and prints it; with --watch again and again."""
+    """Run a read-only command and print its result, repeatedly with --watch."""
     take = read_commands.VIEWS[session.call.verb]
     if session.call.has("--watch"):
         from dnslbctl.watch_mode import watch  # noqa: PLC0415 - ten times what one look needs
@@ -74,7 +75,7 @@ def look(session: Session) -> int:
     except OSError:
         if view.exit_code is None:
             raise
-        streams.discard_output()  # the exit code is the answer, with or without its words
+        streams.discard_output()  # the exit code is the result, even if the text cannot be written
     return view.exit_code or 0
 
 
@@ -97,7 +98,7 @@ def availability(session: Session) -> int:
 
 
 def perform(session: Session, kind: str, subjects: list[str], **more: object) -> int:
-    """Sends one command and prints what became of it."""
+    """Send one command to the daemon and print the outcome."""
     client = session.commander()
     return _perform(session, client, kind, subjects, more)
 
@@ -129,7 +130,10 @@ def _perform(
 def _persist(
     session: Session, client: Client, request: dict[str, object], timeout_s: float
 ) -> Reply:
-    """Sends it again if the leader or the daemon changes meanwhile: what waits can be repeated."""
+    """Send a --wait command, retrying until the timeout if the leader or daemon goes away.
+
+    Retrying is safe because the commands that support --wait are idempotent.
+    """
     deadline = Deadline(timeout_s - (time.monotonic() - session.began_at))
     while True:
         try:
@@ -144,14 +148,17 @@ def _persist(
 
 
 def override(session: Session) -> int:
-    """drain, force-up, force-down, clear: lists what matches before it acts on it, unless it is one
-    address of one name, or a whole site is meant."""
+    """Run `drain`, `force-up`, `force-down` or `clear`.
+
+    If the argument matches several addresses or load balancers and is not a site, the matches are
+    listed first.
+    """
     kind = "clear" if session.call.verb == "undrain" else session.call.verb
     name = session.call.arguments[0]
     client = session.commander()
     reply = client.get("/endpoints" + query(lb=session.call.given.get("--lb"), called=name))
     matching: list[messages.Endpoint] = reply.value
-    if not matching and kind != "clear":  # what left the configuration may be cleared
+    if not matching and kind != "clear":  # an endpoint that is no longer configured can be cleared
         _refuse_name(name, kind, client)
         where = f" in {session.call.given['--lb']}" if session.call.has("--lb") else ""
         raise Refused(f"no endpoint is called {name}{where}: dnslbctl endpoints lists them")
@@ -177,7 +184,7 @@ def override(session: Session) -> int:
 
 
 def _refuse_name(text: str, kind: str, client: Client) -> None:
-    """Raises `Refused` if it is a load balancer's, or a part of it."""
+    """Raise `Refused` if `text` names a load balancer where an endpoint was expected."""
     from dnslbctl.name_matching import is_endpoint, name_meant  # noqa: PLC0415 - only on errors
 
     if is_endpoint(text):
@@ -188,12 +195,12 @@ def _refuse_name(text: str, kind: str, client: Client) -> None:
 
 
 def at_terminal() -> bool:
-    """Whether a person is there to be asked."""
+    """Return whether standard input and output are a terminal, so that prompting is possible."""
     return sys.stdin.isatty() and sys.stdout.isatty()
 
 
 def ask(question: str, otherwise: str) -> None:
-    """Asks that person; raises `Refused` with ``otherwise`` unless the answer is yes."""
+    """Prompt for confirmation, raising `Refused(otherwise)` unless the user answers yes."""
     sys.stdout.write(f"{question} [y/N] ")
     sys.stdout.flush()
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
@@ -201,12 +208,12 @@ def ask(question: str, otherwise: str) -> None:
 
 
 def simple(session: Session) -> int:
-    """pause, approve, drop, sync: the words are the subjects."""
+    """Run a command whose arguments go to the daemon unchanged, such as `pause` or `approve`."""
     return perform(session, session.call.verb, session.call.arguments)
 
 
 def resume(session: Session) -> int:
-    """Says first what waits to be written."""
+    """List the pending changes, then end the pause."""
     from dnslbctl.pages.changes import changes_page  # noqa: PLC0415 - few verbs need it
 
     client = session.commander()
@@ -227,10 +234,11 @@ def release(session: Session) -> int:
 
 
 def raft(session: Session) -> int:
+    """Run a `dnslbctl raft` subcommand, prompting first if it is destructive."""
     from dnslbctl import raft_usage  # noqa: PLC0415 - rare
 
     words, is_sure = session.call.arguments, session.call.has("--yes")
-    if words[-1:] == ["--yes"] and words[0] != "apply_log":  # whose data it may be
+    if words[-1:] == ["--yes"] and words[0] != "apply_log":  # there it could be log data
         words, is_sure = words[:-1], True
     command = " ".join(words[:-1])
     if words[-1:] in (["--help"], ["-h"]) and command in (*raft_usage.COMMANDS, "snapshot save"):
@@ -255,7 +263,10 @@ def raft(session: Session) -> int:
 
 
 def ask_about(session: Session, command: str, arguments: list[str]) -> None:
-    """Says what would follow before it asks. Raises `Refused` unless the answer is yes."""
+    """Show the effect of a destructive Raft command and prompt for confirmation.
+
+    Raises `Refused` if the user declines or there is no terminal.
+    """
     if not at_terminal():
         raise Refused(f"{command} wants --yes, since nobody can be asked here")
     if command in ("demote_voter", "remove_server"):
@@ -266,7 +277,7 @@ def ask_about(session: Session, command: str, arguments: list[str]) -> None:
 
 
 def save_snapshot(session: Session, arguments: list[str]) -> int:
-    """Replaces the file only when all of it is written."""
+    """Run `raft snapshot save FILE`, replacing the file atomically."""
     if len(arguments) != 1:
         raise cli.Usage("raft snapshot save needs one file", "raft")
     from dnslbctl import snapshot_file  # noqa: PLC0415 - rare
@@ -290,7 +301,7 @@ def reload(session: Session) -> int:
 
 
 def hand_over(session: Session) -> int:
-    """config and pki need more than the API: they are verbs of ``dnslb``."""
+    """Replace this process with `dnslb`, which implements `config` and `pki`."""
     words = ["dnslb", session.call.verb, *session.call.arguments]
     beside = os.path.join(os.path.dirname(os.path.abspath(sys.argv[0])), "dnslb")
     program = beside if os.access(beside, os.X_OK) and os.path.isfile(beside) else "dnslb"
@@ -314,8 +325,11 @@ def completion(session: Session) -> int:
 
 
 def complete(session: Session) -> int:
-    """Words that fit, one a line, for the scripts of `completion`; silent when the daemon that
-    knows them is not there. Scripts of before ask for the words of one kind."""
+    """Print completion candidates, one per line, for the shell completion scripts.
+
+    Prints nothing if the candidates require a daemon that is unreachable. Scripts from older
+    releases pass a kind of word instead of the command line.
+    """
     from dnslbctl import completion  # noqa: PLC0415 - rare
 
     def reach(given: Mapping[str, str]) -> Callable[[str], Reply]:

@@ -1,7 +1,8 @@
-"""Scripts for bash, zsh and fish that complete words, and the words that fit.
+"""Shell completion for bash, zsh and fish: the scripts, and the candidates they offer.
 
-The scripts ask ``dnslbctl __complete`` what can stand at the cursor, so all shells offer the same.
-It knows the command line from the table in `cli`, and the rest from the daemon that the line means.
+The scripts call `dnslbctl __complete`, so all shells offer the same candidates. Commands and
+options come from the table in `cli`; names and endpoints come from the daemon that the typed
+command line would connect to.
 """
 
 from __future__ import annotations
@@ -19,13 +20,13 @@ Get = Callable[[str], Reply]
 
 SHELLS = ("bash", "zsh", "fish")
 LINE, WORDS = "line", "words"
-"""How `cli.COMPLETE` gets what was typed: as one text, or word by word."""
+"""The two ways in which a script passes the command line: as one string, or word by word."""
 FILES = ":files"
-"""The answer where a file is expected: the shell knows them."""
+"""The special candidate that tells the shell to complete file names itself."""
 
-# Readline cuts words at ':' and '=' too, which endpoints have, so what stands before the last such
-# sign is left out of the answer. Nothing here may be expanded as a pattern of file names: a load
-# balancer may be called *.example.org.
+# Readline also splits words at ':' and '=', which endpoints contain, so the script strips
+# everything up to the last such character from each candidate. Nothing may undergo glob expansion,
+# because a load balancer can be named *.example.org.
 _BASH = r"""
 # dnslbctl completion for bash: source <(dnslbctl completion bash)
 _dnslbctl() {
@@ -97,16 +98,18 @@ complete -c dnslbctl -f -a '(__dnslbctl_complete)'
 
 
 def script(shell: str) -> str:
-    """The script for one of `SHELLS`."""
+    """Return the completion script for one of `SHELLS`."""
     return {"bash": _BASH, "zsh": _ZSH, "fish": _FISH}[shell].strip("\n")
 
 
 def split_line(line: str) -> list[str]:
-    """The words after the program's name, up to the cursor at the end of ``line``; the last one is
-    empty behind a blank."""
+    """Split a partial command line into the words after the program name.
+
+    The cursor is at the end of `line`. After a trailing space, the last word is empty.
+    """
     import shlex  # noqa: PLC0415 - only bash sends a line
 
-    for quote in ("", '"', "'"):  # one that is still open
+    for quote in ("", '"', "'"):  # close an unterminated quote, if there is one
         try:
             words = shlex.split(f"{line}\0{quote}")
         except ValueError:
@@ -116,12 +119,13 @@ def split_line(line: str) -> list[str]:
 
 
 class _Typed:
-    """What stands before the cursor. ``waits``: the option whose value comes next."""
+    """The parsed part of a command line before the word that is being completed."""
 
     def __init__(self, words: Iterable[str]) -> None:
         self.verb: cli.Verb | None = None
         self.arguments: list[str] = []
         self.given: dict[str, str] = {}
+        # The option that still expects its value, if any.
         self.waits: cli.Option | None = None
         for word in words:
             self._take(word)
@@ -148,13 +152,16 @@ class _Typed:
 
 
 def _expanded(word: str) -> str:
-    """As the shell will hand it over: completion gets it as it was typed."""
+    """Expand `~` and variables, which the shell has not yet done during completion."""
     return os.path.expanduser(os.path.expandvars(word))
 
 
 def fitting(words: Sequence[str], reach: Callable[[Mapping[str, str]], Get]) -> list[str]:
-    """What can stand in place of the last of ``words``: a line each, for some with a tab and what
-    it is. ``reach``: how to ask the daemon that these options mean."""
+    """Return the completion candidates for the last of `words`.
+
+    Each is a word, optionally followed by a tab and a description. `reach` takes the options typed
+    so far and returns a function that queries the daemon they select.
+    """
     *before, word = words or [""]
     typed = _Typed(before)
     option, front = typed.waits, ""
@@ -172,7 +179,7 @@ def fitting(words: Sequence[str], reach: Callable[[Mapping[str, str]], Get]) -> 
     if option is None:
         offered = _arguments(typed, word, get)
         return [FILES] if FILES in offered else _lines(offered, word)
-    if option.choices or option.completes == "sites":  # several may stand there
+    if option.choices or option.completes == "sites":  # these accept a comma-separated list
         front += word.removeprefix(front).rpartition(",")[0]
         front += "," if "," in word else ""
     found = dict.fromkeys(option.choices, "") or known(option.completes, get)
@@ -188,7 +195,7 @@ def _lines(found: Mapping[str, str], word: str) -> list[str]:
 
 
 def _options(options: Sequence[cli.Option], word: str) -> dict[str, str]:
-    """With one dash, too, where one was typed with a letter."""
+    """Return option names with their help, spelled with one dash if the user started so."""
     one_dash = word != "-" and not word.startswith("--")
     return {o.name[1:] if one_dash and o.name[1] == "-" else o.name: o.text for o in options}
 
@@ -224,7 +231,7 @@ def _raft_words(arguments: Sequence[str], get: Get) -> dict[str, str]:
 
 
 def known(kind: str, get: Get) -> dict[str, str]:
-    """Words of one kind, and what is said of them."""
+    """Return the candidates of one kind (such as "sites"), each with its description."""
     if kind == "files":
         return {FILES: ""}
     if kind == "shells":
@@ -232,7 +239,7 @@ def known(kind: str, get: Get) -> dict[str, str]:
     if kind == "raft":
         return dict.fromkeys(_raft_words((), get), "")
     found = _ASKED[kind](get) if kind in _ASKED else {}
-    # What a shell would read as more than a word is not offered.
+    # Omit candidates with characters that are special to the shell.
     return {
         word: found[word]
         for word in sorted(found)

@@ -1,4 +1,4 @@
-"""The marks, words and tones that verbs and console have in common; pure."""
+"""Symbols, labels and colour tones shared by the commands and the console. No I/O."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ SEVERITIES = {
     "warning": ("warn", "WARNING", "warn"),
     "info": ("info", "info", "aside"),
 }
+"""The symbol, label and tone for each alert severity."""
 STATES = {
     "healthy": ("good", "ok"),
     "degraded": ("warn", "warn"),
@@ -22,7 +23,7 @@ STATES = {
     "up": ("good", "ok"),
     "unknown": ("unknown", "warn"),
 }
-"""Of load balancers, endpoints and votes."""
+"""The symbol and tone for each state of a load balancer, endpoint or vote."""
 CHANGES = {
     "pending": ("info", ""),
     "held": ("held", "held"),
@@ -32,33 +33,35 @@ CHANGES = {
     "failed": ("bad", "bad"),
     "superseded": ("info", "dim"),
 }
+"""The symbol and tone for each state of a DNS change."""
 FORCED = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
+"""The label for each kind of endpoint override."""
 
 
 def said_of(order: messages.EndpointOverride | messages.StandingOrder, at: str) -> str:
-    """``drained by kim for 1h20m more``."""
+    """Describe an override in one phrase: its kind, who set it, and when it expires."""
     return f"{FORCED[order['kind']]} by {order['by']} {until(order['expires_at'], at)}"
 
 
 def at_provider(name: str, about: messages.Zone | messages.Why) -> str:
-    """The name of a zone, and of its provider if there are several."""
+    """Return a zone's name, followed by its provider if there are several providers."""
     provider = about.get("provider")
     return f"{name} at {provider}" if provider else name
 
 
 class Sight:
-    """What the console's lines are made for: a terminal, and a moment that goes on. ``now_s``: the
-    daemon's wall clock, by which ages are computed. ``minutes``: how many a strip of health
-    shows."""
+    """The context in which console lines are rendered: the terminal and the current time."""
 
     def __init__(self, terminal: Terminal) -> None:
         self.terminal = terminal
+        # The daemon's wall clock, from which ages are computed.
         self.now_s = 0.0
+        # The number of minutes that a health sparkline covers.
         self.minutes = 15
 
     @property
     def at(self) -> str:
-        """When the daemon last said something."""
+        """The daemon's timestamp of its latest update, or "" before the first."""
         return ""
 
     def mark(self, name: str) -> str:

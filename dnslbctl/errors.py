@@ -1,25 +1,30 @@
-"""What can go wrong when a daemon is asked; `dnslbctl.client` has the same names."""
+"""Exceptions raised by requests to the daemon; `dnslbctl.client` re-exports them."""
 
 from __future__ import annotations
 
 
 class Failed(Exception):
-    """Something did not work; ``str()`` is a sentence, ``exit_code`` that of dnslbctl."""
+    """The base class of dnslbctl's errors.
+
+    `str()` gives the message for the user, and `exit_code` is the code that dnslbctl exits with.
+    """
 
     exit_code = 1
 
 
 class Refused(Failed):
-    """The daemon refused the request; ``str()`` is its reason."""
+    """The request was refused; the message gives the reason."""
 
 
 class Denied(Refused):
-    """The client has no right to it."""
+    """The client lacks the permission for the request."""
 
 
 class Elsewhere(Refused):
-    """Only another end takes the request: the member at ``address``, or the control socket
-    ``socket``. Nothing was done."""
+    """A redirect: the request was not executed and must be sent elsewhere.
+
+    The target is either the member at `address` or the control socket at `socket`.
+    """
 
     def __init__(self, sentence: str, *, address: str = "", socket: str = "") -> None:
         super().__init__(sentence)
@@ -28,25 +33,25 @@ class Elsewhere(Refused):
 
 
 class Unreached(Failed):
-    """No daemon answered."""
+    """The daemon could not be reached or did not respond."""
 
     exit_code = 3
 
 
 class Broken(Unreached):
-    """The daemon was reached, but its answer was incomplete or unreadable."""
+    """The connection succeeded, but the response was incomplete or malformed."""
 
     def __init__(self, path: str, what: str) -> None:
         super().__init__(f"the daemon at {path} {what}")
 
 
 class NoLeader(Failed):
-    """The cluster had no leader within the time-out."""
+    """The cluster had no leader within the timeout."""
 
     exit_code = 4
 
 
 class Ambiguous(Failed):
-    """Several instances run on this machine and none was named."""
+    """Several instances run on this machine, and the user did not select one."""
 
     exit_code = 2

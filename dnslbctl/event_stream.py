@@ -1,4 +1,4 @@
-"""``dnslbctl events``: what happened, and what happens from now on."""
+"""The `dnslbctl events` command, which prints past events and can follow new ones."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ STOPPED = "the daemon ended the stream: it is stopping"
 
 
 def events(session: Session) -> int:
+    """Print events; follow the stream with -f, and also reconnect with --watch."""
     given = session.call.given
     count = given.get("-n")
     if count is not None and not (count.isascii() and count.isdecimal()):
@@ -54,7 +55,7 @@ def events(session: Session) -> int:
 
 
 class Printer:
-    """Prints each event once, also if a second stream begins with some of the first."""
+    """An event printer that skips duplicates when a reconnected stream overlaps the last one."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -62,10 +63,10 @@ class Printer:
 
     @property
     def since(self) -> str:
-        """From when on there may be events that are not printed; "" before the first."""
+        """The time from which to resume after reconnecting; "" until an event has been printed."""
         if not self._printed:
             return ""
-        # Times are rounded, so others of the same millisecond may be a little older.
+        # Timestamps are rounded, so other events of the same millisecond may be slightly older.
         return to_time(from_time(self._printed[-1]["at"]) - 0.001)
 
     def print(self, events: Iterable[dict[str, Any]]) -> None:

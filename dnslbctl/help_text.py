@@ -1,4 +1,4 @@
-"""What ``dnslbctl --help`` and ``dnslbctl VERB --help`` print, from the table in `cli`; pure."""
+"""The text of `dnslbctl --help` and `dnslbctl COMMAND --help`, built from `cli`. No I/O."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ CLOSING = (
 
 
 def overview() -> str:
-    """What ``dnslbctl --help`` prints."""
+    """Return the text of `dnslbctl --help`."""
     lines = [f"usage: {PROGRAM} [options] VERB [arguments]", ""]
     for title, names in GROUPS:
         lines.append(f"{title}:")
@@ -59,7 +59,7 @@ def overview() -> str:
 
 
 def help_for(verb: Verb) -> str:
-    """What ``dnslbctl VERB --help`` prints."""
+    """Return the text of `dnslbctl COMMAND --help`."""
     lines = [f"usage: {verb.usage}", "", f"{verb.text[0].upper()}{verb.text[1:]}."]
     if verb.options:
         lines += ["", *_options(verb.options)]

@@ -1,4 +1,4 @@
-"""What people mean by a part of a name, or by an address; pure."""
+"""Resolves a partial load balancer name, and distinguishes names from endpoints. No I/O."""
 
 from __future__ import annotations
 
@@ -10,13 +10,19 @@ LISTED_MAX = 20
 
 
 def is_endpoint(text: str) -> bool:
-    """Whether it is an address, a URL or a site: no name has a colon, or ends in a number."""
+    """Return whether `text` is an address, URL or site rather than a load balancer name.
+
+    A name never contains a colon or ends in a numeric label.
+    """
     return ":" in text or text.strip("[]").rpartition(".")[2].isdecimal()
 
 
 def name_meant(text: str, names: Iterable[str]) -> str | None:
-    """The only name that begins with the label ``text``, or else that has it anywhere; None if
-    there is none. Raises `Refused` if there are several; one name at several providers is one."""
+    """Return the one name that a partial name refers to, or None if nothing matches.
+
+    Names whose first label is `text` take precedence over names that merely contain it. Raises
+    `Refused` if several match; the same name at several providers counts as one.
+    """
     text = text.casefold().rstrip(".")
     every = sorted(set(names))
     found = [name for name in every if name.startswith(f"{text}.")]
@@ -29,7 +35,7 @@ def name_meant(text: str, names: Iterable[str]) -> str | None:
 
 
 def listed(names: list[str]) -> str:
-    """A line for each."""
+    """Format the candidates of an ambiguous name, one per line."""
     lines = "".join(f"\n  {name}" for name in names[:LISTED_MAX])
     more = len(names) - LISTED_MAX
     return f"one of {len(names)} names:{lines}" + (f"\n  and {more} more" if more > 0 else "")

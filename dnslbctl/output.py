@@ -1,7 +1,7 @@
-"""Text for people: marks, colours, durations, tables that fit the terminal; pure.
+"""Terminal text formatting: symbols, colours, durations and tables. No I/O.
 
-Text from outside is escaped. Marks and words carry the meaning, colour only helps. Identifiers are
-never cut.
+Untrusted text is escaped. Symbols and words carry the meaning, so colour is optional. Identifiers
+are never truncated.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from dnslb.api.codec import from_time
 from dnslb.api.text import JOINERS
 
 Span = tuple[str, str]
-"""A text and its *tone*, which is the name of a meaning: "bad", "held", "dim" and others."""
+"""A piece of text and its tone, which is a semantic style name such as "bad" or "dim"."""
 Line = Sequence[Span]
 Cell = str | Span
 
 _CODES = {"ok": "32", "bad": "1;31", "warn": "33", "held": "33", "dim": "2", "bold": "1"}
-"""How a terminal shows a tone that it can show; the console has more of them (`console.styles`)."""
+"""The ANSI code of each tone that commands use; the console has more (`console.styles`)."""
 _MARKS = {
     "good": ("✓", "+"),
     "bad": ("✗", "x"),
@@ -30,25 +30,31 @@ _MARKS = {
     "folded": ("▸", ">"),
     "open": ("▾", "v"),
 }
+"""Each symbol in Unicode and in ASCII."""
 _FLEXIBLE_MIN = 28
 
 
 class Terminal:
-    """What standard output can show; ``width`` None: as wide as the text; ``light``: its ground."""
+    """The capabilities of the output device: width, colour and Unicode."""
 
     def __init__(
         self, *, width: int | None, colour: bool, unicode: bool, light: bool = False
     ) -> None:
+        # The width in columns, or None if lines should not be wrapped.
         self.width = width
         self.colour = colour
         self.unicode = unicode
+        # Whether the background is light.
         self.light = light
 
     @classmethod
     def of(
         cls, environ: Mapping[str, str], *, columns: int | None, encoding: str | None
     ) -> Terminal:
-        """``columns``: of the terminal, None when there is none; ``encoding``: of the output."""
+        """Detect the capabilities from the environment and the output's encoding.
+
+        `columns` is the terminal's width, or None if the output is not a terminal.
+        """
         dumb = environ.get("TERM") == "dumb"
         utf8 = (encoding or "").lower().replace("-", "").startswith("utf")
         return cls(
@@ -68,23 +74,31 @@ class Terminal:
 
 
 def _is_ascii(environ: Mapping[str, str]) -> bool:
-    """Whether a person chose the locale C. Python then writes UTF-8 all the same, and sets LC_CTYPE
-    to C.UTF-8 itself (PEP 538)."""
+    """Return whether the user selected the C or POSIX locale.
+
+    The output encoding does not show this: Python then still writes UTF-8, and sets LC_CTYPE to
+    C.UTF-8 itself (PEP 538).
+    """
     ctype = environ.get("LC_CTYPE", "")
     own = "" if ctype == "C.UTF-8" else ctype
     return (environ.get("LC_ALL") or own or environ.get("LANG")) in ("C", "POSIX")
 
 
 def _is_light(environ: Mapping[str, str]) -> bool:
-    """Some terminals say the number of the colour behind their text: 7 and 15 are light."""
+    """Return whether the background is light, according to DNSLB_THEME or COLORFGBG.
+
+    Some terminals put the background's colour number in COLORFGBG; 7 and 15 are light.
+    """
     if chosen := environ.get("DNSLB_THEME"):
         return chosen.lower() == "light"
     return environ.get("COLORFGBG", "").rpartition(";")[2] in ("7", "15")
 
 
 def plain(value: object) -> str:
-    """``value`` as text that a terminal prints as it stands: control characters, bidirectional
-    overrides and the like appear as escapes."""
+    """Return `value` as text that is safe to print to a terminal.
+
+    Control characters, bidirectional overrides and other unprintable characters are escaped.
+    """
     text = value if isinstance(value, str) else str(value)
     if text.isprintable():
         return text
@@ -97,7 +111,7 @@ def _escaped(character: str) -> str:
 
 
 def duration(seconds: float | None) -> str:
-    """``4m12s``, ``3h04m``, ``2d04h``: two units are enough for people."""
+    """Format a duration with at most two units, such as `4m12s`, `3h04m` or `2d04h`."""
     if seconds is None:
         return "never"
     if seconds < 10:
@@ -113,7 +127,7 @@ def duration(seconds: float | None) -> str:
 
 
 def brief(seconds: float) -> str:
-    """One unit is enough in a list: ``42s``, ``12m``, ``3h``, ``2d``."""
+    """Format a duration with one unit, rounded down, such as `42s`, `12m`, `3h` or `2d`."""
     whole = max(int(seconds), 0)
     if whole < 100:
         return f"{whole}s"
@@ -123,7 +137,7 @@ def brief(seconds: float) -> str:
 
 
 def milliseconds(seconds: float | None) -> str:
-    """``0.4 ms``, ``12 ms``, ``1250 ms``; nothing where it is not known."""
+    """Format a duration in milliseconds, such as `0.4 ms` or `12 ms`; None gives ""."""
     if seconds is None:
         return ""
     ms = seconds * 1000
@@ -131,13 +145,15 @@ def milliseconds(seconds: float | None) -> str:
 
 
 def since(then: str | None, at: str) -> str:
-    """How long ago ``then`` was, seen from ``at``; both as they came over the wire."""
+    """Format the time elapsed between two RFC 3339 timestamps; "-" if `then` is None."""
     return "-" if then is None else duration(from_time(at) - from_time(then))
 
 
 def until(then: str | None, at: str) -> str:
-    """``for 1h20m more``, or ``without end``. An order can hold beyond its end, until the daemon
-    knows that its clock is right."""
+    """Describe when an override expires, relative to the daemon's time `at`.
+
+    An override can outlast its expiry time, until the daemon trusts its clock after a start.
+    """
     if then is None:
         return "without end"
     left_s = from_time(then) - from_time(at)
@@ -145,7 +161,7 @@ def until(then: str | None, at: str) -> str:
 
 
 def clock(when: str | None, at: str = "") -> str:
-    """The time of day, with the date in front unless it is that of ``at``."""
+    """Format a timestamp as a UTC time of day, adding the date if it differs from that of `at`."""
     if when is None:
         return "-"
     day, time = plain(when[:10]), plain(when[11:19])
@@ -153,11 +169,12 @@ def clock(when: str | None, at: str = "") -> str:
 
 
 def count(number: int, noun: str, plural: str = "") -> str:
-    """``1 endpoint``, ``3 endpoints``."""
+    """Format a number with its noun in the right form, such as `1 endpoint` or `3 endpoints`."""
     return f"{number:,} {noun if number == 1 else plural or noun + 's'}"
 
 
 def addresses(values: Sequence[str] | None, shown_max: int | None = None) -> str:
+    """Format a list of addresses, showing at most `shown_max`; None means unknown."""
     if values is None:
         return "not known yet"
     if not values:
@@ -171,7 +188,7 @@ def text_of(line: Line) -> str:
 
 
 def cells_wide(text: str) -> int:
-    """How many terminal cells ``text`` takes."""
+    """Return the display width of `text` in terminal cells."""
     if text.isascii():
         return len(text)
     from unicodedata import combining, east_asian_width  # noqa: PLC0415 - rarely needed
@@ -181,7 +198,7 @@ def cells_wide(text: str) -> int:
 
 
 def wrap(text: str, width: int) -> list[str]:
-    """``text`` in lines of at most ``width`` cells; a longer word has a line of its own."""
+    """Wrap `text` into lines of at most `width` cells; a longer word gets its own line."""
     lines: list[str] = []
     line = ""
     for word in text.split():
@@ -195,7 +212,7 @@ def wrap(text: str, width: int) -> list[str]:
 
 
 def paragraph(text: str, terminal: Terminal, indent: int = 0, first: str = "") -> list[str]:
-    """Lines of ``text``, indented; ``first`` stands in front of the first one."""
+    """Escape, wrap and indent `text`; `first` replaces the indentation of the first line."""
     text = plain(text)
     width = (terminal.width or 10**9) - indent
     lines = wrap(text, max(width, 20)) if terminal.width else [text]
@@ -214,10 +231,10 @@ def table(
     right: Sequence[int] = (),
     optional: int | None = None,
 ) -> list[str]:
-    """Aligned columns; the last one is prose and is wrapped to what is left of the width.
+    """Lay out rows as aligned columns, wrapping the last column to the remaining width.
 
-    ``right``: columns aligned to the right. A cell is text, or text and its tone. An empty
-    header line is left out, and so is the ``optional`` column where nothing stands in it.
+    A cell is a string or a `Span`. `right` lists the right-aligned columns. An all-empty header is
+    omitted, and so is the `optional` column if all its cells are empty.
     """
     laid = [[_cell(cell) for cell in row] for row in rows]
     titles = [(title, "bold") for title in header]
@@ -233,7 +250,7 @@ def table(
     if titles and left < _FLEXIBLE_MIN:
         prose_widths = [cells_wide(row[fixed][0]) for row in laid if row[fixed][0]]
         if not prose_widths or max(*prose_widths, cells_wide(titles[-1][0])) > left:
-            titles[-1] = ("", "")  # its column stands below the others
+            titles[-1] = ("", "")  # that column is printed below each row, so omit its title
     lines: list[str] = []
     for row in every:
         start = " " * indent
@@ -246,7 +263,7 @@ def table(
         if left >= _FLEXIBLE_MIN or cells_wide(text) <= left:
             prose = wrap(text, left) if terminal.width else [text]
             margin = " " * used
-        else:  # no room beside the columns: below them
+        else:  # too little room beside the other columns, so print it below them
             prose = ["", *wrap(text, max((terminal.width or 80) - indent - 4, 20))]
             margin = " " * (indent + 4)
         lines.append((start + terminal.paint(prose[0], tone)).rstrip())

@@ -1,4 +1,4 @@
-"""Quorum arithmetic: which voters are reachable, and how many more may fail. Pure."""
+"""Quorum arithmetic: which voters are reachable, and how many more may fail. No I/O."""
 
 from __future__ import annotations
 
@@ -10,12 +10,13 @@ if TYPE_CHECKING:
 
 
 def is_lost(member: messages.Member) -> bool:
+    """Return whether another member is known to be unreachable."""
     return not member["self"] and member.get("reached") is False
 
 
 def is_unseen(member: messages.Member) -> bool:
-    """Neither known to be reached nor to be lost: it counts as neither."""
-    return not member["self"] and member.get("reached") is None  # a daemon of before does not say
+    """Return whether it is unknown if a member is reachable; it then counts as neither."""
+    return not member["self"] and member.get("reached") is None  # older daemons omit it
 
 
 def voters_of(members: Sequence[messages.Member]) -> list[messages.Member]:
@@ -27,8 +28,12 @@ def quorum(voters: int) -> int:
 
 
 def spare_of(voters: int, reached: int, status: messages.Status) -> int:
-    """How many of the voters that are ``reached`` may be lost; below 0, so many are missing. None
-    may where the leader says so: it knows who reaches whom."""
+    """Return the failure tolerance: how many of the `reached` voters may still fail.
+
+    A negative result is the number of voters missing for a quorum. The result is at most 0 if the
+    leader alerts that there is no tolerance, since only it knows which members can reach each
+    other.
+    """
     spare = reached - quorum(voters)
     is_told = any(row["kind"] == "raft-no-reserve" for row in status["attention"])
     return min(spare, 0) if is_told else spare

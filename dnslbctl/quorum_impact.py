@@ -1,4 +1,4 @@
-"""What follows when a member leaves or loses its vote, as the console's form says it."""
+"""Describes how removing or demoting a member affects the quorum, using the console's form."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from dnslbctl.viewmodel import Picture
 
 
 def consequences(client: Client, command: str, id_: str, previous: str) -> list[str]:
-    """Sentences for who is asked whether to do it. Raises `Failed`."""
+    """Return the lines to show before prompting for a removal or demotion.
+
+    Raises `Failed` if the daemon cannot be queried or the member does not exist.
+    """
     picture = Picture()
     picture.status = client.get("/status").value
     picture.members = client.get("/members").value

@@ -1,6 +1,7 @@
-"""The commands of ``dnslbctl raft`` and ``raftadmin``, with their arguments and usage texts.
+"""The commands of `dnslbctl raft` and `raftadmin`, with their arguments and help texts.
 
-Mistakes are told in raftadmin's own form, which scripts know, before anything is sent.
+Usage errors are reported before anything is sent, in the format of the Go raftadmin, which existing
+scripts expect.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ RAFTADMIN = "raftadmin <host:port>"
 MULTI = "multi:///"
 DNSLBCTL = "dnslbctl raft"
 ASKED_ABOUT = ("apply_log", "demote_voter", "remove_server", "shutdown")
-"""Commands that dnslbctl carries out only after a yes."""
+"""Destructive commands, which dnslbctl runs only after confirmation or with --yes."""
 OFFLINE = (
     "recover works on the directory of a member that is stopped, where that is: "
     "dnslb raft recover -cfg F"
@@ -63,11 +64,11 @@ OFFLINE = (
 
 
 class RaftUsage(Exception):
-    """``str()`` is what goes to standard error as it stands."""
+    """A usage error of a Raft command, whose message is printed to standard error unchanged."""
 
 
 def usage_of(command: str) -> str:
-    """``add_voter ID ADDRESS [PREVIOUS_INDEX]``."""
+    """Return a command's usage, such as `add_voter ID ADDRESS [PREVIOUS_INDEX]`."""
     words = [name.upper() for name in COMMANDS[command]]
     return " ".join([command, *words]).replace("PREVIOUS_INDEX", "[PREVIOUS_INDEX]")
 
@@ -77,7 +78,7 @@ def _help_lines_for(usage: str, text: str) -> list[str]:
 
 
 def help_for(command: str) -> list[str]:
-    """What ``dnslbctl raft COMMAND --help`` prints."""
+    """Return the lines of `dnslbctl raft COMMAND --help`."""
     if command == "snapshot save":
         return _help_lines_for(SAVE, SAVE_TEXT)
     lines = _help_lines_for(usage_of(command), TEXTS[command])
@@ -89,7 +90,7 @@ def help_for(command: str) -> list[str]:
 
 
 def help_lines() -> list[str]:
-    """What each command of ``dnslbctl raft`` does."""
+    """Return the list of Raft commands for `dnslbctl raft --help`."""
     rows = [(usage_of(command), TEXTS[command]) for command in COMMANDS]
     rows = sorted([*rows, (SAVE, SAVE_TEXT)])
     lines = []
@@ -99,9 +100,10 @@ def help_lines() -> list[str]:
 
 
 def check_words(words: list[str], program: str) -> tuple[str, list[str]]:
-    """The command and its arguments; raises `RaftUsage`.
+    """Validate a Raft command line, and return the command and its arguments.
 
-    For dnslbctl, ``previous_index`` may be left out: the change is made whatever the configuration.
+    For dnslbctl, `previous_index` is optional and defaults to 0, which makes the change
+    unconditional. Raises `RaftUsage`.
     """
     if not words:
         commands = ", ".join(sorted(COMMANDS))

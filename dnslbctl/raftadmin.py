@@ -1,9 +1,9 @@
-"""The command ``raftadmin``, for scripts that were written for Jille/raftadmin.
+"""The `raftadmin` program, a drop-in replacement for Jille/raftadmin in existing scripts.
 
-It behaves as that program does: it waits until the port is open, logs each call and its response to
-standard error, and ends with 0 even when the cluster refuses, since the response says so. Whatever
-keeps a response away ends it with 1, an unknown option with 2. Release 0.1.0 printed the answer to
-standard output, in the words of ``dnslbctl raft``, so scripts find it there, too.
+Like that program, it waits until the port is open, logs each call and response to standard error,
+and exits with 0 even if the cluster refuses the command, because the response contains the error.
+It exits with 1 if there is no response, and with 2 on an unknown option. Release 0.1.0 printed the
+result to standard output in the format of `dnslbctl raft`, so it is still printed there too.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from dnslbctl.session import COMMAND_TIMEOUT_S, Session
 PAUSE_S = 0.5
 _VALUES = ("ca", "crt", "health_check_service", "key", "timeout")
 _SWITCHES = ("async", "json", "leader", "yes")
-# As Go's flag package reads them.
+# The boolean values that Go's flag package accepts.
 _TRUE = ("1", "t", "T", "true", "TRUE", "True")
 _FALSE = ("0", "f", "F", "false", "FALSE", "False")
 FUTURES = frozenset(
@@ -45,11 +45,11 @@ FUTURES = frozenset(
         *("shutdown", "snapshot", "verify_leader"),
     )
 )
-"""Commands that raftadmin calls in two steps: the first response is a token to wait for."""
+"""Commands that the Go raftadmin runs in two steps: get an operation token, then await it."""
 
 
 def run(words: Sequence[str]) -> int:
-    """Runs ``raftadmin`` with these words; returns its exit code."""
+    """Run `raftadmin` with the given arguments and return its exit code."""
     try:
         given, rest = _read_options([*words])
         command, call = _read_call(given, rest)
@@ -71,7 +71,7 @@ def run(words: Sequence[str]) -> int:
 
 
 def log(text: str) -> None:
-    """One message as Go's ``log`` writes it."""
+    """Write a message to standard error in the format of Go's `log` package."""
     ending = "" if text.endswith("\n") else "\n"
     sys.stderr.write(f"{time.strftime('%Y/%m/%d %H:%M:%S')} {text}{ending}")
     sys.stderr.flush()
@@ -81,7 +81,10 @@ def log(text: str) -> None:
 
 
 def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
-    """Options and the words after them, in Go's manner; raises `cli.Usage`."""
+    """Split the arguments into options and the rest, as Go's flag package does.
+
+    Raises `cli.Usage` for an unknown or malformed option.
+    """
     given: dict[str, str] = {}
     while words and words[0].startswith("-"):
         word = words.pop(0)
@@ -105,7 +108,7 @@ def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
 
 
 def _read_call(given: dict[str, str], words: list[str]) -> tuple[str, cli.Call]:
-    """The command, and all of it as a call of ``dnslbctl raft``."""
+    """Translate a raftadmin command line to its command and the equivalent `dnslbctl` call."""
     where, *rest = words or [""]
     if rest:
         rest[0] = to_snake(rest[0])
@@ -113,7 +116,7 @@ def _read_call(given: dict[str, str], words: list[str]) -> tuple[str, cli.Call]:
     previous = dict(zip(COMMANDS[command], arguments, strict=True)).get("previous_index", "0")
     if not (previous.isascii() and previous.isdecimal()):
         raise RaftUsage(f"previous_index: a whole number was expected, not {previous!r}")
-    # Our members know who leads, so nothing is asked of a service.
+    # dnslb's members know the leader, so no gRPC health check service is needed to find it.
     options = {
         f"--{name}": value
         for name, value in given.items()
@@ -132,14 +135,14 @@ def _read_call(given: dict[str, str], words: list[str]) -> tuple[str, cli.Call]:
 
 
 def to_camel(word: str) -> str:
-    """``add_voter``, ``add-voter``, ``add.voter`` and ``addVoter`` are all ``AddVoter``."""
+    """Convert `add_voter`, `add-voter`, `add.voter` or `addVoter` to `AddVoter`."""
     for separator in "-. ":
         word = word.replace(separator, "_")
     return "".join(part[:1].upper() + part[1:] for part in word.split("_"))
 
 
 def to_snake(word: str) -> str:
-    """The command that is meant; ``word`` itself where there is none."""
+    """Return the canonical snake_case name of a command, or `word` itself if it is unknown."""
     return next((name for name in COMMANDS if to_camel(name) == to_camel(word)), word)
 
 
@@ -147,7 +150,10 @@ def to_snake(word: str) -> str:
 
 
 def _carry_out(command: str, call: cli.Call) -> None:
-    """Raises `Failed` unless there is a response, and `cli.Usage` for a wrong address."""
+    """Send the command, and log the call and the response as the Go raftadmin does.
+
+    Raises `Failed` if there is no response, and `cli.Usage` for a malformed address.
+    """
     session, client = _connect(call)
     arguments = call.arguments[1:]
     request: dict[str, object] = {"command": command, "arguments": arguments}
@@ -155,15 +161,16 @@ def _carry_out(command: str, call: cli.Call) -> None:
         request["async"] = True
     wait_s = call.seconds("--timeout", COMMAND_TIMEOUT_S)
     if session.json:
-        # The Go program has no such option, so nobody looks for its log.
+        # The Go program has no -json option, so no script expects its log lines here.
         session.show(client.post("/raft", request, wait_s=wait_s).value["values"], list)
         return
     fields = zip(COMMANDS[command], arguments, strict=True)
     log(f"Invoking {to_camel(command)}({to_text([(n, _written(n, v)) for n, v in fields])})")
     in_two_steps = command in FUTURES and not call.has("--async")
     if in_two_steps:
-        # raftadmin forgets its token before it ends, so nobody can use that later: one exchange
-        # does for both steps, and depends on no member that may lose the leadership in between.
+        # The Go raftadmin discards its token before it exits, so no script can use it. A made-up
+        # token and a single request therefore suffice, and leadership cannot change between two
+        # steps.
         token = to_text([("operation_token", quoted(os.urandom(20).hex()))])
         log(f"Response: {token}")
         log(f"Invoking Await({token})")
@@ -182,8 +189,10 @@ def _carry_out(command: str, call: cli.Call) -> None:
 
 
 def _connect(call: cli.Call) -> tuple[Session, Client]:
-    """Waits until the member listens, or one of several leads; without end, unless ``-timeout``
-    is given."""
+    """Wait until the member accepts connections or, given several, until one of them leads.
+
+    Waits indefinitely unless `-timeout` is given.
+    """
     deadline = Deadline(call.seconds("--timeout", math.inf))
     is_said = False
     while True:
@@ -204,7 +213,10 @@ def _connect(call: cli.Call) -> tuple[Session, Client]:
 
 
 def _may_pass(error: Failed) -> bool:
-    """Whether a member that starts would end it; a refused certificate stays refused."""
+    """Return whether a connection error may go away once the member has started.
+
+    A rejected certificate, for example, does not.
+    """
     cause = error.__cause__
     return (
         cause is None
@@ -217,8 +229,11 @@ def _may_pass(error: Failed) -> bool:
 
 
 def to_text(fields: Sequence[tuple[str, Any]], indent: str = "") -> str:
-    """One field a line: a value as it is to be written, or the fields of a message. Those without
-    a value are left out, as are those with the first value of an enumeration."""
+    """Render (name, value) pairs in protobuf text format, one field per line.
+
+    A value is an already formatted scalar, or a list of pairs for a nested message. Empty values
+    are omitted, as protobuf omits defaults such as the first value of an enum.
+    """
     lines = []
     for name, value in fields:
         if isinstance(value, list):
@@ -247,7 +262,7 @@ def _written(name: str, argument: str) -> str:
 
 
 def _response(command: str, values: Mapping[str, Any]) -> list[tuple[str, Any]]:
-    """The fields that raftadmin's response has, of those that dnslb gives."""
+    """Select the values of dnslb's response that the Go raftadmin's response also has."""
     if "operation_token" in values:
         return [("operation_token", quoted(values["operation_token"]))]
     match command:

@@ -1,6 +1,6 @@
-"""The verbs that show something: each asks the daemon, and says what to print.
+"""The read-only commands: each queries the daemon and returns a `View`.
 
-A view is taken once, or again and again with --watch, so it prints nothing itself.
+They print nothing themselves, so that --watch can call them repeatedly.
 """
 
 from __future__ import annotations
@@ -19,13 +19,16 @@ if TYPE_CHECKING:
 ASIDE_S = 1.0
 _ASIDE = ("members", "changes")
 WIDE = 120
-"""Columns that a terminal needs for a name in each line."""
+"""The terminal width from which the endpoint table has room for a NAME column."""
 
 
 class View:
-    """What one look gave: ``value`` for programs, ``page`` for people, ``at`` the daemon's time.
-    ``exit_code`` None: the verb has done its work when it has printed. ``top``: the page where only
-    so many of its lines are seen; empty ones stand for the others."""
+    """The result of a read-only command, ready to be printed as JSON or as text.
+
+    `value` is the JSON value, `page` renders it as lines, and `at` is the daemon's time.
+    `exit_code` is set if the exit code is itself the result (`status --check`). `top` renders the
+    page when only that many lines are visible, with empty placeholders for the rest.
+    """
 
     __slots__ = ("at", "exit_code", "page", "top", "value")
 
@@ -55,7 +58,10 @@ def status(session: Session) -> View:
 
 
 def _aside(session: Session, target: str) -> list[Any]:
-    """What the page can do without, if it does not come at once: a leader may hang."""
+    """Fetch optional details for the status page, or return [] on an error or a slow response.
+
+    The short timeout keeps a hung leader from delaying the page.
+    """
     client = session.client()
     timeout_s, client.timeout_s = client.timeout_s, min(client.timeout_s, ASIDE_S)
     try:
@@ -81,7 +87,7 @@ def endpoints(session: Session) -> View:
         reply = _of_name(session, lambda name: session.get("/endpoints" + query(lb=name)))
     else:
         reply = session.get("/endpoints" + query(lb=given.get("--lb")))
-    # A page that is drawn in place has the height of the window: the worst has to be there.
+    # With --watch only one screenful is visible, so the worst endpoints must come first.
     keys = cli.parts(given.get("--sort", "state" if "--watch" in given else ""))
     states, sites = cli.parts(given.get("--state", "")), cli.parts(given.get("--site", ""))
     if keys or states or sites:
@@ -94,7 +100,11 @@ def endpoints(session: Session) -> View:
 
 
 def _endpoints_view(session: Session, reply: Reply, *, mixed: bool) -> View:
-    """``mixed``: load balancers alternate, which has a column of its own where there is room."""
+    """Build the view of the endpoint table.
+
+    `mixed` means that the rows are not grouped by load balancer; they then get a NAME column if
+    there is room.
+    """
     from dnslbctl.pages.endpoints import endpoints_page  # noqa: PLC0415 - few verbs need it
 
     def page(height: int | None = None) -> list[str]:
@@ -149,7 +159,7 @@ def _why_page(session: Session, reply: Reply) -> View:
 
 
 def _why_endpoint(session: Session) -> View:
-    """The name that an address serves; of several names how the address does in each."""
+    """Explain an endpoint: show its load balancer's page, or a table if it serves several."""
     from dnslbctl.name_matching import is_endpoint  # noqa: PLC0415 - only this verb needs it
     from dnslbctl.selection import ordered  # noqa: PLC0415 - few calls need it
 
@@ -158,7 +168,7 @@ def _why_endpoint(session: Session) -> View:
     names = sorted({endpoint["lb"] for endpoint in reply.value})
     if not names:
         host = text.partition("://")[2].partition("/")[0].partition(":")[0]
-        if host and not is_endpoint(host):  # from the address bar of a browser
+        if host and not is_endpoint(host):  # a URL copied from a browser
             session.call.arguments[0] = host
             return why(session)
         raise Refused(f"no name has the endpoint {text}: dnslbctl endpoints lists them")
@@ -174,8 +184,10 @@ def _why_endpoint(session: Session) -> View:
 
 
 def _of_name(session: Session, ask: Callable[[str], Reply]) -> Reply:
-    """What is said of the load balancer that the verb's argument means: its name, or a part of it
-    that no other name has."""
+    """Call `ask` for the load balancer named by the first argument.
+
+    The argument is a full name, or a part that matches only one name.
+    """
     text = session.call.arguments[0]
     try:
         return ask(text)
@@ -186,10 +198,10 @@ def _of_name(session: Session, ask: Callable[[str], Reply]) -> Reply:
 
         names = [endpoint["lb"] for endpoint in session.get("/endpoints").value]
         if (name := name_meant(text, names)) == text:
-            raise  # the name is right, and something else is not
+            raise  # the name exists, so the error has another cause
         if name is None:
             raise Refused(f"{refused}{cli.nearest(text, names)}") from refused
-    session.call.arguments[0] = name  # also for the next look with --watch
+    session.call.arguments[0] = name  # keep the resolved name for later --watch refreshes
     return ask(name)
 
 

@@ -1,4 +1,4 @@
-"""Which endpoints the verbs show, and in which order; pure."""
+"""Filtering and sorting of endpoints for display. No I/O."""
 
 from __future__ import annotations
 
@@ -17,8 +17,10 @@ SITE = "site:"
 
 
 def chosen(endpoints: Endpoints, states: Sequence[str], sites: Sequence[str]) -> Endpoints:
-    """Those in one of ``states`` and at one of ``sites``; without any, all. Raises `Refused` for a
-    site that no endpoint is at."""
+    """Return the endpoints that are in one of `states` and at one of `sites`.
+
+    An empty filter matches everything. Raises `Refused` for a site that has no endpoints.
+    """
     sites = [site.casefold().removeprefix(SITE) for site in sites]
     known = {site.casefold() for endpoint in endpoints if (site := endpoint.get("site"))}
     for site in sites:
@@ -34,7 +36,7 @@ def chosen(endpoints: Endpoints, states: Sequence[str], sites: Sequence[str]) ->
 
 
 def _states(endpoint: messages.Endpoint) -> set[str]:
-    """What the agents say, and what a person ordered."""
+    """Return the --state values that match an endpoint: its health state and any override."""
     states: set[str] = {endpoint["state"]}
     if order := endpoint["override"]:
         states.add("drained" if order["kind"] == "drain" else "forced")
@@ -42,6 +44,7 @@ def _states(endpoint: messages.Endpoint) -> set[str]:
 
 
 WELL = 6
+"""The rank of an endpoint that needs no attention."""
 
 
 def rank(
@@ -54,24 +57,27 @@ def rank(
     is_disputed: bool,
     is_settled: bool,
 ) -> int:
-    """What a person needs to see first has the lowest; `WELL`: it is as it should be. An order of a
-    person stands behind what nobody knows of yet. ``is_settled``: ``counts_as`` stays as it is."""
+    """Return an endpoint's sort rank: the lower it is, the sooner it needs attention.
+
+    `WELL` means that nothing is wrong. Overridden endpoints rank after failures, because the
+    operator already knows about them. `is_settled` means that no change of `counts_as` is pending.
+    """
     if is_overridden:
         return 4
     if state == "down" and counts_as == "living" and is_settled:
-        return WELL  # the address lives in another priority
+        return WELL  # the same address is up at another priority
     if state == "down":
         return 0 if is_published else 1
     if state == "unknown":
         return 2
     if counts_as != "living":
         return 3
-    is_expected = is_published or priority > 0  # a reserve waits
+    is_expected = is_published or priority > 0  # a standby is expected to be out of DNS
     return WELL if is_expected and not is_disputed else 5
 
 
 def urgency(endpoint: messages.Endpoint) -> int:
-    """As `rank`."""
+    """Return the sort rank (see `rank`) of an endpoint from the control API."""
     return rank(
         endpoint["state"],
         endpoint["counts_as"],
@@ -92,8 +98,10 @@ _KEYS: dict[str, Callable[[messages.Endpoint], object]] = {
 
 
 def ordered(endpoints: Endpoints, keys: Sequence[str]) -> Endpoints:
-    """By the first of ``keys``, then by the next, then as they were. "state": the worst first;
-    "since": the last change first."""
+    """Sort endpoints stably by each of `keys` in turn.
+
+    "state" puts the worst first, and "since" the most recently changed.
+    """
     for key in reversed(keys):
         endpoints = sorted(endpoints, key=_KEYS[key])  # type: ignore[arg-type]
     return endpoints

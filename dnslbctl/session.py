@@ -31,52 +31,60 @@ COMMAND_TIMEOUT_S = 30.0
 
 
 class Session:
-    """One call of the program, with what it may ask and where it prints. ``warns``: of a key that
-    others can read."""
+    """The context of one command: its arguments, its client for the daemon, and its output.
+
+    With `warns`, a world-readable private key causes a warning.
+    """
 
     def __init__(self, call: cli.Call, *, warns: bool = True) -> None:
         self.call = call
         self._warns = warns
         self.json = call.has("--json")
         self.stale = ""
-        """Why the last answer may be out of date."""
+        """Why the last response may be out of date, or ""."""
         self.missing = ""
-        """What may be missing from it, and why."""
+        """What may be missing from the last response and why, or ""."""
         self._client: Client | None = None
         self.began_at = time.monotonic()
-        """When a person last had a say."""
+        """The monotonic time from which --timeout counts; a confirmation prompt resets it."""
 
     def renewed(self) -> Session:
-        """The same call, which looks for its daemon anew."""
+        """Return a new session for the same command line, which locates the daemon again."""
         return Session(self.call, warns=False)
 
     @property
     def terminal(self) -> Terminal:
-        """As it is now: people change the size of their windows."""
+        """The output's current capabilities, detected each time because windows can be resized."""
         try:
             columns = os.get_terminal_size(sys.stdout.fileno()).columns or 80
         except (OSError, ValueError):
-            columns = None  # a pipe or a file
+            columns = None  # the output is a pipe or a file
         return output.Terminal.of(os.environ, columns=columns, encoding=sys.stdout.encoding)
 
     def client(self) -> Client:
-        """The daemon that is meant; raises `Failed` or `Usage`."""
+        """Return the client for the selected daemon, locating it on first use.
+
+        Raises `Failed` or `Usage`.
+        """
         if self._client is None:
             self._client = self._find()
         return self._client
 
     def commander(self) -> Client:
-        """The same for commands. --timeout is how long the daemon may take for them, and not once
-        more how long its answer may be on its way."""
+        """Return the client to use for commands that change state.
+
+        For these, --timeout limits how long the daemon may work. The client's own timeout is added
+        to that, so it is capped here to avoid waiting twice as long.
+        """
         client = self.client()
         client.timeout_s = min(client.timeout_s, READ_TIMEOUT_S)
         return client
 
     def watched(self) -> Sequence[Client]:
-        """Whom the console watches: one that is there, then those to turn to when it goes away.
+        """Return the clients for the console: a reachable one first, then the fallbacks.
 
-        Of several members any one will do, leader or not: each shows the same. One that was named
-        alone is never replaced: which one is watched is the operator's choice.
+        Any member will do, leader or not, because all show the same state. A member that the
+        operator selected with --address has no fallback.
         """
         if self._is_remote():
             return find_members(*self._members())
@@ -105,8 +113,10 @@ class Session:
         return self.call.seconds("--timeout", READ_TIMEOUT_S)
 
     def _members(self) -> tuple[list[str], float, Credentials | None]:
-        """The addresses in ``--address`` or ``--leader``, the time-out and our certificate; raises
-        `Failed` or `Usage`."""
+        """Return the addresses from --address or --leader, the timeout and the TLS credentials.
+
+        Raises `Failed` or `Usage`.
+        """
         given = self.call.given
         option = "--address" if "--address" in given else "--leader"
         try:
@@ -125,6 +135,7 @@ class Session:
         return members, self._timeout_s, credentials
 
     def get(self, target: str) -> Reply:
+        """Send a GET request, and warn on standard error if the response is stale or partial."""
         reply = self.client().get(target)
         self.stale = reply.stale and f"the last known answer, perhaps out of date: {reply.stale}"
         self.missing = reply.missing
@@ -134,7 +145,7 @@ class Session:
         return reply
 
     def show(self, value: object, lines: Callable[[], Iterable[str]]) -> None:
-        """``value`` as JSON where that is asked for, else the lines."""
+        """Print `value` as JSON if --json was given, otherwise the result of `lines`."""
         if self.json:
             streams.write_bytes(encode(value) + b"\n")
         else:
@@ -142,7 +153,7 @@ class Session:
 
 
 def split_members(text: str) -> list[str]:
-    """The addresses in ``multi:///A,B,C``; raises ValueError."""
+    """Return the unique addresses in `multi:///A,B,C`, raising ValueError if it is malformed."""
     members = [part.strip() for part in text.removeprefix(MULTI).split(",")]
     if not text.startswith(MULTI) or not all(members) or len(members) > MEMBERS_MAX:
         raise ValueError(f"{text[:80]!r} is not {MULTI}A,B,C with an address for each member")

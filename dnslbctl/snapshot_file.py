@@ -14,9 +14,10 @@ _LISTS = ("owned", "overrides", "pauses", "approvals", "dropped", "deletions")
 
 
 def save(path: str, response: Mapping[str, object]) -> str | None:
-    """Replace the file by the snapshot in a response, and return why it may be stale, if so.
+    """Replace the file with the snapshot in a response, and return why it may be stale, if so.
 
-    Raises `Failed`, and then leaves the file as it was."""
+    On any error it raises `Failed` and leaves the file unchanged.
+    """
     text, stale = response.get("snapshot"), response.get("stale")
     try:
         content = json.loads(str(text))["content"]
@@ -24,7 +25,7 @@ def save(path: str, response: Mapping[str, object]) -> str | None:
     except (ValueError, KeyError, TypeError) as error:
         raise Failed(f"the response is not a snapshot; {path} is unchanged") from error
     if "stale" not in response:
-        # Releases before 0.4.0 hand out whatever the member has.
+        # Releases before 0.4.0 return whatever state the member has, even none.
         if not has_content:
             raise Failed(
                 f"the member has no records or overrides; use another member. {path} is unchanged"

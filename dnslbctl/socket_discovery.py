@@ -1,7 +1,7 @@
-"""Finds the socket of the instance on this machine when the operator named none.
+"""Finds the control socket of the local instance when --socket is not given.
 
-Looks where daemons put their sockets by default, and asks the daemons only when there are several.
-It never guesses: several that are not of one cluster are listed instead.
+It searches the default socket directories, and queries the daemons only if there are several. It
+never guesses: if they do not belong to one cluster, it lists them in an error.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _SILENT = {"instance_id": "?", "election": "does not answer", "role": ""}
 
 
 def find_instance(environ: Mapping[str, str], timeout_s: float) -> Client:
-    """The client of the instance that runs here; raises `Unreached` or `Ambiguous`."""
+    """Return a client for the local instance, raising `Unreached` or `Ambiguous` otherwise."""
     uid = os.geteuid()
     directories = search_directories(environ, uid)
     if paths := find_sockets(directories, uid):
@@ -29,8 +29,11 @@ def find_instance(environ: Mapping[str, str], timeout_s: float) -> Client:
 
 
 def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
-    """The client of one process, for which no other member of its cluster can stand in: the only
-    one here, or the one that systemd reloads (MAINPID). Raises `Unreached` or `Ambiguous`."""
+    """Return a client for one specific process, for commands such as `reload`.
+
+    Another member of the same cluster is no substitute, so it must be the only local instance or
+    the one that systemd is reloading (MAINPID). Raises `Unreached` or `Ambiguous`.
+    """
     uid = os.geteuid()
     directories = search_directories(environ, uid)
     found = find_sockets(directories, uid)
@@ -38,7 +41,7 @@ def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
         raise _nobody(directories)
     serving = {path: pid for path in found if (pid := served_by(path))}
     meant = [path for path, pid in serving.items() if str(pid) == environ.get("MAINPID")]
-    # Of those that nobody is reached at, the first says why.
+    # If no socket has a listener, use the first so that its connection error is reported.
     paths = meant or [*serving] or found[:1]
     if len(paths) > 1:
         listed = "".join(f"\n  {path}" for path in paths)
@@ -47,7 +50,7 @@ def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
 
 
 def served_by(path: str) -> int:
-    """The process that listens there; 0 when none is reached."""
+    """Return the PID of the process listening on a socket, or 0 if connecting fails."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as sock:
         sock.settimeout(PROBE_S)
         try:
@@ -67,38 +70,43 @@ def _nobody(directories: list[str]) -> Unreached:
 
 
 def search_directories(environ: Mapping[str, str], uid: int) -> list[str]:
-    """Where daemons put their sockets when they are not told where, best first."""
+    """Return the default directories of control sockets, in order of preference."""
     runtime = environ.get("XDG_RUNTIME_DIR", "")
     temporary = environ.get("TMPDIR") or "/tmp"
-    # A relative path there is to be ignored, says the XDG Base Directory Specification.
+    # The XDG Base Directory Specification requires a relative path to be ignored.
     below_runtime = [f"{runtime}/dnslb"] if runtime.startswith("/") else []
     return ["/run/dnslb", *below_runtime, f"{temporary}/dnslb-{uid}"]
 
 
 def find_sockets(directories: list[str], uid: int) -> list[str]:
-    """Paths of sockets there; a directory that a third user could have made is left out."""
+    """Return the paths of the sockets in `directories`.
+
+    A directory owned by neither root nor `uid` is skipped, since another user could have planted
+    it.
+    """
     paths = []
     for directory in directories:
         try:
             trusted = directory == "/run/dnslb" or os.stat(directory).st_uid in (0, uid)
             names = sorted(os.listdir(directory)) if trusted else []
         except OSError:
-            continue  # not there, or not for us: the next one
+            continue  # missing or unreadable
         for name in names:
             path = f"{directory}/{name}"
             try:
                 if name.endswith(".sock") and stat.S_ISSOCK(os.stat(path).st_mode):
                     paths.append(path)
             except OSError:
-                continue  # gone since it was listed
+                continue  # removed since the directory was listed
     return paths
 
 
 def choose_instance(paths: list[str], timeout_s: float) -> Client:
-    """The client of the one instance among ``paths``; raises `Unreached` or `Ambiguous`.
+    """Return a client for the single instance or cluster behind the sockets in `paths`.
 
-    Of several that belong to one cluster any will do; waiting ones do not count, nor do sockets
-    that nobody serves or that this user may not use. One that hangs does.
+    Among members of one cluster the leader is preferred. Instances that wait to join a cluster are
+    ignored, as are sockets without a listener or permission; a hung instance still counts. Raises
+    `Unreached` or `Ambiguous`.
     """
     if len(paths) == 1:
         return Client(paths[0], timeout_s)

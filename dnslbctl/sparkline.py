@@ -1,4 +1,4 @@
-"""Small histories as one line of text, a cell a value, the newest at the right; pure."""
+"""Sparklines: short histories with one character per value, the newest on the right. No I/O."""
 
 from __future__ import annotations
 
@@ -11,13 +11,15 @@ _SHARES = {
     "9": 1.0,
 }
 _SLOW_S = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0, 60.0)
-"""Where the next higher bar begins. A fixed scale: two strips can be compared."""
+"""The durations at which each higher bar starts; a fixed scale keeps sparklines comparable."""
 
 
 def health(values: Iterable[float | None], unicode: bool) -> str:
-    """Shares from 0 (none is up) to 1 (all are up); None: nobody knew. Trouble stands out: the
-    more are down, the higher the bar. Only 1 has the lowest one, and only 0 the highest. Without
-    Unicode: ``D`` if all are down, ``d`` if some are, ``_`` if none is, ``?``."""
+    """Draw a health sparkline, in which a higher bar means that more was down.
+
+    Each value is the fraction that was up, or None if unknown. Only 1 gets the lowest bar, and only
+    0 the highest. In ASCII, `D` means all down, `d` some down, `_` none down and `?` unknown.
+    """
     return "".join([_share(value, unicode) for value in values])
 
 
@@ -32,18 +34,22 @@ def _share(value: float | None, unicode: bool) -> str:
 
 
 def is_quiet(values: Iterable[float | None]) -> bool:
-    """Whether nobody saw anything down."""
+    """Return whether nothing was reported down in any of the values."""
     return all(value is None or value >= 1 for value in values)
 
 
 def shares(levels: str) -> list[float | None]:
-    """For `health`, from a ``history`` as the control API tells it. What it calls unknown, and
-    what we do not know, is None."""
+    """Convert a `history` string of the control API to the values that `health` takes.
+
+    Unknown and unrecognized characters become None.
+    """
     return [_SHARES.get(level) for level in levels]
 
 
 def times(seconds: Iterable[float], unicode: bool) -> str:
-    """Durations: the lowest bar is below half a second, the highest at least a minute. Without
-    Unicode: the digits 1 to 8."""
+    """Draw a sparkline of durations, from below 0.5 s (lowest bar) to 60 s or more (highest).
+
+    In ASCII the bars are the digits 1 to 8.
+    """
     bars = _BARS if unicode else "12345678"
     return "".join([bars[sum([value >= limit for limit in _SLOW_S])] for value in seconds])

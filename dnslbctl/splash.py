@@ -1,5 +1,4 @@
-"""What a terminal shows while the console is loaded, which takes several times as long as asking
-the daemon: the page of ``dnslbctl status``, as much as fits."""
+"""Shows the status page while the console loads, which takes much longer than one request."""
 
 from __future__ import annotations
 
@@ -14,20 +13,23 @@ from dnslbctl.output import Terminal
 from dnslbctl.pages.status import status_page
 
 _ENTER, _LEAVE = "\x1b[?1049h\x1b[H\x1b[2J\x1b[?25l", "\x1b[?25h\x1b[?1049l"
-"""The terminal's second screen, empty and without a cursor; and back."""
+"""Escape sequences that enter and leave the alternate screen, hiding the cursor meanwhile."""
 
 
 class Opening:
-    """Asks in a thread, so that a daemon which does not answer holds up nobody. Call `end` before
-    anything else is printed."""
+    """The splash screen, fetched and drawn in a thread so that a hung daemon blocks nothing.
+
+    Call `end` or `undo` before printing anything else.
+    """
 
     def __init__(self, client: Client, terminal: Terminal) -> None:
         self._client = client
         self._terminal = terminal
-        self._lock = threading.RLock()  # a signal comes at any moment
+        self._lock = threading.RLock()  # reentrant, because signal handlers take it too
         self._has_ended = False
         self._is_painted = False
-        for number in (signal.SIGTERM, signal.SIGHUP):  # until the console has handlers of its own
+        # until the console installs its own handlers
+        for number in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(number, lambda *_: self._leave())
         threading.Thread(target=self._paint, daemon=True).start()
 
@@ -35,7 +37,7 @@ class Opening:
         try:
             status = self._client.get("/status").value
         except Failed:
-            return  # the console says why
+            return  # the console will report the error
         size = shutil.get_terminal_size()
         terminal = Terminal(
             width=size.columns, colour=self._terminal.colour, unicode=self._terminal.unicode
@@ -52,12 +54,12 @@ class Opening:
         os._exit(0)
 
     def end(self) -> None:
-        """The console follows, and restores the terminal when it ends."""
+        """Stop drawing and hand the screen to the console, which restores it on exit."""
         with self._lock:
             self._has_ended = True
 
     def undo(self) -> None:
-        """Nothing follows."""
+        """Restore the terminal when the console will not start."""
         self.end()
         if self._is_painted:
             sys.stdout.write(_LEAVE)

@@ -1,4 +1,4 @@
-"""Standard streams: what is printed there, and what if they are closed or take no more."""
+"""Writing to the standard streams, including when they are closed or cannot be written."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ def print_lines(lines: Iterable[str]) -> None:
 
 
 def write(text: str) -> None:
-    """``text`` as it stands; signs that the output does not have appear as escapes."""
+    """Write text to standard output, escaping characters that its encoding lacks."""
     write_bytes(text.encode(sys.stdout.encoding or "utf-8", "backslashreplace"))
 
 
@@ -23,19 +23,20 @@ def write_bytes(data: bytes) -> None:
 
 
 def are_one_file() -> bool:
-    """Whether standard output and standard error go to the same file, pipe or terminal, so that
-    their reader sees both."""
+    """Return whether standard output and standard error are the same file, pipe or terminal."""
     return os.path.sameopenfile(1, 2)
 
 
 def open_closed() -> None:
-    """A stream that is closed (``>&-``) leads nowhere, as /dev/null does. Python has None for it,
-    and the next file that is opened would get its number."""
+    """Reopen each closed standard stream (`>&-`) on /dev/null.
+
+    Python sets such a stream to None, and the next file opened would reuse its descriptor.
+    """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
             setattr(sys, name, os.fdopen(os.open(os.devnull, os.O_RDWR), mode))
 
 
 def discard_output() -> None:
-    """What is left in the buffer leads nowhere; Python would try once more at exit."""
+    """Redirect standard output to /dev/null, so that Python's flush at exit cannot fail."""
     os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())

@@ -1,6 +1,7 @@
-"""TLS for `RemoteClient`: certificates from files, and what goes wrong with them as sentences.
+"""TLS for `RemoteClient`: loads the certificate files and explains handshake failures.
 
-Loaded only when certificates are given: importing ssl takes a fifth of a whole ``dnslbctl status``.
+Imported only when certificates are given, because importing ssl adds a fifth to the run time of
+`dnslbctl status`.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import ssl
 
 from dnslbctl.errors import Failed
 
-# By X509_V_ERR_* (x509_vfy.h): why we refuse the member's certificate.
+# Why we reject the member's certificate, by X509_V_ERR_* code (x509_vfy.h).
 _OUR_REASONS = {
     9: "is not valid yet (is a clock wrong?)",
     10: "has expired",
@@ -22,7 +23,7 @@ _OUR_REASONS = {
     62: "is for other host names than the one that was asked for",
     64: "is for other addresses than the one that was asked for",
 }
-# By OpenSSL's reason codes (sslerr.h): alerts with which the member refuses us.
+# Why the member rejects us, by OpenSSL's reason code for its TLS alert (sslerr.h).
 _THEIR_REASONS = {
     "TLSV1_ALERT_UNKNOWN_CA": "it refuses our certificate: it comes from another CA than its own",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it refuses our certificate: expired",
@@ -35,7 +36,7 @@ _THEIR_REASONS = {
     "SSLV3_ALERT_HANDSHAKE_FAILURE": "it accepts none of our TLS settings",
     "TLSV1_ALERT_PROTOCOL_VERSION": "it does not speak our versions of TLS",
 }
-# The same, for a server that does not expect TLS.
+# OpenSSL's reason codes that suggest a server without TLS.
 _NOT_TLS = {
     "WRONG_VERSION_NUMBER": "it does not speak TLS; without --ca, --crt and --key it may answer",
     "UNEXPECTED_EOF_WHILE_READING": "it hung up: it may serve without TLS, or its log says why",
@@ -44,17 +45,18 @@ _HUNG_UP = _NOT_TLS["UNEXPECTED_EOF_WHILE_READING"]
 
 
 class Credentials:
-    """Our certificate and its key, and the CA that members' certificates come from.
+    """The client certificate, its private key, and the CA that verifies members.
 
-    Raises `Failed` for files that cannot be used.
+    The constructor raises `Failed` if a file is unusable.
     """
 
     def __init__(self, ca: str, crt: str, key: str) -> None:
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.context.minimum_version = ssl.TLSVersion.TLSv1_2
-        # Python 3.11.2, that of Debian 12, sets it: an answer that was cut short would seem whole.
+        # Python 3.11.2 (Debian 12) sets this option, which makes a truncated response look
+        # complete.
         self.context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
-        # As curl and Go do: an intermediate CA can be trusted without its root.
+        # Allow trusting an intermediate CA without its root, as curl and Go do.
         self.context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
         _check(ca, "--ca", "CERTIFICATE")
         _check(crt, "--crt", "CERTIFICATE")
@@ -75,12 +77,15 @@ class Credentials:
             raise Failed(f"--crt {crt} and --key {key}: damaged, or not a pair") from error
 
     def secure(self, sock: socket.socket, host: str) -> ssl.SSLSocket:
-        """The connection after the TLS handshake; raises OSError. A connection that ends without
-        TLS's own goodbye counts as broken, so that an answer cannot be cut short."""
+        """Perform the TLS handshake and return the wrapped socket, raising OSError on failure.
+
+        A connection closed without close_notify is an error, so that truncated responses are
+        detected.
+        """
         return self.context.wrap_socket(sock, server_hostname=host, suppress_ragged_eofs=False)
 
     def why_refused(self, error: OSError) -> str:
-        """Why the handshake failed, as words; "" when TLS was not the reason."""
+        """Explain a failed handshake, or return "" if TLS was not the cause."""
         if isinstance(error, ssl.SSLCertVerificationError):
             return f"its certificate {_OUR_REASONS.get(error.verify_code, error.verify_message)}"
         if isinstance(error, ConnectionError):
@@ -89,17 +94,20 @@ class Credentials:
         return _NOT_TLS.get(reason or "") or self.why_told(error)
 
     def why_told(self, error: OSError) -> str:
-        """Why the member refuses our half of the handshake, as words; "" when it does not."""
+        """Explain the TLS alert with which the member rejected us, or return "" if there is none."""
         reason = error.reason if isinstance(error, ssl.SSLError) else None
         return _THEIR_REASONS.get(reason or "", "")
 
 
-# In UTF-8 and UTF-16. OpenSSL skips what follows it.
+# Byte-order marks in UTF-8 and UTF-16. OpenSSL skips a PEM block that has one.
 _MARKED = (b"\xef\xbb\xbf-----BEGIN ", b"\xff\xfe", b"\xfe\xff")
 
 
 def _check(path: str, option: str, what: str) -> None:
-    """Raises `Failed` with the name of a bad file, which OpenSSL's messages leave out."""
+    """Check that a file is readable PEM of the expected type.
+
+    Raises `Failed` with the file's name, which OpenSSL's own errors omit.
+    """
     try:
         with open(path, "rb") as file:
             content = file.read()

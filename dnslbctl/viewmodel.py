@@ -1,7 +1,7 @@
-"""The console's copy of the daemon's state, built from snapshots and deltas; pure.
+"""The console's copy of the daemon's state, built from snapshots and deltas. No I/O.
 
-After each event it equals the daemon's state at that moment. The work follows what changed, not
-what there is.
+After each event it equals the daemon's state at that moment. The cost of an update is proportional
+to what changed, not to the number of endpoints.
 """
 
 from __future__ import annotations
@@ -24,15 +24,15 @@ if TYPE_CHECKING:
 
 EVENTS_MAX = 2000
 OPEN = ("held", "failed", "applying", "pending", "applied")
-"""States of changes that are not at their end, the most urgent first."""
+"""The states of changes that are not finished, most urgent first."""
 Key = tuple[str, str]
-"""An endpoint: the name of its load balancer, and `Row.id`."""
+"""The key of an endpoint: its load balancer's name and its `Row.id`."""
 _PARTS = frozenset({"status", "agents", "members", "changes", "orders", "events", "rows"})
 _STATES = ("down", "unknown", "degraded", "healthy")
 
 
 class Row(NamedTuple):
-    """One endpoint, as `messages.WATCH_ROW` has it."""
+    """The state of one endpoint, with the fields of `messages.WATCH_ROW`."""
 
     endpoint: str
     address: str
@@ -52,28 +52,29 @@ class Row(NamedTuple):
 
     @property
     def id(self) -> str:
-        """What tells it from the others of its load balancer; commands take it as an endpoint."""
+        """The endpoint's unique id within its load balancer, which commands also accept."""
         if f"://{self.address}:" in self.endpoint or f"://[{self.address}]:" in self.endpoint:
             return self.endpoint
         return f"{self.endpoint}={self.address}"
 
     @property
     def named(self) -> str:
-        """The monitor, the address that it speaks for where that is another, and the site."""
+        """The display name: the check's URL, the published address if it differs, and the site."""
         url = self.endpoint if self.id == self.endpoint else f"{self.address} {self.endpoint}"
         return f"{url} ({self.site})" if self.site else url
 
     def levels(self, minute: int, count: int) -> str:
-        """As `messages.Endpoint.history`, for ``count`` minutes up to this one."""
+        """Return the `count` minutes of history up to `minute`, as in `Endpoint.history`."""
         return _levels(self.history_from, self.history, minute, count)
 
     @property
     def disputed(self) -> bool:
+        """Whether some agents vote up and others down."""
         return "u" in self.votes and "d" in self.votes
 
     @property
     def urgency(self) -> int:
-        """As `rank`."""
+        """The endpoint's sort rank; see `rank`."""
         return rank(
             self.state,
             self.counts_as,
@@ -85,7 +86,7 @@ class Row(NamedTuple):
         )
 
     def text(self, lb: str) -> str:
-        """What a search finds it by."""
+        """Return the lowercase text that the console's filter is matched against."""
         order = "" if self.override is None else FORCED[self.override["kind"]]
         where = "in-dns" if self.published else "not-in-dns"
         site = f"site:{self.site}" if self.site else ""
@@ -94,7 +95,7 @@ class Row(NamedTuple):
 
 
 class Balancer:
-    """One load balancer with its rows; what is made from them is made anew only when it must."""
+    """One load balancer and its endpoint rows, with cached sort order, counts and history."""
 
     __slots__ = (
         *("_counts", "_health", "_order", "_texts", "_urgency"),
@@ -113,12 +114,12 @@ class Balancer:
         self._texts: list[str] = []
 
     def take(self, head: messages.WatchLoadBalancer) -> None:
-        """Everything but the rows."""
+        """Update the load balancer's own fields, keeping its rows."""
         self.head = head
         self._urgency = None
 
     def put(self, index: int, row: Row) -> None:
-        """Another state of the same endpoint."""
+        """Replace the row at `index` with a newer state of the same endpoint."""
         if 0 <= index < len(self.rows):
             before, self.rows[index] = self.rows[index], row
             self._health = (0, [])
@@ -131,7 +132,7 @@ class Balancer:
 
     @property
     def ordered(self) -> list[Key]:
-        """The key of each row, the most urgent first."""
+        """The keys of all rows, most urgent first."""
         if self._order is None:
             rows = self.rows
             keys = [*self.places]
@@ -140,7 +141,7 @@ class Balancer:
         return self._order
 
     def found(self, keys: Iterable[Key], words: Iterable[str]) -> list[Key]:
-        """Those of ``keys`` in whose text all ``words`` occur."""
+        """Return the keys whose row's search text contains all of `words`."""
         if not self._texts:
             self._texts = [row.text(self.name) for row in self.rows]
         texts, places = self._texts, self.places
@@ -151,7 +152,7 @@ class Balancer:
 
     @property
     def urgency(self) -> tuple[bool, int, int, float, str]:
-        """Sorts load balancers, the most urgent first."""
+        """The sort key that puts the most urgent load balancer first."""
         if self._urgency is None:
             first = min([row.urgency for row in self.rows], default=9)
             state = self.head["state"]
@@ -162,8 +163,10 @@ class Balancer:
 
     @property
     def counts(self) -> Counter[str]:
-        """How many endpoints count as living, dead and so on; "flapping": how many died soon
-        after a return."""
+        """The number of endpoints for each value of `counts_as`.
+
+        The extra key "flapping" counts those that failed again soon after recovering.
+        """
         if self._counts is None:
             self._counts = Counter([row.counts_as for row in self.rows])
             self._counts["flapping"] = sum([row.flaps > 0 for row in self.rows])
@@ -174,10 +177,12 @@ class Balancer:
         return self.counts["living"]
 
     def health(self, minute: int, count: int) -> list[float | None]:
-        """For ``count`` minutes up to this one, the share of endpoints that most agents saw up;
-        None where nobody knew of any."""
+        """Return the fraction of endpoints that were up in each of the last `count` minutes.
+
+        The last one is `minute`. A minute in which no endpoint's state was known gives None.
+        """
         if self._health[0] != minute or len(self._health[1]) != count:
-            # Most of ten thousand endpoints have the same history.
+            # Group identical histories: among thousands of endpoints, most have the same one.
             alike = Counter([(row.history_from, row.history) for row in self.rows])
             found = [(_levels(*told, minute, count), number) for told, number in alike.items()]
             self._health = minute, [_share_up(found, i) for i in range(count)]
@@ -185,12 +190,15 @@ class Balancer:
 
 
 class Picture:
-    """Empty until the first snapshot: ask `known` before anything else."""
+    """The console's copy of the daemon's whole state.
+
+    It is empty until the first snapshot arrives, so check `known` before reading anything else.
+    """
 
     def __init__(self) -> None:
         self.known = False
         self.tells_history = False
-        """Whether the daemon says what was in the last minutes: one of before does not."""
+        """Whether the daemon sends health history; older releases do not."""
         self.at = ""
         self.status: messages.Status
         self.agents: list[messages.Agent] = []
@@ -200,9 +208,9 @@ class Picture:
         self.lbs: dict[str, Balancer] = {}
         self.events: deque[dict[str, Any]] = deque(maxlen=EVENTS_MAX)
         self.newest_changes: dict[str, messages.Change] = {}
-        """By id; a change that was made again has the same one."""
+        """The newest change for each id; a repeated change reuses its id."""
         self.foretold: dict[bytes, messages.Preview] = {}
-        """What the daemon says that orders would do, see `console.forms.preview`."""
+        """The daemon's cached previews of commands; see `console.forms.preview`."""
         self._open: dict[str, list[messages.Change]] = {}
         self._sorted: list[Balancer] = []
         self._counts: Counter[str] | None = None
@@ -212,9 +220,12 @@ class Picture:
     # ------------------------------------------------------------------------------------ events
 
     def apply(self, event: dict[str, Any]) -> frozenset[str]:
-        """Takes one event of the watch stream; returns which parts changed: "status", "agents",
-        "members", "changes", "orders", "events", "rows" and "names" (other load balancers
-        or endpoints than before). Raises KeyError and the like on what is no event."""
+        """Apply one event of the watch stream, and return the names of the parts that changed.
+
+        The parts are "status", "agents", "members", "changes", "orders", "events", "rows", and
+        "names" (the set of load balancers or endpoints changed). A malformed event raises KeyError
+        or a similar error.
+        """
         if "row" in event:
             self._to_row = _reader(event["row"])
             self.tells_history = "history" in event["row"]
@@ -249,21 +260,23 @@ class Picture:
         return changed
 
     def _complete_attention(self) -> None:
-        """A daemon of before does not say what its rows are about."""
+        """Add the `about` field to alerts from older daemons, which do not send it."""
         for row in self.status["attention"]:
             if "about" not in row:
                 said = row["kind"], row["subject"], row["sentence"], row["next"]
                 row["about"] = about(*said, self.lbs)
 
     def _drop_other_events(self, newest: list[dict[str, Any]]) -> None:
-        """A snapshot has the newest events: ours go on with them, unless another start of the
-        daemon numbers its own."""
+        """Discard the stored events unless they overlap with those in a new snapshot.
+
+        Without an overlap the daemon has probably restarted, and numbers its events from the start.
+        """
         ours = {event["seq"]: event for event in self.events}
         if not any(ours.get(event["seq"]) == event for event in newest):
             self.events.clear()
 
     def _take_balancers(self, event: dict[str, Any]) -> bool:
-        """Whether there are other load balancers or endpoints than before."""
+        """Apply an event's load balancers; return whether they or their endpoint lists changed."""
         heads: dict[str, messages.WatchLoadBalancer] = event.get("lbs", {})
         gone = [*event.get("gone", ())]
         if "row" in event:
@@ -284,8 +297,11 @@ class Picture:
         return others
 
     def _take_rows(self, known: Balancer, rows: list[list[Any]]) -> bool:
-        """Takes rows of the same endpoints; False when they are others. Most of them are as they
-        were, whenever the daemon sends a snapshot because much changed."""
+        """Update a load balancer's rows in place; return False if its endpoints are different.
+
+        This keeps the caches when the daemon sends a full snapshot in which most rows are
+        unchanged.
+        """
         if len(rows) != len(known.rows):
             return False
         found = [*map(self._to_row, rows)]
@@ -301,7 +317,7 @@ class Picture:
         return self._shared(self._to_row(values))
 
     def _shared(self, row: Row) -> Row:
-        """The same row; of ten thousand reasons, which are mostly the same few, each once."""
+        """Return the row with its strings interned, since thousands of rows share a few values."""
         word = self._words.setdefault
         if len(self._words) > 50_000:
             self._words.clear()
@@ -316,7 +332,7 @@ class Picture:
     # ------------------------------------------------------------------------------------ looking
 
     def counts(self) -> Counter[str]:
-        """As `Balancer.counts`, of all endpoints."""
+        """Return the sum of `Balancer.counts` over all load balancers."""
         if self._counts is None:
             self._counts = Counter()
             for balancer in self.lbs.values():
@@ -324,7 +340,7 @@ class Picture:
         return self._counts
 
     def open_changes(self, name: str) -> list[messages.Change]:
-        """Changes of this name that are not at their end."""
+        """Return the unfinished changes of one name."""
         return self._open.get(name, [])
 
     def delays_s(self, name: str | None = None) -> list[float]:
@@ -341,19 +357,19 @@ class Picture:
         return next((c for c in self.changes if c["id"] == id_ and c["state"] == "held"), None)
 
     def held_in(self, row: messages.Attention) -> list[messages.Change]:
-        """The held changes that its next step decides."""
+        """Return the held changes that an alert asks the operator to approve or drop."""
         ids = row["about"].get("held", ())
         return [c for c in self.changes if c["state"] == "held" and c["id"] in ids]
 
     def find(self, key: Key) -> Row | None:
-        """An endpoint by the name of its load balancer and `Row.id`."""
+        """Return the endpoint with this key, or None if it does not exist."""
         if (balancer := self.lbs.get(key[0])) is None:
             return None
         place = balancer.places.get(key)
         return None if place is None else balancer.rows[place]
 
     def at_address(self, address: str) -> Key | None:
-        """Of the endpoints that have it, the most urgent one."""
+        """Return the key of the most urgent endpoint that has this address, if any."""
         for balancer in self.balancers():
             for key in balancer.ordered:
                 if balancer.rows[balancer.places[key]].address == address:
@@ -361,8 +377,8 @@ class Picture:
         return None
 
     def balancers(self, by_name: bool = False) -> list[Balancer]:
-        """All of them, the most urgent first or by name."""
-        # Sorting what is nearly sorted costs next to nothing, and little moves at a time.
+        """Return all load balancers, sorted by urgency or by name."""
+        # The list is kept between calls, because re-sorting a nearly sorted list is very cheap.
         if by_name:
             self._sorted.sort(key=attrgetter("name"))
         else:
@@ -370,37 +386,45 @@ class Picture:
         return self._sorted
 
     def now_s(self, later_s: float = 0.0) -> float:
-        """The daemon's wall clock, ``later_s`` after the newest event."""
+        """Return the daemon's wall clock `later_s` seconds after the newest event."""
         return from_time(self.at) + later_s if self.at else later_s
 
     def voters(self) -> list[messages.Member]:
         return voters_of(self.members)
 
     def spare(self, reached: int) -> int:
-        """See `spare_of`."""
+        """Return the cluster's failure tolerance with `reached` voters up; see `spare_of`."""
         return spare_of(len(self.voters()), reached, self.status)
 
 
 def _levels(first: int, history: str, minute: int, count: int) -> str:
-    """``history`` begins with the minute ``first``, and its last level holds until now."""
+    """Return the `count` minutes of `history` that end at `minute`.
+
+    `history` starts at the minute `first`, and its last level applies until now.
+    """
     before = minute - count + 1 - first
     known = "?" * -before + history[max(before, 0) :]
     return known.ljust(count, history[-1])[:count]
 
 
 def _share_up(found: list[tuple[str, int]], place: int) -> float | None:
-    """``found``: levels, and how many endpoints have them."""
+    """Return the fraction of endpoints that were up in one minute, or None if unknown.
+
+    `found` pairs each history with its number of endpoints, and `place` is the minute's index.
+    """
     known = [(levels[place], number) for levels, number in found if levels[place] != "?"]
     if not known:
         return None
-    # In the minute in which an endpoint dies it was half up, which is seen at once.
+    # An endpoint counts as half up in the minute in which it fails, so the failure shows at once.
     up = sum([number if level > "5" else number / 2 for level, number in known if level >= "5"])
     return up / sum([number for _, number in known])
 
 
 def _reader(names: list[str]) -> Callable[[list[Any]], Row]:
-    """Reads rows whose fields have these names; more than ours may be there, in any order. A daemon
-    of before does not say the newest ones."""
+    """Return a function that converts a list of values with these field names to a `Row`.
+
+    The daemon may send additional fields, in any order. Older daemons omit the newest fields.
+    """
     known = tuple(name for name in Row._fields if name in names or name not in Row._field_defaults)
     if tuple(names[: len(known)]) == known:
         if len(names) == len(Row._fields):

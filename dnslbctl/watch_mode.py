@@ -1,7 +1,7 @@
-"""``--watch``: shows a view again and again until Ctrl-C, also after a restart of the daemon.
+"""The --watch option: refreshes a command's output until Ctrl-C, even across daemon restarts.
 
-At a terminal the page is drawn in place. Elsewhere it is printed anew, below its time, when more
-than an age has changed; with --json, as one line of JSON.
+On a terminal the page is redrawn in place. Otherwise it is printed again under a timestamp whenever
+something other than an age changes; with --json, as one line of JSON.
 """
 
 from __future__ import annotations
@@ -27,18 +27,24 @@ Take = Callable[[Session], View]
 
 PAUSE_S, PAUSE_S_MAX = 1.0, 10.0
 PAUSE_RATIO = 10
-"""So many times as long as an answer takes is the pause after it: thousands of endpoints keep a
-daemon busy, and it has more urgent work."""
+"""The pause between refreshes, as a multiple of the last response time.
+
+This limits the load on a daemon with thousands of endpoints, which has more urgent work.
+"""
 _RUNNING = frozenset(
     {"at", "revision", "seen_at", "last_read_at", "available", "match_index", "lag"}
 )
-"""Keys that change while nothing happens, beside all durations."""
+"""JSON keys whose values change continuously and, like durations, do not count as changes."""
 _ENTER, _LEAVE = "\x1b[?1049h\x1b[?7l\x1b[?25l", "\x1b[?25h\x1b[?7h\x1b[?1049l"
-"""Another screen, without wrapping and cursor, and back (xterm's private modes)."""
+"""xterm sequences that enter and leave the alternate screen, without wrapping or cursor."""
 
 
 class Look:
-    """``missing``: what the answer lacks; ``trouble``: why it may be out of date; or ""."""
+    """The result of one refresh: the latest view and any warnings about it.
+
+    `missing` describes what the response lacks, and `trouble` why it may be out of date. Both are
+    "" if there is nothing to report.
+    """
 
     __slots__ = ("missing", "trouble", "view")
 
@@ -46,7 +52,7 @@ class Look:
         self.view, self.missing, self.trouble = view, missing, trouble
 
     def lines(self, terminal: Terminal, height: int | None = None) -> list[str]:
-        """The page; ``height``: as `View.top` has it."""
+        """Render the page with any warning above it; `height` is passed to `View.top`."""
         page = [*(self.view.page() if height is None else self.view.top(height))]
         if self.missing and page:
             return [*paragraph(self.missing, terminal), "", *page]
@@ -54,7 +60,10 @@ class Look:
 
 
 def watch(session: Session, take: Take) -> int:
-    """Raises `Failed` if the first look fails; the later ones are repeated."""
+    """Show a command's view until interrupted.
+
+    Raises `Failed` if the first request fails; later failures are retried.
+    """
     at_screen = sys.stdout.isatty() and os.environ.get("TERM", "dumb") not in ("", "dumb")
     follow = draw if at_screen and not session.json else report
     follow(session, take, _look(session, take))
@@ -69,7 +78,7 @@ def _look(session: Session, take: Take) -> Look:
 def looks(
     session: Session, take: Take, first: Look, pause: Callable[[float], bool]
 ) -> Iterator[Look]:
-    """One look after the other, until ``pause`` says that it is enough."""
+    """Yield the result of each refresh, until `pause` returns False."""
     look, pause_s = first, PAUSE_S
     yield look
     while pause(pause_s):
@@ -78,7 +87,7 @@ def looks(
             look = _look(session, take)
             pause_s = min(max(PAUSE_S, PAUSE_RATIO * -asked.left_s), PAUSE_S_MAX)
         except Failed as error:
-            # Another member may lead now, or a daemon that started again has another socket.
+            # Locate the daemon again: the leader may have changed, or a restart moved the socket.
             session, pause_s = session.renewed(), PAUSE_S
             look = Look(look.view, look.missing, str(error).partition("\n")[0])
         yield look
@@ -88,7 +97,7 @@ def looks(
 
 
 def report(session: Session, take: Take, first: Look) -> None:
-    """Trouble goes to standard error."""
+    """Print the view to a pipe or file whenever it changes, and errors to standard error."""
 
     def pause(seconds: float) -> bool:
         time.sleep(seconds)
@@ -110,14 +119,14 @@ def report(session: Session, take: Take, first: Look) -> None:
 
 
 def without_ages(value: Any) -> Any:
-    """What a change of ``value`` is judged by."""
+    """Return `value` without its continuously changing fields, for detecting real changes."""
     if isinstance(value, dict):
         return {
             key: without_ages(one)
             for key, one in value.items()
             if key not in _RUNNING
             and not key.endswith("_seconds")
-            # Of an endpoint it goes on with each minute; of a name it is a list of decisions.
+            # An endpoint's history (a string) shifts every minute; a name's is a list of decisions.
             and not (key == "history" and isinstance(one, str))
         }
     return [without_ages(one) for one in value] if isinstance(value, list) else value
@@ -127,7 +136,7 @@ def without_ages(value: Any) -> Any:
 
 
 def draw(session: Session, take: Take, first: Look) -> None:
-    """``q`` ends it, too."""
+    """Redraw the view in place on a terminal, until the user presses `q` or Ctrl-C."""
     shown: list[str] = []
     size = (0, 0)
     with Screen() as screen:
@@ -136,7 +145,7 @@ def draw(session: Session, take: Take, first: Look) -> None:
             lines = frame(look, session, *now)
             anew = now != size
             lines += [""] * (0 if anew else len(shown) - len(lines))
-            # Only lines that changed: text that somebody selects to copy it stays selected.
+            # Redraw only the lines that changed, so that a text selection survives.
             streams.write(
                 "\x1b[2J" * anew
                 + "".join(
@@ -149,7 +158,7 @@ def draw(session: Session, take: Take, first: Look) -> None:
 
 
 def frame(look: Look, session: Session, columns: int, height: int) -> list[str]:
-    """At most ``height`` lines: a heading, the page, and how much of it has no room."""
+    """Return at most `height` lines: a heading, the page, and a count of hidden lines."""
     terminal: Terminal = session.terminal
     at = clock(look.view.at)
     if look.trouble:
@@ -166,7 +175,7 @@ def frame(look: Look, session: Session, columns: int, height: int) -> list[str]:
 
 
 class Screen:
-    """The terminal as long as it is drawn upon; it is left as it was found, also after SIGTERM."""
+    """A context manager that takes over the terminal and restores it, even after SIGTERM."""
 
     def __init__(self) -> None:
         self._input = sys.stdin.fileno() if sys.stdin.isatty() else None
@@ -177,7 +186,8 @@ class Screen:
             self._settings = termios.tcgetattr(self._input)
             changed = termios.tcgetattr(self._input)
             changed[3] &= ~(termios.ECHO | termios.ICANON)
-            changed[6][termios.VSUSP] = b"\0"  # ^Z would leave the shell on this screen
+            # Ctrl-Z would leave the shell on the alternate screen
+            changed[6][termios.VSUSP] = b"\0"
             termios.tcsetattr(self._input, termios.TCSADRAIN, changed)
         streams.write(_ENTER)
         return self
@@ -188,12 +198,12 @@ class Screen:
             termios.tcsetattr(self._input, termios.TCSADRAIN, self._settings)
 
     def size(self) -> tuple[int, int]:
-        """Columns and lines."""
+        """Return the terminal's size as (columns, lines)."""
         columns, lines = os.get_terminal_size(sys.stdout.fileno())
         return columns or 80, lines or 24
 
     def pause(self, seconds: float) -> bool:
-        """Waits for the next look; False when ``q`` was typed."""
+        """Wait until the next refresh; return False if the user pressed `q`."""
         if self._input is None:
             time.sleep(seconds)
             return True

@@ -1,5 +1,5 @@
-"""What people read of each thing, for verbs and console alike: messages of the control API as lines
-of text.
+"""Renders control API messages as text, for both the commands and the console. No I/O.
 
-Pure. A *page* is what a verb prints; *lines* are what the console says of one thing.
+A `*_page` function returns what a command prints. A `*_lines` function returns the console's
+details for one item.
 """

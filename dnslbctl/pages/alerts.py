@@ -1,4 +1,4 @@
-"""What needs a person; pure."""
+"""Renders alerts for `dnslbctl status` and the console. No I/O."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 OUTAGE = "outage"
-"""The kind of a row whose subject is only one of many that died."""
+"""The kind of alert for many simultaneous failures; its subject names only one of them."""
 
 
 def incidents(status: messages.Status) -> list[messages.Attention]:
-    """What people are told of: one row for each cause, not for each of its effects."""
+    """Return the root-cause alerts, omitting those that are only an effect of another."""
     return [row for row in status["attention"] if not row.get("part_of")]
 
 
 def attention_page(rows: Sequence[messages.Attention], at: str, terminal: Terminal) -> list[str]:
-    """Each as what it is, since when, the sentence, and the next step."""
+    """Render each alert as a heading with its age, its description, and the next step."""
     lines: list[str] = []
     for row in rows:
         mark, word, tone = SEVERITIES[row["severity"]]
@@ -42,7 +42,10 @@ def attention_lines(
     step: tuple[str, str] | None = None,
     notes: Sequence[Line] = (),
 ) -> list[Line]:
-    """``subject``: what people call it. ``step``: the key that helps, and what it does."""
+    """Render one alert for the console's details pane.
+
+    `subject` is its display name. `step` is the key that addresses it, with that key's description.
+    """
     mark, word, tone = SEVERITIES[row["severity"]]
     lines: list[Line] = [
         [

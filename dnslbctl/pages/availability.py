@@ -1,4 +1,4 @@
-"""How long names and endpoints were up; pure."""
+"""Renders the availability of names and endpoints as a table or CSV. No I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _HEADER = ("NAME, ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST", "DOWN", "UNKNOWN
 
 
 def availability_page(rows: Sequence[messages.Availability], terminal: Terminal) -> list[str]:
-    """Each name, and its endpoints below it."""
+    """Render the availability table, with each name's endpoints indented below it."""
     if not rows:
         return ["the journal has nothing of that time"]
     return table(_HEADER, map(_row, rows), terminal, right=range(1, len(_HEADER) - 1))
@@ -40,14 +40,14 @@ def _seconds(seconds: float) -> str:
 
 
 def share(available: float | None) -> str:
-    """``99.953 %``. Rounded down, so that only what was never down has 100 %."""
+    """Format an availability such as `99.953 %`, rounded down so that 100 % means no downtime."""
     if available is None:
         return "unknown"
     return "100 %" if available == 1 else f"{int(available * 100_000) / 1000:.3f} %"
 
 
 def to_csv(rows: Sequence[messages.Availability]) -> str:
-    """With a header; what is unknown is empty."""
+    """Render availability rows as CSV with a header, leaving unknown values empty."""
     import csv  # noqa: PLC0415 - only here
     import io  # noqa: PLC0415 - only here
 

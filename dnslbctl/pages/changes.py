@@ -1,4 +1,4 @@
-"""Changes of DNS: what they do to a record, and how soon people got it; pure."""
+"""Renders DNS changes: their effect on a record, and their timing. No I/O."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SHOWN_MAX = 6
 
 
 def moved(change: messages.Change) -> tuple[list[str], list[str], list[str]]:
-    """The values that leave the record, those that come, and those that stay."""
+    """Return the addresses that a change removes, adds and keeps."""
     before, after = set(change["before"]), set(change["after"])
     return (
         [value for value in change["before"] if value not in after],
@@ -38,7 +38,7 @@ def moved(change: messages.Change) -> tuple[list[str], list[str], list[str]]:
 
 
 def difference(change: messages.Change, shown_max: int | None = 4) -> str:
-    """``-192.0.2.2 +192.0.2.3``; beyond ``shown_max`` addresses only how many."""
+    """Summarize a change as `-192.0.2.2 +192.0.2.3`, or as counts above `shown_max` addresses."""
     gone, come, _ = moved(change)
     if not gone and not come:
         return f"ttl {change['ttl']}"
@@ -94,8 +94,10 @@ def waiting_lines(
     at: str,
     terminal: Terminal,
 ) -> list[str]:
-    """Below the table: a sentence for each server that does not answer an applied change yet, or
-    for each zone of which nobody can say."""
+    """Explain why applied changes are not published yet, in lines for below the table.
+
+    There is one sentence for each lagging name server, or for each zone that cannot be verified.
+    """
     applied = {change["zone"] for change in changes if change["state"] == "applied"}
     sentences = [
         sentence for zone in zones if zone["name"] in applied for sentence in _waiting_in(zone, at)
@@ -125,7 +127,10 @@ def _waiting_for(lag: messages.LaggingServer, at: str) -> str:
 
 
 def last_write(changes: Iterable[messages.Change], age: Callable[[str | None], str]) -> Line:
-    """The newest one; nothing if none is known. ``age``: how long ago an instant was."""
+    """Describe the most recently applied change, or return an empty line if there is none.
+
+    `age` formats how long ago a timestamp was.
+    """
     written = [change for change in changes if change["applied_at"]]
     if not written:
         return []
@@ -139,14 +144,16 @@ def last_write(changes: Iterable[messages.Change], age: Callable[[str | None], s
 
 
 def follows(times_s: Sequence[float]) -> str:
-    """How long DNS had the addresses of endpoints that had died."""
+    """Summarize failover times as their median and maximum."""
     median_s = sorted(times_s)[len(times_s) // 2]
     return f"{median_s:.1f} s after a death (median), longest {max(times_s):.1f} s"
 
 
 def _took_s(change: messages.Change) -> float:
-    """From the decision until the name servers answered so; where none is asked, until the provider
-    had it."""
+    """Return the seconds from a change's decision until the name servers returned it.
+
+    For an unverified change, the interval ends when the provider accepted it.
+    """
     end = change["published_at"] or change["applied_at"] or ""
     return max(from_time(end) - from_time(change["created_at"]), 0.0)
 
@@ -155,7 +162,7 @@ def _took_s(change: messages.Change) -> float:
 
 
 def change_lines(change: messages.Change, mark: str, tone: str, sight: Sight) -> list[Line]:
-    """``mark`` and ``tone``: of its state."""
+    """Render one change for the console's details pane, with its state's `mark` and `tone`."""
     lines: list[Line] = [
         [(f"{sight.mark(mark)} {change['state']}  ", tone), *record(change)],
         *difference_lines(change),
@@ -176,7 +183,7 @@ def change_lines(change: messages.Change, mark: str, tone: str, sight: Sight) ->
 
 
 def record(change: messages.Change) -> Line:
-    """What it is about."""
+    """Render the record that a change affects: name, type, TTL and change id."""
     return [
         (f"{plain(change['name'])} {change['type']}", "bold"),
         (f"  ttl {change['ttl']}  {plain(change['id'])}", "dim"),
@@ -184,7 +191,7 @@ def record(change: messages.Change) -> Line:
 
 
 def difference_lines(change: messages.Change) -> list[Line]:
-    """An address a line, and what stays in one."""
+    """Render a change as a diff: a line per removed or added address, then the unchanged ones."""
     gone, come, stay = moved(change)
     lines: list[Line] = [[(f"  - {plain(v)}", "bad")] for v in gone[:SHOWN_MAX]]
     lines += [[(f"  + {plain(v)}", "ok")] for v in come[:SHOWN_MAX]]

@@ -1,4 +1,4 @@
-"""Endpoints: what the agents say of them, what that comes to, and whether people get them; pure."""
+"""Renders endpoints: their health, the agents' votes, and whether they are in DNS. No I/O."""
 
 from __future__ import annotations
 
@@ -22,8 +22,10 @@ _VOTES = {"u": "up", "d": "down", "?": "unknown"}
 def endpoints_page(
     endpoints: Sequence[messages.Endpoint], at: str, terminal: Terminal, *, mixed: bool = False
 ) -> list[str]:
-    """One table, a heading line for each load balancer. ``mixed``: they are in no such order, so
-    each line says to which it belongs."""
+    """Render the endpoint table, with a heading line for each load balancer.
+
+    With `mixed`, the endpoints are not grouped, and each row names its load balancer instead.
+    """
     if not endpoints:
         return ["no endpoint is configured"]
     minutes = _minutes(endpoints, terminal)
@@ -33,7 +35,7 @@ def endpoints_page(
         named_rows = [(one["lb"], *_row(one, at, terminal, minutes)) for one in endpoints]
         return table(("NAME", *header), named_rows, terminal, right=(5,), optional=5)
     rows: list[Sequence[Cell]] = []
-    # One table, so that columns stand below each other across load balancers.
+    # Use a single table, so that columns align across load balancers.
     last = ""
     for endpoint in endpoints:
         if endpoint["lb"] != last:
@@ -45,7 +47,7 @@ def endpoints_page(
 
 
 def _minutes(endpoints: Sequence[messages.Endpoint], terminal: Terminal) -> int:
-    """How many the column of health has room for; 0 if dnslb does not know anything of them."""
+    """Return how many minutes the history column shows, or 0 if there is no history."""
     if not any(one.get("history", "").strip("?") for one in endpoints):
         return 0
     return 15 if terminal.width is None or terminal.width >= 100 else 8
@@ -59,7 +61,7 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
         mark, tone = "info", "held"
     odd = is_odd(endpoint["counts_as"], published=endpoint["published"])
     trips = [trip_of(vote) for vote in endpoint["votes"].values()]
-    # An endpoint that is as it should be needs no reason; `why` shows it.
+    # A healthy, published endpoint needs no explanation; `why` still shows one.
     ordinary = (endpoint["published"], endpoint["counts_as"], mark) == (True, "living", "good")
     return (
         named(endpoint, terminal),
@@ -69,8 +71,8 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
             "warn" if odd else "",
         ),
         votes_of(endpoint),
-        "".join(trips),  # one agent's at most
-        # The verdict may be much older than the order that stands in its place.
+        "".join(trips),  # only the local agent has a round-trip time
+        # Omit the age of the health state: it would be mistaken for the age of the override.
         "-" if endpoint["override"] else since(endpoint["since"], at),
         *((strip(sparkline.shares(endpoint["history"][-minutes:]), terminal),) if minutes else ()),
         "" if ordinary else endpoint["reason"],
@@ -78,7 +80,7 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
 
 
 def is_odd(counts_as: str, *, published: bool) -> bool:
-    """Whether DNS has it and should not, or the other way round."""
+    """Return whether an endpoint is in DNS although down, or out of DNS although up."""
     return published != (counts_as == "living") and counts_as != "unknown"
 
 
@@ -89,13 +91,13 @@ def strip(health: Sequence[float | None], terminal: Terminal) -> Span:
 
 
 def trip_of(vote: messages.AgentVote) -> str:
-    """``200 in 12 ms``; "" for agents that nobody has timed."""
+    """Format a check's HTTP status and round-trip time (`200 in 12 ms`), or "" if unmeasured."""
     trip, status = milliseconds(vote.get("round_trip_seconds")), vote.get("status")
     return f"{status} in {trip}" if status and trip else trip
 
 
 def named(endpoint: messages.Endpoint, terminal: Terminal) -> str:
-    """The monitor, what it speaks for where that is another address, and the site."""
+    """Return an endpoint's display name: its check, its address if different, and its site."""
     url, address = endpoint["endpoint"], endpoint["address"]
     site = f" ({endpoint['site']})" if endpoint.get("site") else ""
     if asks := endpoint.get("asks"):
@@ -106,7 +108,7 @@ def named(endpoint: messages.Endpoint, terminal: Terminal) -> str:
 
 
 def votes_of(endpoint: messages.Endpoint) -> str:
-    """``3 up``, ``2 up 1 down``, ``1 down 2 ?``."""
+    """Summarize the agents' votes, such as `3 up`, `2 up 1 down` or `1 down 2 ?`."""
     votes = [vote["vote"] for vote in endpoint["votes"].values()]
     parts = [
         f"{votes.count('up')} up",
@@ -122,9 +124,11 @@ def votes_of(endpoint: messages.Endpoint) -> str:
 def endpoint_lines(
     lb: str, row: Row, agents: Sequence[messages.Agent], votes: Votes, sight: Sight, where: str
 ) -> list[Line]:
-    """Describe one endpoint. ``where`` says whether it is in DNS.
+    """Render one endpoint for the console's details pane.
 
-    ``votes``: each agent's, with its message; empty until the daemon was asked."""
+    `where` states whether it is in DNS. `votes` has each agent's vote and message, and is empty
+    until they have been fetched from the daemon.
+    """
     mark, tone = STATES[row.state]
     lines: list[Line] = [
         [
@@ -157,7 +161,7 @@ def _vote(letter: str, sight: Sight) -> Line:
 
 
 def _heard(agent: messages.Agent, said: messages.AgentVote | None, trip: str, sight: Sight) -> Line:
-    """When, how soon it had its answer, what it saw in the last minutes, and what it says."""
+    """Render an agent's report: its age, round-trip time, recent history and message."""
     seen = agent["seen_at"]
     age_s = said["age_seconds"] if said else seen and max(sight.now_s - from_time(seen), 0.0)
     heard = "never heard" if not isinstance(age_s, float | int) else f"{duration(age_s)} ago"

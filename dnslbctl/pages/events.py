@@ -1,4 +1,4 @@
-"""What happened; pure."""
+"""Renders events for `dnslbctl events` and the console. No I/O."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ _SHOWN = ("seq", "at", "kind", "message")
 
 
 def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
-    """``03:12:00Z  verdict  www.example.org: ...``. ``member``: another one that tells it."""
+    """Format an event as one line: time, kind and message.
+
+    An event from another member has that member's id before the message.
+    """
     when = terminal.paint(clock(str(event.get("at", "")), at), "dim")
     message = plain(event.get("message", ""))
     if member := event.get("member"):
@@ -19,7 +22,7 @@ def event_line(event: Mapping[str, object], at: str, terminal: Terminal) -> str:
 
 
 def event_lines(event: Mapping[str, object]) -> list[Line]:
-    """With all that it tells beside its message."""
+    """Render one event with all its fields, for the console's details pane."""
     lines: list[Line] = [
         [(plain(event.get("at", "")), "dim"), (f"  {plain(event.get('kind', ''))}", "bold")],
         [(plain(event.get("message", "")), "")],

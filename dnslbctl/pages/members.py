@@ -1,4 +1,4 @@
-"""The members of a cluster, and how many of them may be lost; pure."""
+"""Renders the members of a cluster and its failure tolerance. No I/O."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def borne(members: Sequence[messages.Member], status: messages.Status) -> Line:
-    """What is known of the voters, and what follows."""
+    """Summarize how many voters are up, the quorum, and the resulting failure tolerance."""
     voters = voters_of(members)
     if not voters:
         return [("no voter is known", "warn")]
@@ -51,8 +51,8 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
 
 
 def _heard(member: messages.Member) -> Cell:
-    reached = member.get("reached", True)  # a daemon of before does not say it
-    # None: not since the leader was elected, or there is none.
+    reached = member.get("reached", True)  # older daemons omit this field
+    # `reached` is None if there is no leader, or no contact since it was elected.
     age_s = member["last_contact_seconds"]
     heard = "not seen" if reached is None else "" if age_s is None else duration(age_s)
     if reached is False:
@@ -61,7 +61,7 @@ def _heard(member: messages.Member) -> Cell:
 
 
 def cluster_line(members: Sequence[messages.Member], status: messages.Status) -> Line:
-    """What the cluster bears, in one sentence."""
+    """Summarize the cluster's redundancy in one line, for any kind of election."""
     if status["election"] == "raft":
         return borne(members, status)
     if status["election"] != "k8s":
@@ -72,7 +72,7 @@ def cluster_line(members: Sequence[messages.Member], status: messages.Status) ->
 
 
 def member_lines(member: messages.Member) -> list[Line]:
-    """Where it is, and with what it runs."""
+    """Render a member's address, version and configuration digest for the details pane."""
     shown = (
         ("address", member["address"]),
         ("version", member["version"]),

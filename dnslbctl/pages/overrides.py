@@ -1,4 +1,4 @@
-"""What people ordered, and what is still in force; pure."""
+"""Renders the active overrides, pauses and approvals for `dnslbctl overrides`. No I/O."""
 
 from __future__ import annotations
 

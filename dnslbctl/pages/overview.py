@@ -1,7 +1,4 @@
-"""The state of everything in short, for whoever keeps it open while all is well.
-
-Pure; from the console's picture.
-"""
+"""Renders the console's overview, a short summary of the whole system. No I/O."""
 
 from __future__ import annotations
 
@@ -26,11 +23,14 @@ if TYPE_CHECKING:
 
 SHOWN_MAX = 3
 DEAD_S_MIN = 3.0
-"""An address that dies leaves DNS sooner, as a rule."""
+"""Seconds for which a failed address may stay in DNS before the banner reports it.
+
+A normal failover is faster.
+"""
 
 
 def overview(picture: Picture, sight: Sight) -> list[Line]:
-    """One line for each thing that dnslb looks after."""
+    """Render the overview, with one labelled line per topic."""
     nothing: Line = [("none that this instance knows of", "dim")]
     said: tuple[tuple[str, Line], ...] = (
         ("names", _names(picture)),
@@ -47,7 +47,10 @@ def overview(picture: Picture, sight: Sight) -> list[Line]:
 
 
 def hurt(status: messages.Status, sight: Sight) -> str:
-    """Which names send people to dead addresses, and of which none lives; "": none is known."""
+    """Describe the impact on clients for the banner, or return "" if none is known.
+
+    It lists the names that return failed addresses, and those whose endpoints are all down.
+    """
     dead, said = status.get("dead_in_dns"), ""
     if dead and dead["since"] is not None:
         age_s = sight.now_s - from_time(dead["since"])
@@ -60,15 +63,17 @@ def hurt(status: messages.Status, sight: Sight) -> str:
 
 
 def users(picture: Picture, sight: Sight) -> list[Line]:
-    """Whether people are hurt, which stands above all that is said of a problem. If they are, the
-    banner says how."""
+    """Render the line that states whether clients get failed addresses.
+
+    It is shown above the alerts, and is omitted when the banner already reports an impact.
+    """
     status = picture.status
     if hurt(status, sight) or not status["loadbalancers"]["total"]:
         return []
     unknown = picture.counts()["unknown"]
     dead = status.get("dead_in_dns")
     said, tone = "get no dead address", "ok"
-    if dead and dead["addresses"]:  # it is a matter of seconds as a rule
+    if dead and dead["addresses"]:  # normally lasts only seconds
         said = f"get {count(dead['addresses'], 'dead address', 'dead addresses')} at the moment"
         tone = "warn"
     elif cached := still_cached(picture.changes, sight.now_s):
@@ -111,7 +116,7 @@ def _endpoints(picture: Picture) -> Line:
 
 
 def _flapping(picture: Picture) -> Line:
-    """The one that did it most."""
+    """Describe the endpoint that flapped most often, and count the other flapping ones."""
     if not (number := picture.counts()["flapping"]):
         return []
     balancers = (one for one in picture.lbs.values() if one.counts["flapping"])

@@ -1,4 +1,4 @@
-"""The state of everything: what needs a person, then what there is; pure."""
+"""Renders `dnslbctl status`: a headline, the alerts, and a summary. No I/O."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from dnslb.api import messages
 
 _WITH_STEP = frozenset({OUTAGE, "not-published"})
-"""Information that is shown with its next step."""
+"""Kinds of informational alerts that are shown in full, with their next step."""
 _SHOWN_ELSEWHERE = _WITH_STEP | {
     *("degraded", "paused", "dry-run"),
     *("site-overridden", "site-degraded"),
@@ -40,7 +40,7 @@ ALIKE_MAX = 5
 
 
 def summary_word(status: messages.Status) -> tuple[str, str]:
-    """One word for everything, and how to paint it."""
+    """Return the status headline and its tone."""
     severities = {row["severity"] for row in status["attention"]}
     if status["role"] == "removed":
         return "REMOVED", "bad"
@@ -52,22 +52,23 @@ def summary_word(status: messages.Status) -> tuple[str, str]:
         return "STALE", "bad"
     if "critical" in severities:
         return "NEEDS YOU", "bad"
-    if any(not pause["scope"] for pause in status["pauses"]):  # one name has a line of its own
+    # a pause of one name only gets a line below
+    if any(not pause["scope"] for pause in status["pauses"]):
         return "PAUSED", "held"
     if "warning" in severities:
         return "NEEDS YOU", "warn"
     lbs = status["loadbalancers"]
     if lbs["unknown"]:
         return "NO VERDICT", "warn"
-    dead = status.get("dead_in_dns")  # also what a person forced up
+    dead = status.get("dead_in_dns")  # includes addresses that were forced up
     if lbs["healthy"] < lbs["total"] or (dead and dead["addresses"]):
         return "DEGRADED", "warn"
     return _word_on_dns(status) if lbs["total"] else ("NOTHING TO DO", "aside")
 
 
 def _word_on_dns(status: messages.Status) -> tuple[str, str]:
-    """Where all endpoints live: whether people get their addresses."""
-    match status.get("dns", "answered"):  # a daemon of before does not say it
+    """Return the headline for when all endpoints are up, which depends on what DNS returns."""
+    match status.get("dns", "answered"):  # older daemons omit this field
         case "answered":
             return "HEALTHY", "ok"
         case "unanswered":
@@ -85,8 +86,10 @@ def status_page(
     members: Sequence[messages.Member] = (),
     changes: Sequence[messages.Change] = (),
 ) -> list[str]:
-    """What needs a person, then what there is. ``members`` and ``changes``: as far as they are
-    known."""
+    """Render the whole status page: the headline, the alerts, then the summary.
+
+    `members` and `changes` add detail, and may be empty if they could not be fetched.
+    """
     at = status["at"]
     lines = [*_status_head(status, terminal), ""]
     rows_told = incidents(status)
@@ -121,7 +124,7 @@ def status_page(
 
 
 def _orders(status: messages.Status) -> list[Sequence[Cell]]:
-    """What people ordered on endpoints and sites, so that nobody forgets it."""
+    """Return the summary rows for active drains and forces, so that none is forgotten."""
     orders, at = status.get("overrides", []), status["at"]
     rows: list[Sequence[Cell]] = []
     for order in orders:
@@ -136,7 +139,10 @@ def _orders(status: messages.Status) -> list[Sequence[Cell]]:
 
 
 def dead_in_dns(dead: messages.DeadInDns, age: str) -> str:
-    """How many dead addresses people get, of which names. ``age``: of the first death."""
+    """Describe how many failed addresses DNS returns, and for which names.
+
+    `age` is the formatted time since the first of them failed.
+    """
     named = [one["name"] for one in dead["of"][:NAMES_TOLD_MAX]]
     if more := dead["names"] - len(named):
         named.append(f"{more:,} more")
@@ -158,7 +164,7 @@ def _site(site: messages.Site, status: messages.Status) -> Cell:
 
 
 def addresses_in_dns(status: messages.Status) -> str:
-    """What is not known is not called zero."""
+    """Describe how many addresses are in DNS, without reporting unread records as zero."""
     unread, names = status["unread_names"], status["loadbalancers"]["total"]
     if status["provider"] is None:
         return "nothing is published"
@@ -169,19 +175,18 @@ def addresses_in_dns(status: messages.Status) -> str:
 
 
 def published(status: messages.Status) -> str:
-    """``2 addresses in DNS``, or ``2 addresses written``."""
+    """Format the number of published addresses: `2 addresses in DNS` or `2 addresses written`."""
     return f"{count(status['published_addresses'], 'address', 'addresses')} {_where(status)}"
 
 
 def _where(status: messages.Status) -> str:
-    """``in DNS``, or only ``written`` where name servers say something else, or nobody could ask or
-    read."""
+    """Return "in DNS", or "written" if the name servers disagree or could not be checked."""
     is_seen = status.get("dns") not in ("unanswered", "unasked", "unknown")
     return "in DNS" if is_seen and not any(z["error"] for z in status["zones"]) else "written"
 
 
 def _news(rows: Sequence[messages.Attention]) -> list[str]:
-    """Information that stands nowhere else on the page, of each kind a few."""
+    """Return the informational alerts not shown elsewhere on the page, a few of each kind."""
     alike: dict[str, list[str]] = {}
     for row in rows:
         if row["severity"] == "info" and row["kind"] not in _SHOWN_ELSEWHERE:
@@ -195,7 +200,7 @@ def _news(rows: Sequence[messages.Attention]) -> list[str]:
 
 
 def check_page(status: messages.Status, terminal: Terminal) -> list[str]:
-    """``status --check``: only what needs a person."""
+    """Render `status --check`, which lists only the warnings and critical alerts."""
     rows = [row for row in incidents(status) if row["severity"] != "info"]
     if not rows and status["leader"] is None:
         why = "this is a dry run" if status["dry_run"] else "there is no leader"
@@ -256,7 +261,7 @@ def _loadbalancer_counts(status: messages.Status) -> tuple[Cell, Cell]:
 def _agents(agents: Sequence[messages.Agent]) -> tuple[Cell]:
     if not agents:
         return (("no agent is configured: nobody votes", "warn"),)
-    # Some report, and have no vote all the same, such as one that sees none of its anchors.
+    # An agent can report and still have no vote, for example if it reaches none of its anchors.
     voiceless = [agent for agent in agents if not agent["fresh"]]
     suspect = [agent for agent in agents if agent["suspect"]]
     text = f"{len(agents) - len(voiceless)} of {len(agents)} report"
@@ -280,7 +285,7 @@ def _changes_summary(status: messages.Status) -> tuple[Cell]:
 def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     at = status["at"]
     writer = None if status["role"] == "leader" else status["leader"]
-    # What stands in the way of a write matters when something is to be written.
+    # Report why writes are blocked only if there is something to write, or an error.
     waits = status["pending_changes"] > 0
     text = at_provider(zone["name"], zone)
     if writer is not None:
@@ -303,7 +308,7 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
         how = "gives no answer" if lag["silent"] else "lags"
         text += f"; {lag['server']} {how} for {since(lag['since'], at)}"
     strangers = zone.get("not_serving")
-    if strangers is None:  # a daemon of before does not say it
+    if strangers is None:  # older daemons omit this field
         strangers = not_serving(zone["unasked"])
     text += "".join(f"; {one}" for one in strangers)
     overdue = any(lag["overdue"] for lag in zone["lagging"])

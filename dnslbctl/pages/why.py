@@ -1,4 +1,4 @@
-"""Why a name is as it is: what is in DNS, what is wanted, then every vote behind it; pure."""
+"""Renders `dnslbctl why`: a name's current and desired records, and the votes. No I/O."""
 
 from __future__ import annotations
 
@@ -41,8 +41,11 @@ _EARLIER_MAX = 8
 def why_page(
     why: messages.Why, now: str, terminal: Terminal, *, in_past: bool = False
 ) -> list[str]:
-    """``now``: the daemon's clock; ``why["at"]`` may be a moment in the past. ``in_past``: it
-    was asked for such a moment, so each vote matters, and no change is under way."""
+    """Render the explanation of one name.
+
+    `now` is the daemon's clock, while `why["at"]` may lie in the past. `in_past` is set for --at:
+    every vote is then listed, and no change is shown as in progress.
+    """
     answered, sources = why.get("answered"), why.get("sources")
     past = not (why["endpoints"] or sources or (why["frozen"] and not in_past))
     name = terminal.paint(plain(why["name"]), "bold")
@@ -89,9 +92,9 @@ def why_page(
 
 
 def _facts(why: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]]:
-    """What is in DNS, what is wanted, and what stands in the way."""
+    """Return the table rows for the current and desired records, and what blocks a write."""
     published, desired = why["published"], why["desired"]
-    if published is not None:  # in one order, so that a difference is seen
+    if published is not None:  # use the same order as `desired`, so that differences stand out
         published = sorted(published, key=lambda a: desired.index(a) if a in desired else -1)
     answered, sources = why.get("answered"), why.get("sources")
     rows: list[Sequence[Cell]] = [
@@ -135,7 +138,10 @@ def _wanted(published: list[str] | None, desired: list[str]) -> Cell:
 
 
 def _where(endpoint: messages.Endpoint, answered: list[str] | None) -> str:
-    """``answered``: as in `messages.Why`. "" if people do not get the endpoint."""
+    """Describe how an endpoint appears in DNS, or return "" if it does not appear.
+
+    `answered` is the field of that name in `messages.Why`.
+    """
     is_answered = endpoint["published"] if answered is None else endpoint["address"] in answered
     if endpoint["published"]:
         return "in DNS" if is_answered else "written"
@@ -148,7 +154,7 @@ def _well_rows(
     answered: list[str] | None,
     terminal: Terminal,
 ) -> Iterator[Sequence[Cell]]:
-    """A line is enough for what is as it should be."""
+    """Yield one compact table row for each endpoint that needs no attention."""
     for endpoint in endpoints:
         mark, tone = STATES["up"]
         votes = endpoint["votes"]
@@ -191,7 +197,7 @@ def _endpoint(
         lines += [terminal.paint(line, "warn") for line in paragraph(said, terminal, 2)]
     opinions = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
     if not in_past and len(opinions) == 1 and next(iter(opinions))[1] in endpoint["reason"]:
-        return lines  # the reason has it all
+        return lines  # the reason already includes the agents' common message
     rows = []
     for agent, vote in endpoint["votes"].items():
         vote_mark, vote_tone = STATES[vote["vote"]]
@@ -212,7 +218,10 @@ def _endpoint(
 
 
 def balancer_lines(balancer: Balancer, delays_s: Sequence[float], sight: Sight) -> list[Line]:
-    """The same in short. ``delays_s``: how long DNS had its last dead addresses."""
+    """Render one load balancer for the console's details pane.
+
+    `delays_s` are its latest failover times.
+    """
     head = balancer.head
     living = f"  {balancer.living_count} of {len(balancer.rows)} living"
     zone = plain(head["zone"] or "none")
