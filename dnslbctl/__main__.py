@@ -53,7 +53,7 @@ def _run(words: list[str]) -> int:
         return _carry_out(cli.parse(words))
     except cli.Usage as error:
         verb = cli.find_verb(error.verb)
-        usage = f"usage: {verb.usage}" if verb else "dnslbctl --help lists the verbs"
+        usage = f"usage: {verb.usage}" if verb else "see dnslbctl --help for the list of commands"
         sys.stderr.write(f"dnslbctl: {error}\n{usage}\n")
         return 2
 

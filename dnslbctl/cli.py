@@ -108,120 +108,167 @@ class Call:
         return duration_s(self.given[option]) if option in self.given else default
 
 
+_FORMATS = ("text", "json")
 OPTIONS = (
-    Option("--socket", "PATH", "the daemon's control socket (or DNSLB_SOCKET)", completes="files"),
-    Option("--address", "HOST:PORT", "a member of a raft cluster, over the network"),
-    Option("--leader", "multi:///A,B,C", "find the raft leader among these members"),
-    Option("--ca", "FILE", "certificates that a member's must come from", completes="files"),
-    Option("--crt", "FILE", "our own certificate", completes="files"),
-    Option("--key", "FILE", "its private key", completes="files"),
-    Option("--lb", "NAME", "only in this load balancer", completes="names"),
-    Option("--json", "", "print JSON for scripts"),
-    Option("--timeout", "S", "wait at most this long (10 s; commands 30 s)"),
-    Option("--yes", "", "ask nothing; with drain: go below min-published"),
-    Option("--help", "", "show this, or after a verb its own help"),
+    Option(
+        "--socket",
+        "PATH",
+        "path of the daemon's control socket (or DNSLB_SOCKET)",
+        completes="files",
+    ),
+    Option("--address", "HOST:PORT", "connect to this Raft member over the network"),
+    Option("--leader", "multi:///A,B,C", "connect to the Raft leader among these members"),
+    Option("--ca", "FILE", "CA certificate for verifying members", completes="files"),
+    Option("--crt", "FILE", "client certificate", completes="files"),
+    Option("--key", "FILE", "private key of the client certificate", completes="files"),
+    Option("--lb", "NAME", "limit the command to this load balancer", completes="names"),
+    Option("--output", "FORMAT", "output format: text (default) or json", choices=_FORMATS),
+    Option("--json", "", "same as -o json"),
+    Option("--timeout", "S", "timeout (default: 10 s for queries, 30 s for changes)"),
+    Option(
+        "--yes",
+        "",
+        "do not prompt for confirmation; with drain, also allow going below min-published",
+    ),
+    Option("--help", "", "show this help, or that of a command"),
     Option("--version", "", "show the version"),
 )
-_ALL = Option("--all", "", "every change still in memory")
-_ASYNC = Option("--async", "", "print an operation token at once, and go on without waiting")
-_AT = Option("--at", "TIME", "at another time: 2026-01-31T03:12:00Z, 03:12 (UTC) or 15m ago")
-_CHECK = Option("--check", "", "print only what needs a person; exit 1 when something does")
-_CSV = Option("--csv", "", "print a table for spreadsheets")
-_DELETE = Option("--delete", "", "delete its records; without it they stay")
-_FOLLOW = Option("-f", "", "go on with what happens from now on")
-_LAST = Option("-n", "N", "only the last N")
-_PERIOD = Option("--since", "TIME", "from then on, such as 24h or 30d; 7 days if not given")
-_SINCE = Option("--since", "TIME", "from then on, also before a restart: 10m, 2d, 03:12 (UTC)")
-_READ_ONLY = Option("--read-only", "", "no key changes anything: for a screen on the wall")
-_REASON = Option("--reason", "R", "why; shown to everybody who looks", required=True)
-_SITE = Option("--site", "S", "only at this site, or at these: fra,ham", completes="sites")
+_ALL = Option("--all", "", "show all changes still in memory")
+_ASYNC = Option("--async", "", "print an operation token and exit without waiting")
+_AT = Option("--at", "TIME", "show an earlier time: 2026-01-31T03:12:00Z, 03:12 (UTC) or 15m (ago)")
+_CHECK = Option(
+    "--check",
+    "",
+    "print only warnings and critical alerts; exit with 1 if there are any, with 4 if there is no "
+    "leader",
+)
+_CSV = Option("--csv", "", "print CSV")
+_DELETE = Option("--delete", "", "also delete its DNS records (default: keep them)")
+_FOLLOW = Option("-f", "", "follow new events until the daemon stops")
+_LAST = Option("-n", "N", "show only the last N events")
+_PERIOD = Option("--since", "TIME", "start of the period, such as 24h or 30d (default: 7d)")
+_SINCE = Option("--since", "TIME", "start time, even before a restart: 10m, 2d or 03:12 (UTC)")
+_READ_ONLY = Option("--read-only", "", "disable all commands, such as for a wall display")
+_REASON = Option("--reason", "R", "reason to record and show in the status", required=True)
+_SITE = Option("--site", "S", "show only these sites, such as fra or fra,ham", completes="sites")
 _SORT = Option(
     "--sort",
     "KEY",
-    "by name, state (the worst first), since (the latest first) or site",
+    "sort by name, state (worst first), since (latest change first) or site",
     choices=("name", "state", "since", "site"),
 )
 _STATE = Option(
     "--state",
     "STATE",
-    "only up, down, unknown, drained or forced ones; several: down,unknown",
+    "show only these states, separated by commas: up, down, unknown, drained, forced",
     choices=("up", "down", "unknown", "drained", "forced"),
 )
-_WATCH = Option("--watch", "", "go on, and show it again when it changes; also -w")
-_WATCH_EVENTS = Option("--watch", "", "like -f, also while the daemon restarts")
-_WAIT = Option("--wait", "", "return when DNS answers so; exit 1 after --timeout (10 min)")
-_FOR = Option("--for", "D", "ends by itself after this long, such as 90, 30m or 2h")
-_FOR_FORCE = Option("--for", "D|forever", "ends by itself after this long, or never", required=True)
+_WATCH = Option("--watch", "", "refresh the output whenever it changes")
+_WATCH_EVENTS = Option("--watch", "", "like -f, but reconnect if the daemon restarts")
+_WAIT = Option(
+    "--wait",
+    "",
+    "wait until the change has propagated; exit with 1 after --timeout (default: 10 min)",
+)
+_FOR = Option("--for", "D", "expire after this duration, such as 90, 30m or 2h")
+_FOR_FORCE = Option("--for", "D|forever", "expire after this duration, or never", required=True)
 
 VERBS = (
-    Verb("console", "all of it on one screen, also without a verb", options=[_READ_ONLY]),
-    Verb("status", "what needs a person, then a summary", options=[_CHECK, _WATCH]),
-    Verb("members", "the instances of this cluster", options=[_WATCH]),
+    Verb("console", "open the interactive console (the default)", options=[_READ_ONLY]),
+    Verb("status", "show overall health, alerts and a summary", options=[_CHECK, _WATCH]),
+    Verb("members", "list the members of the cluster", options=[_WATCH]),
     Verb(
         "endpoints",
-        "every endpoint, its verdict and whether it is in DNS",
+        "list endpoints with their health and DNS state",
         "[NAME]",
         [_STATE, _SITE, _SORT, _WATCH],
         "names",
     ),
     Verb(
         "changes",
-        "changes under way, held, or made in the last hour",
+        "list pending, held and recent DNS changes",
         options=[_ALL, _SINCE, _WATCH],
     ),
-    Verb("events", "what happened, oldest first", options=[_FOLLOW, _SINCE, _LAST, _WATCH_EVENTS]),
+    Verb(
+        "events",
+        "show the event log, oldest first",
+        options=[_FOLLOW, _SINCE, _LAST, _WATCH_EVENTS],
+    ),
     Verb(
         "availability",
-        "how long endpoints and names were up",
+        "report the uptime of names and endpoints",
         "[NAME]",
         [_PERIOD, _CSV, _WATCH],
         "names",
     ),
-    Verb("overrides", "what people ordered and what is still in force", options=[_WATCH]),
+    Verb("overrides", "list active drains, forces, pauses and approvals", options=[_WATCH]),
     Verb(
         "why",
-        "why a name or an address is published as it is",
+        "explain why addresses are or are not in DNS",
         "NAME|ADDRESS",
         [_AT, _WATCH],
         "names",
     ),
     Verb(
         "drain",
-        "take an endpoint out for maintenance",
-        "ENDPOINT",
+        "take endpoints out of DNS for maintenance",
+        "ENDPOINT...",
         [_REASON, _FOR, _WAIT],
         "endpoints",
     ),
-    Verb("force-up", "treat an endpoint as living", "ENDPOINT", [_REASON, _FOR_FORCE], "endpoints"),
-    Verb("force-down", "treat an endpoint as dead", "ENDPOINT", [_REASON, _FOR_FORCE], "endpoints"),
-    Verb("clear", "end drain, force-up or force-down", "ENDPOINT", [_WAIT], "overridden"),
-    Verb("undrain", "the same as clear", "ENDPOINT", [_WAIT], "overridden"),
+    Verb(
+        "force-up",
+        "treat an endpoint as up, ignoring health checks",
+        "ENDPOINT",
+        [_REASON, _FOR_FORCE],
+        "endpoints",
+    ),
+    Verb(
+        "force-down",
+        "treat an endpoint as down, ignoring health checks",
+        "ENDPOINT",
+        [_REASON, _FOR_FORCE],
+        "endpoints",
+    ),
+    Verb("clear", "remove a drain, force-up or force-down", "ENDPOINT...", [_WAIT], "overridden"),
+    Verb("undrain", "alias of clear", "ENDPOINT...", [_WAIT], "overridden"),
     Verb(
         "pause",
-        "write nothing to DNS, or not for a name or zone",
+        "pause all DNS updates, or those of a name or zone",
         "[NAME|ZONE]",
         [_REASON, _FOR],
         "scopes",
     ),
-    Verb("resume", "end a pause; prints what will be written", "[NAME|ZONE]", [], "names"),
-    Verb("approve", "let exactly these held changes go out", "ID...", [], "held"),
-    Verb("drop", "reject these held changes", "ID...", [], "held"),
-    Verb("release", "give up a name that left the configuration", "NAME", [_DELETE], "released"),
-    Verb("sync", "compare with the provider now", "[NAME|ZONE...]", completes="scopes"),
-    Verb("learn", "take what a name's servers answer now for healthy", "NAME", completes="names"),
-    Verb("reload", "read the configuration again; names its mistakes"),
-    Verb("raft", "administer a raft cluster", "COMMAND [ARGUMENTS]", [_ASYNC], free=True),
-    Verb("config", "rewrite the Go program's YAML (by dnslb)", "convert F", free=True),
-    Verb("pki", "make certificates for members and people (by dnslb)", "init|issue", free=True),
+    Verb("resume", "resume DNS updates after a pause", "[NAME|ZONE]", [], "names"),
+    Verb("approve", "approve held changes", "ID...", [], "held"),
+    Verb("drop", "reject held changes", "ID...", [], "held"),
+    Verb(
+        "release",
+        "stop tracking a name that is no longer configured",
+        "NAME",
+        [_DELETE],
+        "released",
+    ),
+    Verb("sync", "re-read records from the DNS provider now", "[NAME|ZONE...]", completes="scopes"),
+    Verb("learn", "reset the auto-detected checks of a name", "NAME", completes="names"),
+    Verb("reload", "reload the configuration"),
+    Verb("raft", "manage a Raft cluster", "COMMAND [ARGUMENTS]", [_ASYNC], free=True),
+    Verb("config", "convert the Go program's YAML to TOML", "convert F", free=True),
+    Verb("pki", "create a CA and issue certificates", "init|issue", free=True),
     Verb(
         "completion",
-        "a script that completes words in your shell",
+        "print a shell completion script",
         "bash|zsh|fish",
         completes="shells",
     ),
 )
 
-_SHORT = {"-h": "--help", "-w": "--watch"}
+SHORT_OPTIONS = {"-h": "--help", "-o": "--output", "-w": "--watch", "-y": "--yes"}
+_DNSLB_COMMANDS = (
+    *("adopt", "agent", "check", "cluster", "demo", "fence", "init", "notify", "plan", "replay"),
+    *("run", "simulate"),
+)
+"""Commands that only `dnslb` has, which users may try with `dnslbctl`."""
 REMOTE_OPTIONS = ("--address", "--leader", "--ca", "--crt", "--key")
 _LISTED_BY = {
     "endpoints": "endpoints",
@@ -244,7 +291,7 @@ def find_verb(name: str) -> Verb | None:
 
 def find_option(name: str, options: Sequence[Option]) -> Option | None:
     """Return the option with this name, accepting one dash, two dashes or its short form."""
-    name = _SHORT.get(name, name)
+    name = SHORT_OPTIONS.get(name, name)
     return next((option for option in options if option.name in (name, f"-{name}")), None)
 
 
@@ -266,6 +313,7 @@ def parse(words: Sequence[str]) -> Call:
     allowed = [*verb.options, *OPTIONS]
     arguments = _take_options(rest, allowed, given, name, stop=name == "raft")
     if "--help" not in given:
+        _resolve_output(given, name)
         check_options(Call(name, arguments, given))
         if name != "raft":
             _check(verb, arguments, given)
@@ -273,9 +321,23 @@ def parse(words: Sequence[str]) -> Call:
 
 
 def _known_verb(name: str) -> Verb:
-    if (verb := find_verb(name)) is None:
-        raise Usage(f"there is no verb {name!r}{nearest(name, [v.name for v in VERBS])}")
-    return verb
+    if (verb := find_verb(name)) is not None:
+        return verb
+    if name in _DNSLB_COMMANDS:
+        raise Usage(f"unknown command {name!r}; did you mean dnslb {name}?")
+    raise Usage(f"unknown command {name!r}{nearest(name, [v.name for v in VERBS])}")
+
+
+def _resolve_output(given: dict[str, str], verb: str) -> None:
+    """Validate --output and replace it with --json or nothing, so that handlers test one flag."""
+    if (value := given.pop("--output", None)) is None:
+        return
+    if value.casefold() not in _FORMATS:
+        raise Usage(f"--output: invalid value {value!r}; expected {' or '.join(_FORMATS)}", verb)
+    if value.casefold() == "json":
+        given["--json"] = ""
+    elif "--json" in given:
+        raise Usage("--output text and --json cannot be combined", verb)
 
 
 def _take_options(
@@ -295,21 +357,23 @@ def _take_options(
             if stop:
                 return [*rest, *words]
             continue
+        if word.startswith("-o") and word[2:] in _FORMATS:  # -ojson, as with kubectl
+            word = f"-o={word[2:]}"
         name, equals, value = word.partition("=")
         if (option := find_option(name, allowed)) is None:
             if not verb and (having := [v.name for v in VERBS if find_option(name, v.options)]):
-                raise Usage(f"{name} goes behind its verb: {', '.join(having)}")
-            whose = f"{verb} has" if verb else "there is"
+                raise Usage(f"{name} must follow its command: {', '.join(having)}")
+            whose = f" for {verb}" if verb else ""
             near = nearest(name, [option.name for option in allowed])
-            raise Usage(f"{whose} no option {name!r}{near}", verb)
+            raise Usage(f"unknown option {name!r}{whose}{near}", verb)
         name = option.name
         if not option.value:
             if equals:
-                raise Usage(f"{name} takes no value", verb)
+                raise Usage(f"{name} does not take a value", verb)
             value = ""
         elif not equals:
             if not words:
-                raise Usage(f"{name} needs a value: {name} {option.value}", verb)
+                raise Usage(f"{name} requires a value: {name} {option.value}", verb)
             value = words.pop(0)
         given[name] = value
     return rest
@@ -320,23 +384,25 @@ def _check(verb: Verb, arguments: list[str], given: dict[str, str]) -> None:
     # An empty argument usually comes from an unset shell variable.
     if len([word for word in arguments if word.strip()]) < verb.least:
         listed = _LISTED_BY.get(verb.completes)
-        where = f": dnslbctl {listed} lists them" if listed else ""
-        raise Usage(f"{verb.name} needs {verb.arguments}{where}", verb.name)
+        where = f"; dnslbctl {listed} lists them" if listed else ""
+        raise Usage(f"{verb.name} requires {verb.arguments}{where}", verb.name)
+    if verb.arguments == "ENDPOINT..." and not all(word.strip() for word in arguments):
+        raise Usage(f"{verb.name}: an ENDPOINT argument is empty", verb.name)
     if len(arguments) > verb.most:
         surplus = " ".join(arguments[verb.most :])
-        raise Usage(f"{verb.name} does not take {surplus!r}", verb.name)
+        raise Usage(f"unexpected argument {surplus!r} for {verb.name}", verb.name)
     for one, other in (("--watch", "--at"), ("--watch", "--csv"), ("--csv", "--json")):
         if one in given and other in given:
-            raise Usage(f"{one} and {other} exclude each other", verb.name)
+            raise Usage(f"{one} and {other} cannot be combined", verb.name)
     for option in verb.options:
         if option.required and not given.get(option.name, "").strip():
-            raise Usage(f"{verb.name} needs {option.usage}: {option.text}", verb.name)
+            raise Usage(f"{verb.name} requires {option.usage} ({option.text})", verb.name)
         if option.value and given.get(option.name) == "":  # probably an unset shell variable
-            raise Usage(f"{option.name} needs a value: {option.name} {option.value}", verb.name)
+            raise Usage(f"{option.name} requires a value: {option.name} {option.value}", verb.name)
         for part in parts(given.get(option.name, "")) if option.choices else ():
             if part not in option.choices:
                 known = f"{', '.join(option.choices[:-1])} or {option.choices[-1]}"
-                raise Usage(f"{option.name}: {part!r} is not {known}", verb.name)
+                raise Usage(f"{option.name}: invalid value {part!r}; expected {known}", verb.name)
 
 
 def parts(value: str) -> list[str]:
@@ -355,12 +421,12 @@ def check_options(call: Call) -> None:
                 raise Usage(f"{name}: {error}", verb) from error
     ways = [name for name in ("--socket", "--address", "--leader") if name in given]
     if len(ways) > 1:
-        raise Usage(f"{' and '.join(ways)} exclude each other", verb)
+        raise Usage(f"{' and '.join(ways)} cannot be combined", verb)
     pair = [name for name in ("--ca", "--crt", "--key") if name in given]
     if pair and ways not in (["--address"], ["--leader"]):
-        raise Usage(f"{pair[0]} goes with --address or --leader", verb)
+        raise Usage(f"{pair[0]} requires --address or --leader", verb)
     if len(pair) in (1, 2):
-        raise Usage("--ca, --crt and --key go together", verb)
+        raise Usage("--ca, --crt and --key must be given together", verb)
 
 
 def duration_s(text: str) -> float:
@@ -371,7 +437,9 @@ def duration_s(text: str) -> float:
     found = _DURATION.fullmatch(text)
     seconds = sum(float(n) * _UNITS[u] for n, u in _PART.findall(text)) if found else 0.0
     if not 0 < seconds <= _DURATION_S_MAX:
-        raise ValueError(f"{text[:40]!r} is no duration above 0 such as 90, 30m, 2h or 1h30m")
+        raise ValueError(
+            f"invalid duration {text[:40]!r}; expected a positive value such as 90, 30m or 1h30m"
+        )
     return seconds
 
 

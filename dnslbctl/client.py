@@ -59,12 +59,13 @@ PROBE_S = 2.0
 """Seconds to wait for one member's response before trying the next member."""
 PAUSE_S = 0.2
 WITHOUT_TLS = (
-    "hung up before it answered: where it was started with -raft-ca it wants --ca, --crt and --key"
+    "closed the connection without a response; if it uses TLS (--raft-ca), pass --ca, --crt "
+    "and --key"
 )
 BY_OTHER_WAYS = (
-    "only members of a raft cluster listen for dnslbctl; with another election run it where the "
-    "daemon runs: kubectl exec POD -- dnslbctl ..., or ssh HOST dnslbctl ..., or forward the "
-    "socket: ssh -L /tmp/dnslb.sock:/run/dnslb/ID.sock HOST and --socket /tmp/dnslb.sock"
+    "only Raft members accept dnslbctl over the network. Otherwise run it on the daemon's "
+    "host (kubectl exec POD -- dnslbctl ..., or ssh HOST dnslbctl ...), or forward the "
+    "socket: ssh -L /tmp/dnslb.sock:/run/dnslb/ID.sock HOST, then --socket /tmp/dnslb.sock"
 )
 
 
@@ -127,9 +128,9 @@ class Client:
     `timeout_s` limits each request as a whole, from connecting to the end of the response.
     """
 
-    stranger = "is not dnslb, or broke off in the head of its answer"
+    stranger = "is not dnslb, or sent incomplete response headers"
     """The end of the error message "the daemon at PATH ..." if the server is not dnslb."""
-    mute = "broke off before it answered"
+    mute = "closed the connection without a response"
     """The end of that error message if the server closes the connection without a response."""
     host = ""
     """The host on which the daemon runs; "" means this machine."""
@@ -154,7 +155,7 @@ class Client:
         try:
             return self._exchange("POST", target, encode(value), wait_s + self.timeout_s)
         except Broken as error:
-            raise Unreached(f"{error}; it may or may not have done what was asked") from error
+            raise Unreached(f"{error}; the command may or may not have been executed") from error
 
     def lines(
         self, target: str, on_missing: Callable[[str], None] = lambda sentence: None
@@ -176,7 +177,7 @@ class Client:
                 deadline.renew(max(self.timeout_s, HEARTBEAT_LOST_S))
                 while line := stream.readline(LINE_BYTES_MAX):
                     if not line.endswith(b"\n"):
-                        raise Broken(self.path, "broke off in the middle of a line")
+                        raise Broken(self.path, "closed the connection in the middle of a line")
                     if line.strip():  # blank lines are heartbeats
                         yield to_value(self.path, line, dict)
                     deadline.renew(deadline.seconds)
@@ -204,17 +205,17 @@ class Client:
                     event = to_value(self.path, data, dict)
                     seq = event.get("seq")
                     if not isinstance(seq, int) or (last is not None and seq != last + 1):
-                        raise Broken(self.path, f"skipped events after number {last}")
+                        raise Broken(self.path, f"skipped events after sequence number {last}")
                     last = seq
                     yield event
             except TimeoutError as error:
                 if source.silence_s is None:
                     raise self.broken(error, self.timeout_s) from error
-                sentence = f"shows no sign of life for {source.silence_s:g} s"
+                sentence = f"has not responded for {source.silence_s:g} s"
                 raise Broken(self.path, sentence) from error
             except OSError as error:
                 raise self.broken(error, self.timeout_s) from error
-        raise Broken(self.path, "ended the stream: it is stopping")
+        raise Broken(self.path, "is shutting down and closed the stream")
 
     def _read_events(self, stream: BinaryIO) -> Iterator[bytes]:
         """Yield the data of each server-sent event, dropping an incomplete last one."""
@@ -228,7 +229,7 @@ class Client:
                 yield data
                 data = None
             if len(line) == BODY_BYTES_MAX:
-                raise Broken(self.path, "sent more than any event can be")
+                raise Broken(self.path, "sent an event that exceeds the size limit")
 
     def _exchange(self, method: str, target: str, body: bytes, timeout_s: float) -> Reply:
         deadline = Deadline(timeout_s)
@@ -241,12 +242,12 @@ class Client:
                 while data := stream.read1(CHUNK_BYTES):
                     answer += data
                     if len(answer) > BODY_BYTES_MAX:
-                        raise Broken(self.path, "sent more than any answer can be")
+                        raise Broken(self.path, "sent a response that exceeds the size limit")
             except OSError as error:
                 raise self.broken(error, timeout_s) from error
         length = headers.get("content-length", "")
         if length.isdecimal() and len(answer) < int(length):
-            raise Broken(self.path, "broke off in the middle of its answer")
+            raise Broken(self.path, "sent a truncated response")
         if status != 200:
             raise refusal(self.path, status, bytes(answer))
         return Reply(headers, to_value(self.path, bytes(answer), (dict, list)))
@@ -279,7 +280,7 @@ class Client:
             raise Broken(self.path, self.mute)
         words = first.decode("latin-1").split(" ", 2)
         if not first.startswith(b"HTTP/1.") or len(words) < 2 or not words[1].isdecimal():
-            raise Broken(self.path, "does not speak HTTP")
+            raise Broken(self.path, "sent a response that is not HTTP")
         headers = {}
         for _ in range(HEAD_LINES_MAX):
             line = stream.readline(LINE_BYTES_MAX).decode("latin-1")
@@ -295,8 +296,8 @@ class Client:
     def broken(self, error: OSError, limit_s: float) -> Unreached:
         """Return the exception to raise when an established connection fails."""
         if isinstance(error, TimeoutError):
-            return Broken(self.path, f"did not answer within {limit_s:.3g} s")
-        return Broken(self.path, f"broke the connection off ({error.strerror or error})")
+            return Broken(self.path, f"did not respond within {limit_s:.3g} s")
+        return Broken(self.path, f"dropped the connection ({error.strerror or error})")
 
 
 class RemoteClient(Client):
@@ -307,7 +308,7 @@ class RemoteClient(Client):
     following it never runs a command twice.
     """
 
-    stranger = f"is not a raft address of dnslb: {BY_OTHER_WAYS}"
+    stranger = f"is not a dnslb Raft member: {BY_OTHER_WAYS}"
 
     def __init__(
         self,
@@ -337,13 +338,17 @@ class RemoteClient(Client):
                 raise error
             return Client(error.socket, self.timeout_s)
         if self._hops_left <= 0:
-            raise NoLeader(f"the members name each other as the leader; the last: {error}")
+            raise NoLeader(
+                f"too many redirects: the members disagree on the leader; last response: {error}"
+            )
         try:
             return RemoteClient(
                 error.address, self.timeout_s, self.credentials, self._hops_left - 1
             )
         except ValueError as malformed:
-            raise Broken(self.path, f"names no address of the leader: {malformed}") from malformed
+            raise Broken(
+                self.path, f"returned an invalid leader address: {malformed}"
+            ) from malformed
 
     def _connect(self, timeout_s: float) -> socket.socket:
         try:
@@ -368,24 +373,27 @@ class RemoteClient(Client):
         if isinstance(error, OSError) and not isinstance(error, ConnectionRefusedError):
             why = self.credentials.why_refused(error) if self.credentials else ""
         if why:
-            return Unreached(f"no daemon is reached at {self.path}: {why}")
+            return Unreached(f"cannot reach the daemon at {self.path}: {why}")
         return Unreached(self._why_unreached(error, timeout_s))
 
     def _why_unreached(self, error: Exception, timeout_s: float) -> str:
         if isinstance(error, ConnectionRefusedError):
-            return f"no daemon is reached: nobody listens at {self.path}; {BY_OTHER_WAYS}"
+            return f"cannot reach the daemon: connection refused at {self.path}; {BY_OTHER_WAYS}"
         if isinstance(error, (socket.gaierror, UnicodeError)):
-            return f"no daemon is reached: the host of {self.path} is unknown"
+            return f"cannot reach the daemon: cannot resolve the host of {self.path}"
         if isinstance(error, TimeoutError):
-            return f"no daemon is reached: {self.path} did not answer within {timeout_s:g} s"
-        return f"no daemon is reached at {self.path}: {getattr(error, 'strerror', '') or error}"
+            return (
+                f"cannot reach the daemon: connecting to {self.path} timed out after {timeout_s:g} "
+                "s"
+            )
+        return f"cannot reach the daemon at {self.path}: {getattr(error, 'strerror', '') or error}"
 
     def broken(self, error: OSError, limit_s: float) -> Unreached:
         # In TLS 1.3 the server verifies the client certificate after the request was sent, so a
         # rejection shows up here. The request was not executed.
         why = self.credentials.why_told(error) if self.credentials else ""
         if why:
-            return Unreached(f"no daemon is reached at {self.path}: {why}")
+            return Unreached(f"cannot reach the daemon at {self.path}: {why}")
         return super().broken(error, limit_s)
 
 
@@ -411,7 +419,7 @@ def find_leader(
         if not heard:
             raise _unreached(reasons)
         if deadline.left_s <= PAUSE_S:
-            raise NoLeader(f"no leader within {timeout_s:g} s:{_listed(reasons)}")
+            raise NoLeader(f"no leader found within {timeout_s:g} s:{_listed(reasons)}")
         time.sleep(PAUSE_S)
 
 
@@ -458,7 +466,7 @@ class _Probe:
             return named
         if self._named_by(named) == named:
             return named
-        self._reasons.setdefault(member, f"says that {named} leads, which does not")
+        self._reasons.setdefault(member, f"reports {named} as the leader, which did not confirm it")
         return None
 
     def _named_by(self, member: str) -> str | None:
@@ -478,13 +486,13 @@ class _Probe:
         try:
             split_address(str(address or ""))
         except ValueError:
-            self._reasons[member] = f"is {status.get('role')} and knows of no leader"
+            self._reasons[member] = f"knows of no leader (role: {status.get('role')})"
             return None
         return str(address)
 
 
 def _unreached(reasons: Mapping[str, str]) -> Unreached:
-    return Unreached(f"no member of the cluster is reached:{_listed(reasons)}\n{BY_OTHER_WAYS}")
+    return Unreached(f"cannot reach any cluster member:{_listed(reasons)}\n{BY_OTHER_WAYS}")
 
 
 def _listed(reasons: Mapping[str, str]) -> str:
@@ -493,7 +501,7 @@ def _listed(reasons: Mapping[str, str]) -> str:
 
 def _short(why: str) -> str:
     """Remove from one member's error the parts that the combined message states only once."""
-    return why.removeprefix("no daemon is reached: ").removesuffix(f"; {BY_OTHER_WAYS}")
+    return why.removeprefix("cannot reach the daemon: ").removesuffix(f"; {BY_OTHER_WAYS}")
 
 
 def split_address(text: str) -> tuple[str, int]:
@@ -505,10 +513,11 @@ def split_address(text: str) -> tuple[str, int]:
         colon = ""
     if not (colon and host and host.isprintable() and port.isascii() and port.isdecimal()):
         raise ValueError(
-            f"{text[:80]!r} is not host:port, such as fra-1:3648 or [2001:db8::1]:3648"
+            f"invalid address {text[:80]!r}; expected host:port, such as fra-1:3648 or "
+            "[2001:db8::1]:3648"
         )
     if not 0 < int(port[:6]) <= 65535:
-        raise ValueError(f"{text[:80]!r}: a port from 1 to 65535 was expected")
+        raise ValueError(f"invalid address {text[:80]!r}; the port must be from 1 to 65535")
     return host if host.isascii() else _to_ascii(host), int(port)
 
 
@@ -549,9 +558,9 @@ def to_value(path: str, data: bytes, kind: type | tuple[type, ...]) -> Any:
     try:
         value = decode(data)
     except Malformed as error:
-        raise Broken(path, f"gave an answer that cannot be read ({error})") from error
+        raise Broken(path, f"sent a malformed response ({error})") from error
     if not isinstance(value, kind):
-        raise Broken(path, "gave an answer of an unknown shape")
+        raise Broken(path, "sent a response of an unexpected type")
     return value
 
 
@@ -573,20 +582,20 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
         return Elsewhere(sentence, socket=str(said.get("socket")))
     if kind == "denied":
         return Denied(sentence)
-    return Refused(sentence or f"the daemon at {path} answered HTTP status {status}")
+    return Refused(sentence or f"the daemon at {path} returned HTTP status {status}")
 
 
 def why_unreached(path: str, error: OSError) -> str:
     """Return the error message for a failed connection to the control socket at `path`."""
     if isinstance(error, FileNotFoundError):
-        return f"no daemon is reached: there is no socket {path}; is dnslb running?"
+        return f"cannot reach the daemon: socket {path} does not exist; is dnslb running?"
     if isinstance(error, ConnectionRefusedError):
-        return f"no daemon is reached: nobody serves {path} any more; is dnslb running?"
+        return f"cannot reach the daemon: connection refused at {path}; is dnslb running?"
     if isinstance(error, PermissionError):
         return (
-            f"no daemon is reached: you may not use {path}; "
-            "try with sudo, or join the group given with -control-group"
+            f"cannot reach the daemon: permission denied for {path}; use sudo, or join the "
+            "group set by --control-group"
         )
     if isinstance(error, (TimeoutError, BlockingIOError)):
-        return f"no daemon is reached: the one at {path} takes no connection; does it hang?"
-    return f"no daemon is reached at {path}: {error.strerror or error}"
+        return f"cannot reach the daemon: {path} is not accepting connections; is dnslb hung?"
+    return f"cannot reach the daemon at {path}: {error.strerror or error}"

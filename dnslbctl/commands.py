@@ -6,38 +6,24 @@ error.
 
 from __future__ import annotations
 
-import contextlib
 import os
 import sys
-import time
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
 
-from dnslbctl import cli, output, read_commands, streams
+from dnslbctl import cli, output, prompt, read_commands, streams
 from dnslbctl.client import (
-    Client,
-    Deadline,
-    Denied,
     Failed,
-    NoLeader,
     Refused,
     Reply,
-    Unreached,
-    query,
 )
+from dnslbctl.command_request import send_command, show_reply
+from dnslbctl.override_commands import run_override
 from dnslbctl.session import COMMAND_TIMEOUT_S, Session
 
-if TYPE_CHECKING:
-    from dnslb.api import messages
-
-WAIT_TIMEOUT_S = 600.0
-AGAIN_S = 0.5
 COMPLETION_TIMEOUT = "2"
-MATCHING_MAX = 20
-"""The maximum number of matching endpoints listed before a command that affects them all."""
 NO_TERMINAL = (
-    "the interactive console needs a terminal for its input and output: "
-    "dnslbctl status shows what needs a person, dnslbctl --help lists the verbs"
+    "the interactive console requires a terminal; use dnslbctl status for a summary, or "
+    "dnslbctl --help for the list of commands"
 )
 
 
@@ -59,7 +45,7 @@ def console(session: Session) -> int:
     return run(watched, session.terminal, read_only=session.call.has("--read-only"))
 
 
-# ------------------------------------------------------------------------------------- looking
+# ------------------------------------------------------------------------------------- queries
 
 
 def look(session: Session) -> int:
@@ -94,117 +80,14 @@ def availability(session: Session) -> int:
     return 0
 
 
-# ------------------------------------------------------------------------------------ steering
+# ------------------------------------------------------------------------------------- changes
 
 
-def perform(session: Session, kind: str, subjects: list[str], **more: object) -> int:
+def perform(session: Session, kind: str, subjects: list[str], *, delete: bool | None = None) -> int:
     """Send one command to the daemon and print the outcome."""
-    client = session.commander()
-    return _perform(session, client, kind, subjects, more)
-
-
-def _perform(
-    session: Session, client: Client, kind: str, subjects: list[str], more: dict[str, object]
-) -> int:
-    waits = session.call.has("--wait")
-    timeout_s = session.call.seconds("--timeout", WAIT_TIMEOUT_S if waits else COMMAND_TIMEOUT_S)
-    request: dict[str, object] = {"kind": kind, "subjects": subjects, "timeout": timeout_s, **more}
-    if reason := session.call.given.get("--reason"):
-        request["reason"] = reason
-    if lb := session.call.given.get("--lb"):
-        request["lb"] = lb
-    if (length := session.call.given.get("--for")) and length != cli.FOREVER:
-        request["for_seconds"] = cli.duration_s(length)
-    if session.call.has("--yes"):
-        request["insist"] = True
-    if waits:
-        request["wait"] = True
-    if waits:
-        reply = _persist(session, client, request, timeout_s).value
-    else:
-        reply = client.post("/commands", request, timeout_s).value
-    session.show(reply, lambda: [output.plain(sentence) for sentence in reply["sentences"]])
+    fields = {} if delete is None else {"delete": delete}
+    show_reply(session, send_command(session, kind, subjects, wait=False, **fields))
     return 0
-
-
-def _persist(
-    session: Session, client: Client, request: dict[str, object], timeout_s: float
-) -> Reply:
-    """Send a --wait command, retrying until the timeout if the leader or daemon goes away.
-
-    Retrying is safe because the commands that support --wait are idempotent.
-    """
-    deadline = Deadline(timeout_s - (time.monotonic() - session.began_at))
-    while True:
-        try:
-            left_s = max(deadline.left_s, AGAIN_S)
-            return client.post("/commands", {**request, "timeout": left_s}, left_s)
-        except (Unreached, NoLeader):
-            if deadline.left_s <= AGAIN_S:
-                raise
-        time.sleep(AGAIN_S)
-        with contextlib.suppress(Unreached, NoLeader):
-            client = session.renewed().commander()
-
-
-def override(session: Session) -> int:
-    """Run `drain`, `force-up`, `force-down` or `clear`.
-
-    If the argument matches several addresses or load balancers and is not a site, the matches are
-    listed first.
-    """
-    kind = "clear" if session.call.verb == "undrain" else session.call.verb
-    name = session.call.arguments[0]
-    client = session.commander()
-    reply = client.get("/endpoints" + query(lb=session.call.given.get("--lb"), called=name))
-    matching: list[messages.Endpoint] = reply.value
-    if not matching and kind != "clear":  # an endpoint that is no longer configured can be cleared
-        _refuse_name(name, kind, client)
-        where = f" in {session.call.given['--lb']}" if session.call.has("--lb") else ""
-        raise Refused(f"no endpoint is called {name}{where}: dnslbctl endpoints lists them")
-    is_site = name.strip().lower().startswith("site:")
-    places = {(endpoint["lb"], endpoint["address"]) for endpoint in matching}
-    if len(places) > 1 and not (session.json or is_site):
-        streams.print_lines([f"{name} is {output.count(len(matching), 'endpoint')}:"])
-        shown = matching[:MATCHING_MAX]
-        streams.print_lines(
-            f"  {output.plain(e['lb'])}  {output.plain(e['endpoint'])}" for e in shown
-        )
-        if (more := len(matching) - len(shown)) > 0:
-            streams.print_lines([f"  and {more} more"])
-        if at_terminal() and not session.call.has("--yes"):
-            ask(f"{kind} all of them?", "nothing was done; --lb NAME picks one load balancer")
-            session.began_at = time.monotonic()
-    try:
-        return _perform(session, client, kind, [name], {})
-    except Refused as refusal:
-        if not matching and not isinstance(refusal, Denied):
-            _refuse_name(name, kind, client)
-        raise
-
-
-def _refuse_name(text: str, kind: str, client: Client) -> None:
-    """Raise `Refused` if `text` names a load balancer where an endpoint was expected."""
-    from dnslbctl.name_matching import is_endpoint, name_meant  # noqa: PLC0415 - only on errors
-
-    if is_endpoint(text):
-        return
-    if name := name_meant(text, [endpoint["lb"] for endpoint in client.get("/endpoints").value]):
-        listed = f"dnslbctl endpoints {name} lists those that it has"
-        raise Refused(f"{name} is a name, and {kind} takes an endpoint: {listed}")
-
-
-def at_terminal() -> bool:
-    """Return whether standard input and output are a terminal, so that prompting is possible."""
-    return sys.stdin.isatty() and sys.stdout.isatty()
-
-
-def ask(question: str, otherwise: str) -> None:
-    """Prompt for confirmation, raising `Refused(otherwise)` unless the user answers yes."""
-    sys.stdout.write(f"{question} [y/N] ")
-    sys.stdout.flush()
-    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise Refused(otherwise)
 
 
 def simple(session: Session) -> int:
@@ -221,11 +104,11 @@ def resume(session: Session) -> int:
         reply = client.get("/changes")
         waiting = [change for change in reply.value if change["state"] == "pending"]
         if waiting:
-            streams.print_lines(["waiting to be written:"])
+            streams.print_lines(["pending changes:"])
             streams.print_lines(changes_page(waiting, reply.at, session.terminal))
         else:
-            streams.print_lines(["nothing waits to be written"])
-    return _perform(session, client, "resume", session.call.arguments, {})
+            streams.print_lines(["no pending changes"])
+    return perform(session, "resume", session.call.arguments)
 
 
 def release(session: Session) -> int:
@@ -238,7 +121,8 @@ def raft(session: Session) -> int:
     from dnslbctl import raft_usage  # noqa: PLC0415 - rare
 
     words, is_sure = session.call.arguments, session.call.has("--yes")
-    if words[-1:] == ["--yes"] and words[0] != "apply_log":  # there it could be log data
+    words = [*map(raft_usage.canonical_name, words[:1]), *words[1:]]
+    if words[-1:] in (["--yes"], ["-y"]) and words[0] != "apply_log":  # there it could be log data
         words, is_sure = words[:-1], True
     command = " ".join(words[:-1])
     if words[-1:] in (["--help"], ["-h"]) and command in (*raft_usage.COMMANDS, "snapshot save"):
@@ -253,13 +137,31 @@ def raft(session: Session) -> int:
         return 2
     if command in raft_usage.ASKED_ABOUT and not is_sure:
         ask_about(session, command, arguments)
+    _run_raft_command(session, command, arguments)
+    return 0
+
+
+def _run_raft_command(session: Session, command: str, arguments: list[str]) -> None:
+    """Send a Raft command and print its result, with a summary if standard error is a terminal."""
+    from dnslbctl import raft_outcome  # noqa: PLC0415 - rare
+
     request: dict[str, object] = {"command": command, "arguments": arguments}
     if session.call.has("--async"):
         request["async"] = True
+    client = session.commander()
+    is_interactive = sys.stderr.isatty() and not session.call.has("--async")
+    changes_members = is_interactive and command in raft_outcome.MEMBERSHIP_COMMANDS
+    before = raft_outcome.fetch_members(client) if changes_members else None
     wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
-    reply = session.commander().post("/raft", request, wait_s).value
-    session.show(reply["values"], lambda: map(output.plain, reply["lines"]))
-    return 0
+    reply = client.post("/raft", request, wait_s).value
+    values, summary = reply["values"], ""
+    session.show(values, lambda: map(output.plain, reply["lines"]))
+    if changes_members:
+        summary = raft_outcome.summarize_change(client, command, arguments[0], before)
+    elif is_interactive and command.startswith("leadership_transfer"):
+        summary = f"{values['id']} is now the leader (term {values['term']})"
+    if summary:
+        sys.stderr.write(f"{output.plain(summary)}\n")
 
 
 def ask_about(session: Session, command: str, arguments: list[str]) -> None:
@@ -267,26 +169,28 @@ def ask_about(session: Session, command: str, arguments: list[str]) -> None:
 
     Raises `Refused` if the user declines or there is no terminal.
     """
-    if not at_terminal():
-        raise Refused(f"{command} wants --yes, since nobody can be asked here")
+    if not prompt.at_terminal():
+        raise Refused(f"{command} requires --yes when not run from a terminal")
     if command in ("demote_voter", "remove_server"):
         from dnslbctl.quorum_impact import consequences  # noqa: PLC0415 - rare
 
         streams.print_lines(map(output.plain, consequences(session.client(), command, *arguments)))
-    ask(f"{' '.join(session.call.arguments)}: really?", "nothing was done")
+    prompt.confirm(f"Run {' '.join(session.call.arguments)}?")
 
 
 def save_snapshot(session: Session, arguments: list[str]) -> int:
     """Run `raft snapshot save FILE`, replacing the file atomically."""
     if len(arguments) != 1:
-        raise cli.Usage("raft snapshot save needs one file", "raft")
+        raise cli.Usage("raft snapshot save requires exactly one FILE", "raft")
     from dnslbctl import snapshot_file  # noqa: PLC0415 - rare
 
     path = arguments[0]
     if stale := snapshot_file.save(path, session.get("/snapshot").value):
         sys.stderr.write(f"dnslbctl: warning: the snapshot may be stale: {output.plain(stale)}\n")
     if not session.json:
-        streams.print_lines([f"saved {output.plain(path)}; dnslb raft recover --from restores it"])
+        streams.print_lines(
+            [f"saved {output.plain(path)}; to restore it, use dnslb raft recover --from"]
+        )
     return 0
 
 
@@ -295,8 +199,7 @@ def save_snapshot(session: Session, arguments: list[str]) -> int:
 
 def reload(session: Session) -> int:
     wait_s = session.call.seconds("--timeout", COMMAND_TIMEOUT_S)
-    reply = session.commander().post("/reload", {}, wait_s).value
-    session.show(reply, lambda: [output.plain(sentence) for sentence in reply["sentences"]])
+    show_reply(session, session.commander().post("/reload", {}, wait_s).value)
     return 0
 
 
@@ -310,7 +213,7 @@ def hand_over(session: Session) -> int:
         os.execvp(program, words)
     except OSError as error:
         why_not = error.strerror or str(error)
-        sentence = f"cannot run {program}, which has the verb {words[1]}: {why_not}"
+        sentence = f"cannot run {program}, which implements the {words[1]} command: {why_not}"
         raise Failed(sentence) from error
 
 
@@ -319,7 +222,9 @@ def completion(session: Session) -> int:
 
     shell = session.call.arguments[0]
     if shell not in SHELLS:
-        raise cli.Usage(f"completion is for {', '.join(SHELLS)}, not {shell!r}", "completion")
+        raise cli.Usage(
+            f"unsupported shell {shell!r}; expected one of {', '.join(SHELLS)}", "completion"
+        )
     streams.print_lines([script(shell)])
     return 0
 
@@ -362,11 +267,11 @@ VERBS: dict[str, Callable[[Session], int]] = {
     "availability": availability,
     "overrides": look,
     "why": look,
-    "drain": override,
-    "force-up": override,
-    "force-down": override,
-    "clear": override,
-    "undrain": override,
+    "drain": run_override,
+    "force-up": run_override,
+    "force-down": run_override,
+    "clear": run_override,
+    "undrain": run_override,
     "pause": simple,
     "resume": resume,
     "approve": simple,

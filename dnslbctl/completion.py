@@ -205,7 +205,7 @@ def _arguments(typed: _Typed, word: str, get: Get) -> Mapping[str, str]:
     if verb is None:
         return {} if typed.arguments else {verb.name: verb.text for verb in cli.VERBS}
     if verb.name == "raft":
-        return _raft_words(typed.arguments, get)
+        return _raft_words(typed.arguments, get, dashed="-" in word)
     if verb.name in cli.HANDED_OVER:
         return {FILES: ""}
     if len(typed.arguments) >= verb.most:
@@ -216,15 +216,15 @@ def _arguments(typed: _Typed, word: str, get: Get) -> Mapping[str, str]:
     return {one: text for one, text in found.items() if one not in typed.arguments}
 
 
-def _raft_words(arguments: Sequence[str], get: Get) -> dict[str, str]:
-    from dnslbctl.raft_usage import COMMANDS, TEXTS  # noqa: PLC0415 - rare
+def _raft_words(arguments: Sequence[str], get: Get, *, dashed: bool = False) -> dict[str, str]:
+    from dnslbctl.raft_usage import COMMANDS, TEXTS, canonical_name  # noqa: PLC0415 - rare
 
     if not arguments:
-        return TEXTS
+        return {name.replace("_", "-") if dashed else name: text for name, text in TEXTS.items()}
     command, *others = arguments
     if command == "snapshot":
         return {"save": ""} if not others else {FILES: ""}
-    expected = COMMANDS.get(command, ())[len(others) : len(others) + 1]
+    expected = COMMANDS.get(canonical_name(command), ())[len(others) : len(others) + 1]
     if expected == ("id",):
         return known("members", get)
     return known("members at", get) if expected == ("address",) else {}

@@ -36,11 +36,23 @@ CHANGES = {
 """The symbol and tone for each state of a DNS change."""
 FORCED = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The label for each kind of endpoint override."""
+TREATED_AS = {
+    "living": "treated as up",
+    "dead": "treated as down",
+    "unknown": "left unchanged",
+    "drained": "drained",
+}
+"""The label for each value of `counts_as`, an endpoint's state after damping and overrides."""
 
 
 def said_of(order: messages.EndpointOverride | messages.StandingOrder, at: str) -> str:
     """Describe an override in one phrase: its kind, who set it, and when it expires."""
-    return f"{FORCED[order['kind']]} by {order['by']} {until(order['expires_at'], at)}"
+    return f"{FORCED[order['kind']]} by {order['by']}, {until(order['expires_at'], at)}"
+
+
+def up_count(state: str, up: int) -> str:
+    """Format how many endpoints of a load balancer are up; "?" where 0 would suggest an outage."""
+    return "?" if state == "unknown" and not up else str(up)
 
 
 def at_provider(name: str, about: messages.Zone | messages.Why) -> str:

@@ -16,7 +16,7 @@ from dnslbctl.pages.events import event_line
 from dnslbctl.session import Session
 
 PAUSE_S = 1.0
-STOPPED = "the daemon ended the stream: it is stopping"
+STOPPED = "the daemon is shutting down and closed the stream"
 
 
 def events(session: Session) -> int:
@@ -24,7 +24,7 @@ def events(session: Session) -> int:
     given = session.call.given
     count = given.get("-n")
     if count is not None and not (count.isascii() and count.isdecimal()):
-        raise cli.Usage(f"-n: {count[:40]!r} is no whole number", "events")
+        raise cli.Usage(f"-n: invalid value {count[:40]!r}; expected a whole number", "events")
     watches = "--watch" in given
     follow = "1" if watches or "-f" in given else None
     fields = query(follow=follow, since=given.get("--since"), last=count)
@@ -47,7 +47,7 @@ def events(session: Session) -> int:
         if not watches:
             raise Failed(said)
         if said != trouble:
-            sys.stderr.write(f"dnslbctl: {plain(said)}; still trying\n")
+            sys.stderr.write(f"dnslbctl: {plain(said)}; retrying\n")
             trouble = said
         time.sleep(PAUSE_S)
         session = session.renewed()
@@ -76,7 +76,7 @@ class Printer:
             if isinstance(seq, int):
                 if last is not None and seq > last + 1 and not session.json:
                     missing = seq - last - 1
-                    streams.print_lines([f"({missing} events came too fast and are not shown)"])
+                    streams.print_lines([f"({missing} events skipped: they arrived too fast)"])
                 last = seq
             what = {key: value for key, value in event.items() if key != "seq"}
             if what in before:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
-from dnslbctl.output import brief, plain
+from dnslbctl.output import plain, time_left
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -44,5 +44,5 @@ def still_cached(changes: Iterable[messages.Change], now_s: float) -> str:
     more = f" and {len(cached) - 1:,} more" if len(cached) > 1 else ""
     return (
         f"resolvers may still return {plain(address)} of {plain(name)}{more} "
-        f"for {brief(last_s - now_s)} (TTL)"
+        f"for {time_left(last_s - now_s)} (TTL)"
     )

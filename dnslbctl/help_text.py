@@ -7,47 +7,31 @@ from collections.abc import Sequence
 
 from dnslbctl import cli, raft_usage
 from dnslbctl.cli import OPTIONS, PROGRAM, Option, Verb
+from dnslbctl.command_help import COMMAND_HELP
 
 GROUPS = (
     (
-        "look",
+        "inspect",
         (
             *("status", "endpoints", "why", "changes", "events", "availability", "overrides"),
             *("members", "console"),
         ),
     ),
-    ("steer", ("drain", "force-up", "force-down", "clear", "undrain", "pause", "resume")),
-    ("decide", ("approve", "drop", "release", "sync", "learn")),
+    ("override", ("drain", "force-up", "force-down", "clear", "undrain", "pause", "resume")),
+    ("manage records", ("approve", "drop", "release", "sync", "learn")),
     ("other", ("reload", "raft", "config", "pki", "completion")),
 )
-_EXAMPLES = {
-    "availability": ("availability www --since 30d",),
-    "drain": (
-        'drain 192.0.2.7 --reason "kernel update" --for 2h',
-        "drain site:fra --reason INC-1234",
-    ),
-    "endpoints": (
-        "endpoints --state down,unknown",
-        "endpoints www --site fra --sort since",
-        "endpoints --watch",
-    ),
-    "events": ("events --since 10m -n 20", "events -f"),
-    "why": ("why www.example.org", "why www --at 03:12", "why 192.0.2.7"),
-}
-
 CLOSING = (
-    "With --watch, what a verb shows is shown again whenever it changes.",
-    f"{PROGRAM} VERB --help says more. ENDPOINT is tcp://192.0.2.1:80, 192.0.2.1:80",
-    "or 192.0.2.1, or all of a site: site:fra; without --lb it means every endpoint",
-    "that matches.",
-    "exit codes: 0 done, 1 refused or failed, 2 usage, 3 no daemon reached,",
-    "4 no leader within the time-out, 5 standard output took no more",
+    "ENDPOINT is tcp://192.0.2.1:80, 192.0.2.1:80, 192.0.2.1 or a site (site:fra).",
+    f"{PROGRAM} COMMAND --help describes a command, with examples.",
+    "exit codes: 0 success, 1 refused or failed, 2 usage error, 3 daemon unreachable,",
+    "4 no leader within the timeout, 5 output could not be written",
 )
 
 
 def overview() -> str:
     """Return the text of `dnslbctl --help`."""
-    lines = [f"usage: {PROGRAM} [options] VERB [arguments]", ""]
+    lines = [f"usage: {PROGRAM} [options] COMMAND [arguments]", ""]
     for title, names in GROUPS:
         lines.append(f"{title}:")
         for verb in filter(None, map(cli.find_verb, names)):
@@ -60,20 +44,25 @@ def overview() -> str:
 
 def help_for(verb: Verb) -> str:
     """Return the text of `dnslbctl COMMAND --help`."""
-    lines = [f"usage: {verb.usage}", "", f"{verb.text[0].upper()}{verb.text[1:]}."]
-    if verb.options:
-        lines += ["", *_options(verb.options)]
-    if examples := _EXAMPLES.get(verb.name):
-        lines += ["", "examples:", *(f"  {PROGRAM} {example}" for example in examples)]
+    details, *examples = COMMAND_HELP[verb.name]
+    description = f"{verb.text[0].upper()}{verb.text[1:]}. {details}"
+    lines = [f"usage: {verb.usage}", "", *textwrap.wrap(description, 80, break_on_hyphens=False)]
     if verb.name == "raft":
         lines += ["", "commands:", *raft_usage.help_lines()]
+    if verb.options:
+        lines += ["", "options:", *_options(verb.options)]
+    if verb.name not in (*cli.HANDED_OVER, "completion"):
+        lines += ["", f"For global options such as --socket and -o json, see {PROGRAM} --help."]
+    lines += ["", "examples:", *(f"  {PROGRAM} {example}" for example in examples)]
     return "\n".join(lines)
 
 
 def _options(options: Sequence[Option]) -> list[str]:
+    short = {name: f"{letter}, " for letter, name in cli.SHORT_OPTIONS.items()}
     lines = []
     for option in options:
-        first, *more = textwrap.wrap(option.text, 52)
-        lines.append(f"  {f'{option.name} {option.value}'.strip():<26}{first}")
+        first, *more = textwrap.wrap(option.text, 52, break_on_hyphens=False)
+        spelling = f"{short.get(option.name, '')}{option.name} {option.value}".strip()
+        lines.append(f"  {spelling:<26}{first}")
         lines += [f"{'':28}{line}" for line in more]
     return lines

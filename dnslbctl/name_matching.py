@@ -30,7 +30,7 @@ def name_meant(text: str, names: Iterable[str]) -> str | None:
     if len(found) > 1 and len(plain := {name.partition("@")[0] for name in found}) == 1:
         return plain.pop()
     if len(found) > 1:
-        raise Refused(f"{text} can be {listed(found)}")
+        raise Refused(f"{text} is ambiguous; it matches {listed(found)}")
     return found[0] if found else None
 
 
@@ -38,4 +38,4 @@ def listed(names: list[str]) -> str:
     """Format the candidates of an ambiguous name, one per line."""
     lines = "".join(f"\n  {name}" for name in names[:LISTED_MAX])
     more = len(names) - LISTED_MAX
-    return f"one of {len(names)} names:{lines}" + (f"\n  and {more} more" if more > 0 else "")
+    return f"{len(names)} names:{lines}" + (f"\n  and {more} more" if more > 0 else "")

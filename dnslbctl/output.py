@@ -136,6 +136,11 @@ def brief(seconds: float) -> str:
     return f"{whole // 3600}h" if whole < 172_800 else f"{whole // 86400}d"
 
 
+def time_left(seconds: float) -> str:
+    """Format a countdown, with two units where `brief` would show 1h59m as `1h`."""
+    return brief(seconds) if seconds < 100 else duration(seconds)
+
+
 def milliseconds(seconds: float | None) -> str:
     """Format a duration in milliseconds, such as `0.4 ms` or `12 ms`; None gives ""."""
     if seconds is None:
@@ -155,9 +160,9 @@ def until(then: str | None, at: str) -> str:
     An override can outlast its expiry time, until the daemon trusts its clock after a start.
     """
     if then is None:
-        return "without end"
+        return "no expiry"
     left_s = from_time(then) - from_time(at)
-    return f"for {duration(left_s)} more" if left_s > 0 else "past its end"
+    return f"expires in {duration(left_s)}" if left_s > 0 else "expired, not yet lifted"
 
 
 def clock(when: str | None, at: str = "") -> str:
@@ -176,9 +181,9 @@ def count(number: int, noun: str, plural: str = "") -> str:
 def addresses(values: Sequence[str] | None, shown_max: int | None = None) -> str:
     """Format a list of addresses, showing at most `shown_max`; None means unknown."""
     if values is None:
-        return "not known yet"
+        return "unknown"
     if not values:
-        return "nothing"
+        return "none"
     more = len(values) - (shown_max or len(values))
     return ", ".join(map(plain, values[:shown_max])) + (f" and {more} more" if more > 0 else "")
 

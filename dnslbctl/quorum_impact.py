@@ -19,7 +19,7 @@ def consequences(client: Client, command: str, id_: str, previous: str) -> list[
     member = next((member for member in picture.members if member["id"] == id_), None)
     if member is None:
         known = ", ".join(member["id"] for member in picture.members)
-        raise Refused(f"{id_} is no member: there are {known}")
+        raise Refused(f"{id_} is not a member; the members are {known}")
     form = leave(member, command)
     judged = form.judge({PREVIOUS: previous}, picture)
     *effect, about_index = judged.so

@@ -29,42 +29,54 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "verify_leader": (),
 }
 TEXTS = {
-    "add_nonvoter": "take a member in that follows, and has no vote",
-    "add_voter": "take a member in, give it a vote, or change its address",
-    "applied_index": "the last log entry that this member has applied",
-    "apply_log": "append an entry of your own to the log; dnslb ignores it",
-    "await": "wait for what --async began, and print its result",
-    "barrier": "wait until all entries before this one are applied",
-    "demote_voter": "take a member's vote away; it goes on to follow",
-    "forget": "forget the result of what --async began",
-    "get_configuration": "the members, with their addresses and votes",
-    "last_contact": "when this member last heard from the leader",
-    "last_index": "the last entry in this member's log",
-    "leader": "who leads, and at which address",
-    "leadership_transfer": "let the most current other voter lead",
-    "leadership_transfer_to_server": "let this voter lead",
-    "remove_server": "put a member out of the cluster; stop it afterwards",
-    "shutdown": "stop this member's daemon",
-    "snapshot": "write this member's state to disk and shorten its log",
-    "state": "whether this member leads or follows",
-    "stats": "this member's term, log, snapshot and contact in figures",
-    "verify_leader": "ask a majority whether this leader still leads",
+    "add_nonvoter": "add a member that replicates the log but does not vote",
+    "add_voter": "add or promote a voter, or change its address",
+    "applied_index": "show the index of the last applied log entry",
+    "apply_log": "append a custom log entry, which dnslb ignores",
+    "await": "wait for an --async operation and print its result",
+    "barrier": "wait until all earlier log entries are applied",
+    "demote_voter": "demote a voter to a non-voter",
+    "forget": "discard the result of an --async operation",
+    "get_configuration": "list the members with their addresses and suffrage",
+    "last_contact": "show when this member last heard from the leader",
+    "last_index": "show the index of this member's last log entry",
+    "leader": "show the leader's id and address",
+    "leadership_transfer": "transfer leadership to the most up-to-date voter",
+    "leadership_transfer_to_server": "transfer leadership to the given voter",
+    "remove_server": "remove a member from the cluster; stop it afterwards",
+    "shutdown": "shut down this member's daemon",
+    "snapshot": "snapshot this member's state and compact its log",
+    "state": "show this member's Raft state, such as leader",
+    "stats": "show this member's Raft statistics",
+    "verify_leader": "confirm with a quorum that the leader still leads",
+}
+_EXAMPLE_ARGUMENTS = {
+    "id": "ams-1",
+    "address": "10.20.4.5:3648",
+    "data": "hello",
+    "extensions": '""',
+    "operation_token": "TOKEN",
 }
 SAVE = "snapshot save FILE"
-SAVE_TEXT = "save what the members know together to a file of yours"
+SAVE_TEXT = "back up the cluster's replicated state to a file"
 RAFTADMIN = "raftadmin <host:port>"
 MULTI = "multi:///"
 DNSLBCTL = "dnslbctl raft"
 ASKED_ABOUT = ("apply_log", "demote_voter", "remove_server", "shutdown")
 """Destructive commands, which dnslbctl runs only after confirmation or with --yes."""
 OFFLINE = (
-    "recover works on the directory of a member that is stopped, where that is: "
-    "dnslb raft recover -cfg F"
+    "recover works offline: stop the member, then run on its host: dnslb raft recover --config FILE"
 )
 
 
 class RaftUsage(Exception):
     """A usage error of a Raft command, whose message is printed to standard error unchanged."""
+
+
+def canonical_name(word: str) -> str:
+    """Return the command that `word` spells with dashes, or `word` itself if there is none."""
+    name = word.replace("-", "_")
+    return name if name in COMMANDS else word
 
 
 def usage_of(command: str) -> str:
@@ -80,13 +92,22 @@ def _help_lines_for(usage: str, text: str) -> list[str]:
 def help_for(command: str) -> list[str]:
     """Return the lines of `dnslbctl raft COMMAND --help`."""
     if command == "snapshot save":
-        return _help_lines_for(SAVE, SAVE_TEXT)
+        return [*_help_lines_for(SAVE, SAVE_TEXT), *_example("snapshot save dnslb.snapshot")]
     lines = _help_lines_for(usage_of(command), TEXTS[command])
     if command == "snapshot":
         lines += ["", *_help_lines_for(SAVE, SAVE_TEXT)]
     if "previous_index" in COMMANDS[command]:
-        lines += ["With PREVIOUS_INDEX, only while get_configuration shows that index."]
-    return lines
+        lines += [
+            "With PREVIOUS_INDEX, the change fails unless get_configuration shows that index."
+        ]
+    if command in ASKED_ABOUT:
+        lines += ["It prompts for confirmation; in a script, pass --yes before the command."]
+    arguments = [_EXAMPLE_ARGUMENTS[name] for name in COMMANDS[command] if name != "previous_index"]
+    return [*lines, *_example(" ".join([command.replace("_", "-"), *arguments]))]
+
+
+def _example(words: str) -> list[str]:
+    return ["", "example:", f"  {DNSLBCTL} {words}"]
 
 
 def help_lines() -> list[str]:
@@ -107,9 +128,9 @@ def check_words(words: list[str], program: str) -> tuple[str, list[str]]:
     """
     if not words:
         commands = ", ".join(sorted(COMMANDS))
-        more = "\ndnslbctl raft --help says what each does" if program == DNSLBCTL else ""
+        more = "\nSee dnslbctl raft --help for details." if program == DNSLBCTL else ""
         raise RaftUsage(f"Usage: {program} <command> <args...>\nCommands: {commands}{more}")
-    command, *arguments = words
+    command, arguments = canonical_name(words[0]), words[1:]
     if command == "recover":
         raise RaftUsage(OFFLINE)
     if (names := COMMANDS.get(command)) is None:

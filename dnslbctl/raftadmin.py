@@ -99,11 +99,11 @@ def _read_options(words: list[str]) -> tuple[dict[str, str], list[str]]:
                 given[option] = ""
         elif option not in _VALUES:
             known = ", ".join(f"-{name}" for name in sorted((*_VALUES, *_SWITCHES)))
-            raise cli.Usage(f"there is no option {word!r}: expected one of {known}")
+            raise cli.Usage(f"unknown option {word!r}; expected one of {known}")
         elif equals or words:
             given[option] = value if equals else words.pop(0)
         else:
-            raise cli.Usage(f"-{option} needs a value")
+            raise cli.Usage(f"-{option} requires a value")
     return given, words
 
 
@@ -115,7 +115,7 @@ def _read_call(given: dict[str, str], words: list[str]) -> tuple[str, cli.Call]:
     command, arguments = check_words(rest, RAFTADMIN)
     previous = dict(zip(COMMANDS[command], arguments, strict=True)).get("previous_index", "0")
     if not (previous.isascii() and previous.isdecimal()):
-        raise RaftUsage(f"previous_index: a whole number was expected, not {previous!r}")
+        raise RaftUsage(f"previous_index: expected a whole number, not {previous!r}")
     # dnslb's members know the leader, so no gRPC health check service is needed to find it.
     options = {
         f"--{name}": value

@@ -83,23 +83,26 @@ def endpoints(session: Session) -> View:
     given = session.call.given
     if session.call.arguments:
         if "--lb" in given:
-            raise cli.Usage("endpoints takes a name or --lb, not both", "endpoints")
+            raise cli.Usage("NAME and --lb cannot be combined", "endpoints")
         reply = _of_name(session, lambda name: session.get("/endpoints" + query(lb=name)))
     else:
         reply = session.get("/endpoints" + query(lb=given.get("--lb")))
     # With --watch only one screenful is visible, so the worst endpoints must come first.
     keys = cli.parts(given.get("--sort", "state" if "--watch" in given else ""))
     states, sites = cli.parts(given.get("--state", "")), cli.parts(given.get("--site", ""))
+    unfiltered = reply.value
     if keys or states or sites:
         from dnslbctl.selection import chosen, ordered  # noqa: PLC0415 - few calls need it
 
         reply.value = ordered(chosen(reply.value, states, sites), keys)
         if not reply.value and (states or sites):
-            return View(reply, lambda: ["no endpoint is like that"])
-    return _endpoints_view(session, reply, mixed=keys[:1] not in ([], ["name"]))
+            return View(reply, lambda: ["no endpoints match the filter"])
+    return _endpoints_view(session, reply, unfiltered, mixed=keys[:1] not in ([], ["name"]))
 
 
-def _endpoints_view(session: Session, reply: Reply, *, mixed: bool) -> View:
+def _endpoints_view(
+    session: Session, reply: Reply, unfiltered: list[messages.Endpoint], *, mixed: bool
+) -> View:
     """Build the view of the endpoint table.
 
     `mixed` means that the rows are not grouped by load balancer; they then get a NAME column if
@@ -111,7 +114,7 @@ def _endpoints_view(session: Session, reply: Reply, *, mixed: bool) -> View:
         terminal, several = session.terminal, len({one["lb"] for one in reply.value}) > 1
         column = mixed and several and (terminal.width or WIDE) >= WIDE
         seen = reply.value[:height]
-        lines = endpoints_page(seen, reply.at, terminal, mixed=column)
+        lines = endpoints_page(seen, reply.at, terminal, mixed=column, unfiltered=unfiltered)
         return lines + [""] * (len(reply.value) - len(seen))
 
     return View(reply, page, top=page)
@@ -171,16 +174,20 @@ def _why_endpoint(session: Session) -> View:
         if host and not is_endpoint(host):  # a URL copied from a browser
             session.call.arguments[0] = host
             return why(session)
-        raise Refused(f"no name has the endpoint {text}: dnslbctl endpoints lists them")
+        raise Refused(f"no endpoint matches {text}; dnslbctl endpoints lists them")
     if len(names) == 1 and not session.json:
         told = _explained(session, names[0])
         called = {endpoint["endpoint"] for endpoint in reply.value}
         told.value["endpoints"] = [e for e in told.value["endpoints"] if e["endpoint"] in called]
         return _why_page(session, told)
     if session.call.has("--at"):
-        raise Refused(f"{text} serves {len(names)} names; for another time say which: {names[0]}")
+        raise Refused(
+            f"{text} serves {len(names)} names; with --at, give one name, such as {names[0]}"
+        )
     reply.value = ordered(reply.value, ["state"])
-    return _endpoints_view(session, reply, mixed=True)
+    may_be_standby = any(one["priority"] and not one["published"] for one in reply.value)
+    unfiltered = session.get("/endpoints" + query(lb=lb)).value if may_be_standby else reply.value
+    return _endpoints_view(session, reply, unfiltered, mixed=True)
 
 
 def _of_name(session: Session, ask: Callable[[str], Reply]) -> Reply:

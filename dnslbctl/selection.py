@@ -25,8 +25,10 @@ def chosen(endpoints: Endpoints, states: Sequence[str], sites: Sequence[str]) ->
     known = {site.casefold() for endpoint in endpoints if (site := endpoint.get("site"))}
     for site in sites:
         if site not in known:
-            there = f"there are {', '.join(sorted(known))}" if known else "none has a site"
-            raise Refused(f"no endpoint is at site {site!r}: {there}")
+            there = (
+                f"the sites are {', '.join(sorted(known))}" if known else "no endpoint has a site"
+            )
+            raise Refused(f"no endpoints at site {site!r}; {there}")
     return [
         endpoint
         for endpoint in endpoints
@@ -43,7 +45,7 @@ def _states(endpoint: messages.Endpoint) -> set[str]:
     return states
 
 
-WELL = 6
+WELL = 7
 """The rank of an endpoint that needs no attention."""
 
 
@@ -54,7 +56,7 @@ def rank(
     *,
     is_published: bool,
     is_overridden: bool,
-    is_disputed: bool,
+    has_down_vote: bool,
     is_settled: bool,
 ) -> int:
     """Return an endpoint's sort rank: the lower it is, the sooner it needs attention.
@@ -63,17 +65,17 @@ def rank(
     operator already knows about them. `is_settled` means that no change of `counts_as` is pending.
     """
     if is_overridden:
-        return 4
+        return 5
     if state == "down" and counts_as == "living" and is_settled:
         return WELL  # the same address is up at another priority
     if state == "down":
         return 0 if is_published else 1
     if state == "unknown":
-        return 2
+        return 2 if has_down_vote else 3  # without a quorum, one vote is the only evidence
     if counts_as != "living":
-        return 3
+        return 4
     is_expected = is_published or priority > 0  # a standby is expected to be out of DNS
-    return WELL if is_expected and not is_disputed else 5
+    return WELL if is_expected and not has_down_vote else 6
 
 
 def urgency(endpoint: messages.Endpoint) -> int:
@@ -84,7 +86,7 @@ def urgency(endpoint: messages.Endpoint) -> int:
         endpoint["priority"],
         is_published=endpoint["published"],
         is_overridden=endpoint["override"] is not None,
-        is_disputed=any(vote["vote"] == "down" for vote in endpoint["votes"].values()),
+        has_down_vote=any(vote["vote"] == "down" for vote in endpoint["votes"].values()),
         is_settled=endpoint.get("settles_at") is None,
     )
 

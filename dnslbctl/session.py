@@ -45,8 +45,17 @@ class Session:
         self.missing = ""
         """What may be missing from the last response and why, or ""."""
         self._client: Client | None = None
-        self.began_at = time.monotonic()
+        self._began_at = time.monotonic()
         """The monotonic time from which --timeout counts; a confirmation prompt resets it."""
+
+    @property
+    def elapsed_s(self) -> float:
+        """The seconds of --timeout that have been used."""
+        return time.monotonic() - self._began_at
+
+    def restart_timeout(self) -> None:
+        """Count --timeout from now, so that time spent at a prompt is not included."""
+        self._began_at = time.monotonic()
 
     def renewed(self) -> Session:
         """Return a new session for the same command line, which locates the daemon again."""
@@ -130,14 +139,14 @@ class Session:
 
             credentials = Credentials(given["--ca"], given["--crt"], key := given["--key"])
             if self._warns and os.stat(key).st_mode & stat.S_IROTH:
-                warning = f"every user of this machine can read {key}: chmod o-r takes that away"
+                warning = f"{key} is world-readable; fix it with chmod o-r"
                 sys.stderr.write(f"dnslbctl: --key: {output.plain(warning)}\n")
         return members, self._timeout_s, credentials
 
     def get(self, target: str) -> Reply:
         """Send a GET request, and warn on standard error if the response is stale or partial."""
         reply = self.client().get(target)
-        self.stale = reply.stale and f"the last known answer, perhaps out of date: {reply.stale}"
+        self.stale = reply.stale and f"this data may be out of date: {reply.stale}"
         self.missing = reply.missing
         for sentence in (self.stale, self.missing):
             if sentence and not self.call.has("--watch"):
@@ -156,7 +165,9 @@ def split_members(text: str) -> list[str]:
     """Return the unique addresses in `multi:///A,B,C`, raising ValueError if it is malformed."""
     members = [part.strip() for part in text.removeprefix(MULTI).split(",")]
     if not text.startswith(MULTI) or not all(members) or len(members) > MEMBERS_MAX:
-        raise ValueError(f"{text[:80]!r} is not {MULTI}A,B,C with an address for each member")
+        raise ValueError(
+            f"invalid value {text[:80]!r}; expected {MULTI}A,B,C with one address per member"
+        )
     for member in members:
         split_address(member)
     return list(dict.fromkeys(members))

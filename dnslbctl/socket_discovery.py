@@ -16,7 +16,7 @@ from typing import Any
 from dnslbctl.client import Ambiguous, Broken, Client, Unreached
 
 PROBE_S = 2.0
-_SILENT = {"instance_id": "?", "election": "does not answer", "role": ""}
+_SILENT = {"instance_id": "?", "election": "not responding", "role": ""}
 
 
 def find_instance(environ: Mapping[str, str], timeout_s: float) -> Client:
@@ -45,7 +45,9 @@ def find_process(environ: Mapping[str, str], timeout_s: float) -> Client:
     paths = meant or [*serving] or found[:1]
     if len(paths) > 1:
         listed = "".join(f"\n  {path}" for path in paths)
-        raise Ambiguous(f"several instances run here; name one with --socket PATH:{listed}")
+        raise Ambiguous(
+            f"several instances are running on this host; select one with --socket PATH:{listed}"
+        )
     return Client(paths[0], timeout_s)
 
 
@@ -64,8 +66,8 @@ def served_by(path: str) -> int:
 
 def _nobody(directories: list[str]) -> Unreached:
     return Unreached(
-        f"no daemon is reached: no socket in {', '.join(directories)}; "
-        "is dnslb running? Name its socket with --socket PATH or in DNSLB_SOCKET"
+        f"cannot reach the daemon: no socket found in {', '.join(directories)}; is dnslb "
+        "running? If its socket is elsewhere, use --socket PATH or DNSLB_SOCKET"
     )
 
 
@@ -121,13 +123,15 @@ def choose_instance(paths: list[str], timeout_s: float) -> Client:
                 found.append((path, _SILENT))
     serving = [one for one in found if one[1].get("role") != "waiting"] or found
     if not serving:
-        raise failure or Unreached("no daemon is reached")
+        raise failure or Unreached("cannot reach the daemon")
     clusters = {status.get("cluster_id") for _, status in serving}
     if len(serving) > 1 and (len(clusters) > 1 or None in clusters):
         listed = "\n".join(
             f"  {path}  {status.get('instance_id')} ({status.get('election')})"
             for path, status in serving
         )
-        raise Ambiguous(f"several instances run here; name one with --socket PATH:\n{listed}")
+        raise Ambiguous(
+            f"several instances are running on this host; select one with --socket PATH:\n{listed}"
+        )
     serving.sort(key=lambda one: one[1].get("role") != "leader")
     return Client(serving[0][0], timeout_s)

@@ -13,33 +13,33 @@ from dnslbctl.errors import Failed
 
 # Why we reject the member's certificate, by X509_V_ERR_* code (x509_vfy.h).
 _OUR_REASONS = {
-    9: "is not valid yet (is a clock wrong?)",
+    9: "is not valid yet (check the clocks)",
     10: "has expired",
-    18: "is self-signed, not issued by our CA",
-    19: "comes from another CA than --ca names",
-    20: "comes from another CA than --ca names",
-    21: "comes from another CA than --ca names",
-    26: "is not a member's",
-    62: "is for other host names than the one that was asked for",
-    64: "is for other addresses than the one that was asked for",
+    18: "is self-signed, not issued by the CA in --ca",
+    19: "was not issued by the CA in --ca",
+    20: "was not issued by the CA in --ca",
+    21: "was not issued by the CA in --ca",
+    26: "is not a member certificate",
+    62: "does not match this host name",
+    64: "does not match this IP address",
 }
 # Why the member rejects us, by OpenSSL's reason code for its TLS alert (sslerr.h).
 _THEIR_REASONS = {
-    "TLSV1_ALERT_UNKNOWN_CA": "it refuses our certificate: it comes from another CA than its own",
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it refuses our certificate: expired",
-    "SSLV3_ALERT_CERTIFICATE_REVOKED": "it refuses our certificate: revoked",
-    "SSLV3_ALERT_BAD_CERTIFICATE": "it refuses our certificate: not valid, or not yet",
-    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "it refuses our certificate: not meant for clients",
-    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it refuses our certificate",
-    "TLSV1_ALERT_DECRYPT_ERROR": "it could not verify our signature",
-    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it wants a certificate: --crt and --key",
-    "SSLV3_ALERT_HANDSHAKE_FAILURE": "it accepts none of our TLS settings",
-    "TLSV1_ALERT_PROTOCOL_VERSION": "it does not speak our versions of TLS",
+    "TLSV1_ALERT_UNKNOWN_CA": "it rejected the client certificate: unknown CA",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it rejected the client certificate: expired",
+    "SSLV3_ALERT_CERTIFICATE_REVOKED": "it rejected the client certificate: revoked",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "it rejected the client certificate: invalid or not yet valid",
+    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "it rejected the client certificate: wrong key usage",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it rejected the client certificate",
+    "TLSV1_ALERT_DECRYPT_ERROR": "it could not verify the client's signature",
+    "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a client certificate (--crt and --key)",
+    "SSLV3_ALERT_HANDSHAKE_FAILURE": "TLS handshake failed: no common TLS settings",
+    "TLSV1_ALERT_PROTOCOL_VERSION": "TLS handshake failed: no common TLS version",
 }
 # OpenSSL's reason codes that suggest a server without TLS.
 _NOT_TLS = {
-    "WRONG_VERSION_NUMBER": "it does not speak TLS; without --ca, --crt and --key it may answer",
-    "UNEXPECTED_EOF_WHILE_READING": "it hung up: it may serve without TLS, or its log says why",
+    "WRONG_VERSION_NUMBER": "it does not use TLS; try without --ca, --crt and --key",
+    "UNEXPECTED_EOF_WHILE_READING": "it closed the connection; see its log, or try without TLS",
 }
 _HUNG_UP = _NOT_TLS["UNEXPECTED_EOF_WHILE_READING"]
 
@@ -64,7 +64,7 @@ class Credentials:
         try:
             self.context.load_verify_locations(ca)
         except ssl.SSLError as error:
-            raise Failed(f"--ca {ca}: damaged, or no certificate") from error
+            raise Failed(f"--ca {ca}: the file is corrupt or not a certificate") from error
 
         def refuse_to_ask() -> str:
             raise Failed(f"--key {key}: the key is encrypted; store it without a passphrase")
@@ -73,8 +73,8 @@ class Credentials:
             self.context.load_cert_chain(crt, key, password=refuse_to_ask)
         except ssl.SSLError as error:
             if error.reason == "KEY_VALUES_MISMATCH":
-                raise Failed(f"--key {key} does not belong to --crt {crt}") from error
-            raise Failed(f"--crt {crt} and --key {key}: damaged, or not a pair") from error
+                raise Failed(f"--key {key} does not match --crt {crt}") from error
+            raise Failed(f"--crt {crt} and --key {key} are corrupt or do not match") from error
 
     def secure(self, sock: socket.socket, host: str) -> ssl.SSLSocket:
         """Perform the TLS handshake and return the wrapped socket, raising OSError on failure.
@@ -94,7 +94,7 @@ class Credentials:
         return _NOT_TLS.get(reason or "") or self.why_told(error)
 
     def why_told(self, error: OSError) -> str:
-        """Explain the TLS alert with which the member rejected us, or return "" if there is none."""
+        """Explain the TLS alert with which the member rejected us; "" if there is none."""
         reason = error.reason if isinstance(error, ssl.SSLError) else None
         return _THEIR_REASONS.get(reason or "", "")
 
@@ -112,11 +112,11 @@ def _check(path: str, option: str, what: str) -> None:
         with open(path, "rb") as file:
             content = file.read()
     except (OSError, ValueError) as error:
-        why = getattr(error, "strerror", None) or "this is no file name"
+        why = getattr(error, "strerror", None) or "invalid file name"
         raise Failed(f"{option} {path} cannot be read: {why}") from error
     if content.startswith(_MARKED):
         raise Failed(
-            f"{option} {path}: begins with a byte-order mark; save it as UTF-8 without one"
+            f"{option} {path}: the file starts with a byte-order mark; save it as UTF-8 without one"
         )
     if f"{what}-----".encode() not in content:
-        raise Failed(f"{option} {path}: a PEM file with a {what.lower()} was expected")
+        raise Failed(f"{option} {path}: expected a PEM file with a {what.lower()}")

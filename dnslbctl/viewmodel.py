@@ -68,11 +68,6 @@ class Row(NamedTuple):
         return _levels(self.history_from, self.history, minute, count)
 
     @property
-    def disputed(self) -> bool:
-        """Whether some agents vote up and others down."""
-        return "u" in self.votes and "d" in self.votes
-
-    @property
     def urgency(self) -> int:
         """The endpoint's sort rank; see `rank`."""
         return rank(
@@ -81,7 +76,7 @@ class Row(NamedTuple):
             self.priority,
             is_published=self.published,
             is_overridden=self.override is not None,
-            is_disputed=self.disputed,
+            has_down_vote="d" in self.votes,
             is_settled=self.settles_at is None,
         )
 
@@ -351,7 +346,10 @@ class Picture:
         """Return whether the endpoint's address is in DNS, in words."""
         if self.lbs[lb].head["published"] is None:
             return "DNS state unknown"
-        return "in DNS" if row.published else "not in DNS"
+        if row.published:
+            return "in DNS"
+        is_standby = row.counts_as == "living" and row.address not in self.lbs[lb].head["desired"]
+        return "standby, not in DNS" if is_standby and row.priority else "not in DNS"
 
     def held_change(self, id_: str) -> messages.Change | None:
         return next((c for c in self.changes if c["id"] == id_ and c["state"] == "held"), None)

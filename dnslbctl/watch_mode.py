@@ -108,7 +108,7 @@ def report(session: Session, take: Take, first: Look) -> None:
     for look in looks(session, take, first, pause):
         if look.trouble != trouble:
             trouble = look.trouble
-            said = f"{plain(trouble)}; still trying" if trouble else "the daemon answers again"
+            said = f"{plain(trouble)}; retrying" if trouble else "the daemon is responding again"
             sys.stderr.write(f"dnslbctl: {said}\n")
         if (lasting := without_ages(look.view.value)) != told:
             told = lasting
@@ -162,14 +162,14 @@ def frame(look: Look, session: Session, columns: int, height: int) -> list[str]:
     terminal: Terminal = session.terminal
     at = clock(look.view.at)
     if look.trouble:
-        said = f"{terminal.mark('bad')} as it was at {at}: {plain(look.trouble)}"
+        said = f"{terminal.mark('bad')} last updated {at}: {plain(look.trouble)}"
         head = terminal.paint(said[:columns], "bad")
     else:
         words = plain(" ".join([session.call.verb, *session.call.arguments]))
-        head = terminal.paint(f"dnslbctl {words}  {at}  Ctrl-C ends"[:columns], "dim")
+        head = terminal.paint(f"dnslbctl {words}  {at}  Ctrl-C to quit"[:columns], "dim")
     page = look.lines(terminal, height)
     if (more := len(page) - (height - 1)) > 0:
-        rest = f"and {more + 1:,} more lines, for which the window is too low"
+        rest = f"{more + 1:,} more lines do not fit in the window"
         page = [*page[: max(height - 2, 0)], terminal.paint(rest, "dim")]
     return [head, *page]
 

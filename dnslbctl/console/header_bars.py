@@ -1,7 +1,7 @@
 """The lines above and below the panes: header, tabs, banner, keys.
 
-Pure. The one word is `summary_word`, the same that ``dnslbctl status`` begins with; only that the
-picture is old is known here alone.
+No I/O. The status label is the `headline` that `dnslbctl status` shows, unless the console has
+lost its connection.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from dnslb.api.codec import from_time, to_time
 from dnslbctl.console.rows import Rows
 from dnslbctl.output import Span, brief, cells_wide, plain, until
 from dnslbctl.pages.alerts import incidents
+from dnslbctl.pages.headline import headline, is_health_unknown
 from dnslbctl.pages.overview import hurt
-from dnslbctl.pages.status import summary_word
 from dnslbctl.quorum import is_lost, is_unseen
 
 _MEANWHILE = "Trying again; x shows what helps."
@@ -32,9 +32,7 @@ def word(rows: Rows, trouble: Trouble | None) -> Span:
     """One word for everything."""
     if trouble is not None:
         return ("STALE" if rows.picture.known else "CONNECTING"), "bad"
-    said, tone = summary_word(rows.picture.status)
-    if said == "HEALTHY" and any(map(is_lost, rows.picture.voters())):
-        return "DEGRADED", "warn"  # its row comes when the leader has missed it for some seconds
+    said, tone, _ = headline(rows.picture.status, rows.picture.members)
     return said, "bad" if said == "DRY RUN" else tone
 
 
@@ -130,13 +128,14 @@ def counts(rows: Rows) -> dict[str, tuple[str, Span]]:
     worst = "bad" if any(r["severity"] == "critical" for r in status["attention"]) else "warn"
     endpoints = status["endpoints"]
     living, total = endpoints["living"], endpoints["total"]
+    up = "unknown" if is_health_unknown(status) else f"{living:,}/{total:,}"
     lost = sum(map(is_lost, picture.members))
     held = status["held_changes"]
     failed = sum(change["state"] == "failed" for change in picture.changes)
     stuck = f"{held} held" if held else f"{failed} failed" if failed else ""
     return {
         "now": ("", (str(urgent) if urgent else "", worst)),
-        "endpoints": (f"{total:,}", (f"{living:,}/{total:,}" if living < total else "", "warn")),
+        "endpoints": (f"{total:,}", (up if living < total else "", "warn")),
         "members": (str(len(picture.members)), (f"{lost} lost" if lost else "", "bad")),
         "changes": (str(status["pending_changes"] or ""), (stuck, "held" if held else "bad")),
         "events": ("", ("", "")),

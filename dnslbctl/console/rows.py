@@ -11,7 +11,7 @@ from typing import Any
 from dnslb.api import messages
 from dnslb.api.codec import from_time
 from dnslbctl import display_terms as words, sparkline
-from dnslbctl.display_terms import FORCED, SEVERITIES, STATES, Sight
+from dnslbctl.display_terms import FORCED, SEVERITIES, STATES, Sight, up_count
 from dnslbctl.output import Span, Terminal, brief, plain
 from dnslbctl.pages.changes import difference
 from dnslbctl.pages.endpoints import is_odd, strip
@@ -117,7 +117,7 @@ class Rows(Sight):
     def _heading(self, balancer: Balancer) -> Sequence[Span]:
         head = balancer.head
         mark, tone = STATES[head["state"]]
-        word = f"{balancer.living_count}/{len(balancer.rows)} live"
+        word = f"{up_count(head['state'], balancer.living_count)}/{len(balancer.rows)} up"
         if head["frozen"]:
             mark, tone, word = "bad", "bad", "frozen"
         votes = len(self.picture.agents) if self.per_agent else 1

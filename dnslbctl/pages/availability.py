@@ -10,13 +10,13 @@ from dnslbctl.output import Cell, Terminal, duration, plain, table
 if TYPE_CHECKING:
     from dnslb.api import messages
 
-_HEADER = ("NAME, ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST", "DOWN", "UNKNOWN", "TO DNS")
+_HEADER = ("NAME / ENDPOINT", "AVAILABLE", "OUTAGES", "LONGEST", "DOWN", "UNKNOWN", "FAILOVER")
 
 
 def availability_page(rows: Sequence[messages.Availability], terminal: Terminal) -> list[str]:
     """Render the availability table, with each name's endpoints indented below it."""
     if not rows:
-        return ["the journal has nothing of that time"]
+        return ["the journal has no data for that period"]
     return table(_HEADER, map(_row, rows), terminal, right=range(1, len(_HEADER) - 1))
 
 

@@ -11,7 +11,6 @@ from dnslbctl.output import (
     Line,
     Terminal,
     addresses,
-    brief,
     clock,
     count,
     duration,
@@ -19,6 +18,7 @@ from dnslbctl.output import (
     plain,
     since,
     table,
+    time_left,
 )
 
 if TYPE_CHECKING:
@@ -49,12 +49,12 @@ def difference(change: messages.Change, shown_max: int | None = 4) -> str:
     return " ".join(parts)
 
 
-# ----------------------------------------------------------------------------------- for verbs
+# -------------------------------------------------------------------------------- for commands
 
 
 def changes_page(changes: Sequence[messages.Change], at: str, terminal: Terminal) -> list[str]:
     if not changes:
-        return ["no change is under way, and none is known from that time"]
+        return ["no pending or recent changes"]
     rows = []
     for change in changes:
         mark, tone = CHANGES[change["state"]]
@@ -68,7 +68,7 @@ def changes_page(changes: Sequence[messages.Change], at: str, terminal: Terminal
                 _note(change, at),
             )
         )
-    return table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "WHY"), rows, terminal, right=(2,))
+    return table(("ID", "STATE", "AGE", "RECORD", "CHANGE", "REASON"), rows, terminal, right=(2,))
 
 
 def _note(change: messages.Change, at: str) -> str:
@@ -76,7 +76,7 @@ def _note(change: messages.Change, at: str) -> str:
     if change["error"]:
         notes.append(_failure(change))
     if change["state"] == "held":
-        notes.append(f"dnslbctl approve {change['id']} lets it go out, drop gives it up")
+        notes.append(f"run dnslbctl approve {change['id']} to apply it, or drop to reject it")
     elif change["not_before"] and change["state"] == "pending":
         notes.append(f"not before {clock(change['not_before'], at)}")
     if done_at := change["published_at"] or change["applied_at"]:
@@ -109,9 +109,9 @@ def waiting_lines(
 def _waiting_in(zone: messages.Zone, at: str) -> list[str]:
     name = zone["name"]
     if zone["unverified"]:
-        return [f"{name}: applied, and not verified: {zone['unverified']}"]
+        return [f"{name}: applied but not verified: {zone['unverified']}"]
     return [f"{name}: {_waiting_for(lag, at)}" for lag in zone["lagging"]] + [
-        f"{name}: not asked: {server}" for server in zone["unasked"] if zone["lagging"]
+        f"{name}: not queried: {server}" for server in zone["unasked"] if zone["lagging"]
     ]
 
 
@@ -119,11 +119,11 @@ def _waiting_for(lag: messages.LaggingServer, at: str) -> str:
     names = ", ".join(lag["names"])
     if (more := lag["count"] - len(lag["names"])) > 0:
         names += f" and {more:,} more"
-    how = "not seen" if lag["silent"] else "missing"
+    how = "unconfirmed" if lag["silent"] else "missing"
     return f"{lag['server']} {lag['sentence']}; {how} there for {since(lag['since'], at)}: {names}"
 
 
-# ------------------------------------------------------------------------------------ for both
+# --------------------------------------------------------------------------------- for both
 
 
 def last_write(changes: Iterable[messages.Change], age: Callable[[str | None], str]) -> Line:
@@ -135,7 +135,7 @@ def last_write(changes: Iterable[messages.Change], age: Callable[[str | None], s
     if not written:
         return []
     newest = max(written, key=lambda change: change["applied_at"] or "")
-    answered = f", answered after {_took_s(newest):.1f} s" if newest["published_at"] else ""
+    answered = f", published after {_took_s(newest):.1f} s" if newest["published_at"] else ""
     return [
         (f"{age(newest['applied_at'])} ago: ", ""),
         (f"{plain(newest['name'])} {newest['type']}", "bold"),
@@ -146,7 +146,7 @@ def last_write(changes: Iterable[messages.Change], age: Callable[[str | None], s
 def follows(times_s: Sequence[float]) -> str:
     """Summarize failover times as their median and maximum."""
     median_s = sorted(times_s)[len(times_s) // 2]
-    return f"{median_s:.1f} s after a death (median), longest {max(times_s):.1f} s"
+    return f"median {median_s:.1f} s, max {max(times_s):.1f} s"
 
 
 def _took_s(change: messages.Change) -> float:
@@ -158,7 +158,7 @@ def _took_s(change: messages.Change) -> float:
     return max(from_time(end) - from_time(change["created_at"]), 0.0)
 
 
-# ------------------------------------------------------------------------------- for the console
+# ---------------------------------------------------------------------------- for the console
 
 
 def change_lines(change: messages.Change, mark: str, tone: str, sight: Sight) -> list[Line]:
@@ -172,10 +172,14 @@ def change_lines(change: messages.Change, mark: str, tone: str, sight: Sight) ->
         lines.append([("error ", "dim"), (plain(_failure(change)), "bad")])
     match change["state"]:
         case "held":
-            decides: Line = [("never by itself: ", "held"), ("x", "key"), (" decides", "held")]
+            decides: Line = [
+                ("after approval: ", "held"),
+                ("x", "key"),
+                (" approves or rejects", "held"),
+            ]
             lines.append([("when  ", "dim"), *decides])
         case "pending" if change["not_before"]:
-            left = brief(from_time(change["not_before"]) - sight.now_s)
+            left = time_left(from_time(change["not_before"]) - sight.now_s)
             lines.append([("when  ", "dim"), (f"in {left}, if nothing changes", "")])
         case "published" | "applied":
             lines.append([("when  ", "dim"), (_times(change, sight.at), "")])
@@ -201,7 +205,7 @@ def difference_lines(change: messages.Change) -> list[Line]:
         verb = "stays" if len(stay) == 1 else "stay"
         lines.append([(f"    {addresses(stay, SHOWN_MAX)} {verb}", "dim")])
     elif not come:
-        lines.append([("    nothing stays", "bad")])
+        lines.append([("    no addresses remain", "bad")])
     return lines
 
 
@@ -212,5 +216,5 @@ def _times(change: messages.Change, at: str) -> str:
         text += f", applied after {duration(from_time(change['applied_at']) - decided)}"
     if change["published_at"]:
         took = duration(from_time(change["published_at"]) - decided)
-        text += f", answered by the servers after {took}"
+        text += f", published after {took}"
     return text

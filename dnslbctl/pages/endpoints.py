@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.codec import from_time
 from dnslbctl import sparkline
-from dnslbctl.display_terms import FORCED, STATES, Sight, said_of
+from dnslbctl.display_terms import FORCED, STATES, TREATED_AS, Sight, said_of
 from dnslbctl.output import Cell, Line, Span, Terminal, duration, milliseconds, plain, since, table
 
 if TYPE_CHECKING:
@@ -20,19 +20,28 @@ _VOTES = {"u": "up", "d": "down", "?": "unknown"}
 
 
 def endpoints_page(
-    endpoints: Sequence[messages.Endpoint], at: str, terminal: Terminal, *, mixed: bool = False
+    endpoints: Sequence[messages.Endpoint],
+    at: str,
+    terminal: Terminal,
+    *,
+    mixed: bool = False,
+    unfiltered: Sequence[messages.Endpoint] = (),
 ) -> list[str]:
     """Render the endpoint table, with a heading line for each load balancer.
 
     With `mixed`, the endpoints are not grouped, and each row names its load balancer instead.
+    If `endpoints` is a selection, `unfiltered` is the full list, which shows what is a standby.
     """
     if not endpoints:
-        return ["no endpoint is configured"]
-    minutes = _minutes(endpoints, terminal)
-    down = (f"DOWN, {minutes}M",) if minutes else ()
-    header = ("ENDPOINT", "STATE", "IN DNS", "VOTES", "TRIP", "FOR", *down, "WHY")
+        return ["no endpoints are configured"]
+    minutes, active = _minutes(endpoints, terminal), _active_priorities(unfiltered or endpoints)
+    down = (f"DOWN ({minutes}m)",) if minutes else ()
+    header = ("ENDPOINT", "STATE", "IN DNS", "VOTES", "RTT", "SINCE", *down, "REASON")
     if mixed:
-        named_rows = [(one["lb"], *_row(one, at, terminal, minutes)) for one in endpoints]
+        named_rows = [
+            (one["lb"], *_row(one, at, terminal, minutes), _reason(one, active))
+            for one in endpoints
+        ]
         return table(("NAME", *header), named_rows, terminal, right=(5,), optional=5)
     rows: list[Sequence[Cell]] = []
     # Use a single table, so that columns align across load balancers.
@@ -42,7 +51,7 @@ def endpoints_page(
             last = endpoint["lb"]
             rows.append(((last, "bold"), *("",) * (len(header) - 1)))
         where, *others = _row(endpoint, at, terminal, minutes)
-        rows.append((f"  {where}", *others))
+        rows.append((f"  {where}", *others, _reason(endpoint, active)))
     return table(header, rows, terminal, right=(4,), optional=4)
 
 
@@ -61,8 +70,6 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
         mark, tone = "info", "held"
     odd = is_odd(endpoint["counts_as"], published=endpoint["published"])
     trips = [trip_of(vote) for vote in endpoint["votes"].values()]
-    # A healthy, published endpoint needs no explanation; `why` still shows one.
-    ordinary = (endpoint["published"], endpoint["counts_as"], mark) == (True, "living", "good")
     return (
         named(endpoint, terminal),
         (f"{terminal.mark(mark)} {word}", tone),
@@ -75,8 +82,34 @@ def _row(endpoint: messages.Endpoint, at: str, terminal: Terminal, minutes: int)
         # Omit the age of the health state: it would be mistaken for the age of the override.
         "-" if endpoint["override"] else since(endpoint["since"], at),
         *((strip(sparkline.shares(endpoint["history"][-minutes:]), terminal),) if minutes else ()),
-        "" if ordinary else endpoint["reason"],
     )
+
+
+def _active_priorities(endpoints: Sequence[messages.Endpoint]) -> dict[str, int]:
+    """Return, for each load balancer, the lowest priority that is in DNS and not down."""
+    active: dict[str, int] = {}
+    for one in endpoints:
+        if one["published"] and one["counts_as"] in ("living", "unknown"):
+            active[one["lb"]] = min(one["priority"], active.get(one["lb"], one["priority"]))
+    return active
+
+
+def _reason(endpoint: messages.Endpoint, active: Mapping[str, int]) -> str:
+    """Explain an endpoint's state, or return "" if it is healthy and published.
+
+    The daemon's reason only covers health, so it cannot explain a healthy endpoint outside DNS.
+    """
+    is_healthy = (endpoint["state"], endpoint["counts_as"]) == ("up", "living")
+    if endpoint["override"] or not is_healthy:
+        return endpoint["reason"]
+    if endpoint["published"]:
+        return ""
+    if endpoint.get("unread"):
+        return "DNS records not read yet"
+    lb, priority = endpoint["lb"], endpoint["priority"]
+    if active.get(lb, priority) < priority:
+        return f"standby (priority {priority}); priority {active[lb]} is active"
+    return f"up but not published; see dnslbctl why {lb}"
 
 
 def is_odd(counts_as: str, *, published: bool) -> bool:
@@ -135,7 +168,7 @@ def endpoint_lines(
             (plain(row.named), "bold"),
             (f" of {plain(lb)}  ", ""),
             (f"{sight.mark(mark)} {row.state}", tone),
-            (f" for {sight.since(row.since)}, counts as {row.counts_as}, {where}", ""),
+            (f" for {sight.since(row.since)}, {TREATED_AS[row.counts_as]}, {where}", ""),
         ],
         [(plain(row.reason), "")],
     ]
@@ -164,7 +197,7 @@ def _heard(agent: messages.Agent, said: messages.AgentVote | None, trip: str, si
     """Render an agent's report: its age, round-trip time, recent history and message."""
     seen = agent["seen_at"]
     age_s = said["age_seconds"] if said else seen and max(sight.now_s - from_time(seen), 0.0)
-    heard = "never heard" if not isinstance(age_s, float | int) else f"{duration(age_s)} ago"
+    heard = "no report" if not isinstance(age_s, float | int) else f"{duration(age_s)} ago"
     levels = said.get("history", "")[-sight.minutes :] if said else ""
     history = sparkline.health(sparkline.shares(levels), sight.terminal.unicode)
     return [

@@ -16,20 +16,18 @@ def borne(members: Sequence[messages.Member], status: messages.Status) -> Line:
     """Summarize how many voters are up, the quorum, and the resulting failure tolerance."""
     voters = voters_of(members)
     if not voters:
-        return [("no voter is known", "warn")]
+        return [("no known voters", "warn")]
     lost, unseen = sum(map(is_lost, voters)), sum(map(is_unseen, voters))
     spare = spare_of(len(voters), len(voters) - lost - unseen, status)
-    text = f"{count(len(voters), 'voter')}, {quorum(len(voters))} must agree"
-    text += f", {lost} lost" if lost else ""
-    text += f", {unseen} not seen" if unseen else ""
-    follows, tone = f"{spare} more may be lost" if lost or unseen else f"{spare} may be lost", ""
+    text = f"{len(voters) - lost - unseen} of {count(len(voters), 'voter')} up"
+    text += f", {unseen} unknown" if unseen else ""
+    tolerance, tone = f"failure tolerance {spare}", "" if spare else "warn"
     if spare < 0 <= spare + unseen:
-        follows, tone = "whether a leader can be elected is not known", "warn"
+        tolerance, tone = "unconfirmed", "warn"
     elif spare < 0:
-        follows, tone = "no leader can be elected, and DNS stays as it is", "bad"
-    elif not spare:
-        follows, tone = "none may be lost", "warn"
-    return [(f"{text}: ", ""), (follows, tone)]
+        tolerance, tone = "not met: DNS is not being updated", "bad"
+    separator = " " if spare < 0 else ", "
+    return [(f"{text}; quorum {quorum(len(voters))}{separator}", ""), (tolerance, tone)]
 
 
 def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list[str]:
@@ -46,7 +44,7 @@ def members_page(members: Sequence[messages.Member], terminal: Terminal) -> list
         )
         for member in members
     ]
-    header = ("MEMBER", "ROLE", "SUFFRAGE", "HEARD", "BEHIND", "VERSION", "CONFIG", "ADDRESS")
+    header = ("MEMBER", "ROLE", "SUFFRAGE", "LAST SEEN", "LAG", "VERSION", "CONFIG", "ADDRESS")
     return table(header, rows, terminal, right=(3, 4))
 
 
@@ -54,9 +52,9 @@ def _heard(member: messages.Member) -> Cell:
     reached = member.get("reached", True)  # older daemons omit this field
     # `reached` is None if there is no leader, or no contact since it was elected.
     age_s = member["last_contact_seconds"]
-    heard = "not seen" if reached is None else "" if age_s is None else duration(age_s)
+    heard = "unknown" if reached is None else "" if age_s is None else duration(age_s)
     if reached is False:
-        return (f"{heard}, lost" if heard else "lost", "bad")
+        return (f"{heard}, unreachable" if heard else "unreachable", "bad")
     return heard or "-"
 
 
@@ -65,9 +63,9 @@ def cluster_line(members: Sequence[messages.Member], status: messages.Status) ->
     if status["election"] == "raft":
         return borne(members, status)
     if status["election"] != "k8s":
-        return [("alone: nobody takes over when this instance ends; DNS then stays", "dim")]
+        return [("single instance, no redundancy: if it stops, DNS is no longer updated", "dim")]
     if status["leader"] is None:
-        return [("nobody is known to hold the Lease", "bad")]
+        return [("no instance is known to hold the Lease", "bad")]
     return [("the Lease is held by ", "dim"), (plain(status["leader"]["id"]), "bold")]
 
 
@@ -81,5 +79,5 @@ def member_lines(member: messages.Member) -> list[Line]:
     lines: list[Line] = [[(plain(member["id"]), "bold"), (f"  {member['role']}", "dim")]]
     return [
         *lines,
-        *([(f"{what}  ", "dim"), (plain(said) or "not known", "")] for what, said in shown),
+        *([(f"{what}  ", "dim"), (plain(said) or "unknown", "")] for what, said in shown),
     ]

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 def orders_page(orders: Sequence[messages.StandingOrder], at: str, terminal: Terminal) -> list[str]:
     if not orders:
-        return ["nothing is overridden, paused, approved or dropped"]
+        return ["no active overrides, pauses or approvals"]
     rows = [
         (
             order["kind"],
@@ -25,4 +25,4 @@ def orders_page(orders: Sequence[messages.StandingOrder], at: str, terminal: Ter
         )
         for order in orders
     ]
-    return table(("ORDER", "SUBJECT", "NAME", "BY", "HOLDS", "REASON"), rows, terminal)
+    return table(("TYPE", "TARGET", "NAME", "BY", "EXPIRY", "REASON"), rows, terminal)

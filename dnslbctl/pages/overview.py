@@ -8,7 +8,7 @@ from dnslb.api.codec import from_time
 from dnslbctl import sparkline
 from dnslbctl.display_terms import FORCED, STATES
 from dnslbctl.failovers import still_cached
-from dnslbctl.output import addresses, brief, count, plain
+from dnslbctl.output import addresses, brief, count, plain, time_left
 from dnslbctl.pages.changes import follows, last_write
 from dnslbctl.pages.members import cluster_line
 from dnslbctl.pages.status import addresses_in_dns, dead_in_dns
@@ -31,7 +31,7 @@ A normal failover is faster.
 
 def overview(picture: Picture, sight: Sight) -> list[Line]:
     """Render the overview, with one labelled line per topic."""
-    nothing: Line = [("none that this instance knows of", "dim")]
+    nothing: Line = [("none known to this instance", "dim")]
     said: tuple[tuple[str, Line], ...] = (
         ("names", _names(picture)),
         ("endpoints", _endpoints(picture)),
@@ -39,8 +39,8 @@ def overview(picture: Picture, sight: Sight) -> list[Line]:
         ("agents", _agents(picture.agents)),
         ("members", cluster_line(picture.members, picture.status)),
         ("last write", last_write(picture.changes, sight.since) or nothing),
-        ("DNS follows", _follows(picture, sight)),
-        ("compared", _compared(picture.status, sight)),
+        ("failover", _follows(picture, sight)),
+        ("last read", _compared(picture.status, sight)),
         ("overrides", _overrides(picture.orders, sight)),
     )
     return [[(f"{title:12}", "dim"), *line] for title, line in said if line]
@@ -58,7 +58,10 @@ def hurt(status: messages.Status, sight: Sight) -> str:
     if number := status["loadbalancers"]["down"]:
         down = [plain(lb["name"]) for lb in status["troubled"] if lb["state"] == "down"]
         more = f" and {number - 1:,} more" if number > 1 else ""
-        said += f"{' ' if said else ''}Nothing lives of {down[0] if down else 'a name'}{more}."
+        said += (
+            f"{' ' if said else ''}All endpoints are down for "
+            f"{down[0] if down else 'a name'}{more}."
+        )
     return said
 
 
@@ -72,20 +75,20 @@ def users(picture: Picture, sight: Sight) -> list[Line]:
         return []
     unknown = picture.counts()["unknown"]
     dead = status.get("dead_in_dns")
-    said, tone = "get no dead address", "ok"
+    said, tone = "get no failed addresses", "ok"
     if dead and dead["addresses"]:  # normally lasts only seconds
-        said = f"get {count(dead['addresses'], 'dead address', 'dead addresses')} at the moment"
+        said = f"currently get {count(dead['addresses'], 'failed address', 'failed addresses')}"
         tone = "warn"
     elif cached := still_cached(picture.changes, sight.now_s):
         said, tone = cached, "warn"
     elif status["provider"] is not None and (unread := status["unread_names"]):
         said, tone = f"unknown: the records of {count(unread, 'name')} have not been read", "warn"
     elif unknown:
-        said = f"get no address known to be dead; {count(unknown, 'endpoint')} unknown"
+        said = f"get no known failed addresses; {count(unknown, 'endpoint')} unknown"
         tone = "warn"
     elif status.get("dns", "unknown") in ("unasked", "unknown"):
-        said, tone = f"{said}, by what was written", ""
-    return [[(f"{'users':12}", "dim"), (said, tone)]]
+        said, tone = f"{said} (not verified in DNS)", ""
+    return [[(f"{'clients':12}", "dim"), (said, tone)]]
 
 
 def _names(picture: Picture) -> Line:
@@ -105,9 +108,9 @@ def _names(picture: Picture) -> Line:
 def _endpoints(picture: Picture) -> Line:
     living, total = (picture.status["endpoints"][key] for key in ("living", "total"))
     counts = picture.counts()
-    words = {"living": "alive", "dead": "dead", "unknown": "unknown", "drained": "drained"}
+    words = {"living": "up", "dead": "down", "unknown": "unknown", "drained": "drained"}
     parts = [f", {counts[kind]:,} {word}" for kind, word in words.items() if counts[kind]]
-    alive = ", all alive" if living == total else "".join(parts)
+    alive = ", all up" if living == total else "".join(parts)
     return [
         (f"{total:,}", "bold"),
         (alive if total else "", "" if living + counts["drained"] == total else "warn"),
@@ -123,7 +126,10 @@ def _flapping(picture: Picture) -> Line:
     flaps = ((row.flaps, one.name, row.address) for one in balancers for row in one.rows)
     _, name, address = max(flaps)
     more = f" and {number - 1:,} more" if number > 1 else ""
-    return [(f"{plain(address)} of {plain(name)}{more}", "warn"), (" died soon after a return", "")]
+    return [
+        (f"{plain(address)} of {plain(name)}{more}", "warn"),
+        (" failed again soon after recovery", ""),
+    ]
 
 
 def _agents(agents: Sequence[messages.Agent]) -> Line:
@@ -131,11 +137,11 @@ def _agents(agents: Sequence[messages.Agent]) -> Line:
     if silent:
         return [
             (f"{len(agents) - len(silent)} of {len(agents)}", "bold"),
-            (" report; silent: ", ""),
+            (" reporting; no vote from ", ""),
             (", ".join(silent[:SHOWN_MAX]), "warn"),
         ]
     names = addresses([agent["name"] for agent in agents], SHOWN_MAX)
-    return [(str(len(agents)), "bold"), (f" report: {names}" if agents else "", "")]
+    return [(str(len(agents)), "bold"), (f" reporting: {names}" if agents else "", "")]
 
 
 def _follows(picture: Picture, sight: Sight) -> Line:
@@ -147,13 +153,13 @@ def _follows(picture: Picture, sight: Sight) -> Line:
 def _compared(status: messages.Status, sight: Sight) -> Line:
     zones, leader = status["zones"], status["leader"]
     if leader is not None and status["role"] != "leader":
-        return [("by ", ""), (plain(leader["id"]), "bold"), (", which leads", "")]
+        return [("by ", ""), (plain(leader["id"]), "bold"), (" (the leader)", "")]
     read = [zone["last_read_at"] for zone in zones if zone["last_read_at"]]
     if not read:
-        return [("no zone was read yet", "warn")] if zones else []
+        return [("no zone has been read yet", "warn")] if zones else []
     more = len(zones) - len(read)
     spans = [(f"{sight.since(max(read))} ago, {count(len(read), 'zone')}", "")]
-    return [*spans, (f"; {more} never", "warn")] if more else spans
+    return [*spans, (f"; {more} not read yet", "warn")] if more else spans
 
 
 def _overrides(orders: Sequence[messages.StandingOrder], sight: Sight) -> Line:
@@ -164,13 +170,13 @@ def _overrides(orders: Sequence[messages.StandingOrder], sight: Sight) -> Line:
     ending = [order for order in orders if order["expires_at"]]
     if endless := [order["created_at"] for order in orders if not order["expires_at"]]:
         some = f"{len(endless)} " if ending else ""
-        spans.append((f", {some}without an end for {sight.since(min(endless))}", ""))
+        spans.append((f", {some}with no expiry (set {sight.since(min(endless))} ago)", ""))
     if not ending:
         return spans
     first = min(ending, key=lambda order: order["expires_at"] or "")
-    left = brief(from_time(first["expires_at"] or "") - sight.now_s)
+    left = time_left(from_time(first["expires_at"] or "") - sight.now_s)
     return [
         *spans,
-        (f"; {first['kind']} of {plain(first['subject']) or 'everything'} ends", ""),
+        (f"; {first['kind']} of {plain(first['subject']) or 'all updates'} expires", ""),
         (f" in {left}", "bold"),
     ]

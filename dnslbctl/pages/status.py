@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from dnslb.api.about import not_serving
 from dnslb.api.codec import from_time
-from dnslbctl.display_terms import FORCED, STATES, at_provider
+from dnslbctl.display_terms import FORCED, STATES, at_provider, up_count
 from dnslbctl.failovers import failover_times_s, still_cached
 from dnslbctl.output import (
     Cell,
@@ -24,6 +24,7 @@ from dnslbctl.output import (
 )
 from dnslbctl.pages.alerts import OUTAGE, attention_page, incidents
 from dnslbctl.pages.changes import follows, last_write
+from dnslbctl.pages.headline import headline, is_health_unknown
 from dnslbctl.pages.members import borne
 
 if TYPE_CHECKING:
@@ -39,47 +40,6 @@ NAMES_TOLD_MAX = 3
 ALIKE_MAX = 5
 
 
-def summary_word(status: messages.Status) -> tuple[str, str]:
-    """Return the status headline and its tone."""
-    severities = {row["severity"] for row in status["attention"]}
-    if status["role"] == "removed":
-        return "REMOVED", "bad"
-    if status["dry_run"] or status["role"] == "dry-run":
-        return "DRY RUN", "warn"
-    if status["leader"] is None:
-        return "NO LEADER", "bad"
-    if status["stale"]:
-        return "STALE", "bad"
-    if "critical" in severities:
-        return "NEEDS YOU", "bad"
-    # a pause of one name only gets a line below
-    if any(not pause["scope"] for pause in status["pauses"]):
-        return "PAUSED", "held"
-    if "warning" in severities:
-        return "NEEDS YOU", "warn"
-    lbs = status["loadbalancers"]
-    if lbs["unknown"]:
-        return "NO VERDICT", "warn"
-    dead = status.get("dead_in_dns")  # includes addresses that were forced up
-    if lbs["healthy"] < lbs["total"] or (dead and dead["addresses"]):
-        return "DEGRADED", "warn"
-    return _word_on_dns(status) if lbs["total"] else ("NOTHING TO DO", "aside")
-
-
-def _word_on_dns(status: messages.Status) -> tuple[str, str]:
-    """Return the headline for when all endpoints are up, which depends on what DNS returns."""
-    match status.get("dns", "answered"):  # older daemons omit this field
-        case "answered":
-            return "HEALTHY", "ok"
-        case "unanswered":
-            return "WRITTEN, NOT SEEN IN DNS", "warn"
-        case "unasked":
-            return f"WRITTEN, {'NOT ALL' if status.get('asked_zones') else 'NOBODY'} ASKED", ""
-        case "unwritten":
-            return "NOT WRITTEN YET", "warn"
-    return "ENDPOINTS LIVE", ""
-
-
 def status_page(
     status: messages.Status,
     terminal: Terminal,
@@ -91,15 +51,14 @@ def status_page(
     `members` and `changes` add detail, and may be empty if they could not be fetched.
     """
     at = status["at"]
-    lines = [*_status_head(status, terminal), ""]
+    lines = [*_status_head(status, members, terminal), ""]
     rows_told = incidents(status)
     urgent = [row for row in rows_told if row["severity"] != "info" or row["kind"] in _WITH_STEP]
     if urgent:
         lines += [*attention_page(urgent, at, terminal), ""]
     rows: list[Sequence[Cell]] = [_loadbalancer_counts(status)]
-    if (endpoints := status["endpoints"])["total"]:
-        living, total = endpoints["living"], endpoints["total"]
-        rows.append(("endpoints", f"{living:,} of {total:,} living, {addresses_in_dns(status)}"))
+    if status["endpoints"]["total"]:
+        rows.append(("endpoints", f"{_endpoint_counts(status)}; {addresses_in_dns(status)}"))
     rows += _orders(status)
     rows += [("site", _site(site, status)) for site in status.get("sites", ())[:20]]
     rows.append(("agents", *_agents(status["agents"])))
@@ -110,17 +69,26 @@ def status_page(
     if newest := last_write(changes, lambda then: since(then, at)):
         rows.append(("last write", text_of(newest)))
     if times_s := failover_times_s(changes):
-        rows.append(("DNS follows", follows(times_s)))
+        rows.append(("failover time", follows(times_s)))
     if cached := still_cached(changes, from_time(at)):
         rows.append(("caches", (cached, "warn")))
     rows += [("zone", _zone(zone, status)) for zone in status["zones"][:20]]
     if status["gate"] and status["role"] == "leader":
-        rows.append(("gate", (f"nothing is written yet: {status['gate']}", "warn")))
-    rows += [("also", text) for text in _news(rows_told)]
+        rows.append(("startup", (status["gate"], "warn")))
+    rows += [("notice", text) for text in _news(rows_told)]
     lines += table(("", ""), rows, terminal)
     if status["troubled"]:
         lines += ["", *_troubled(status, terminal)]
     return lines
+
+
+def _endpoint_counts(status: messages.Status) -> str:
+    up, total = status["endpoints"]["living"], status["endpoints"]["total"]
+    if is_health_unknown(status):
+        return f"{total:,}, health unknown"
+    unknown = status["loadbalancers"]["unknown"]
+    note = f" (health of {count(unknown, 'name')} unknown)" if unknown else ""
+    return f"{up:,} of {total:,} up{note}"
 
 
 def _orders(status: messages.Status) -> list[Sequence[Cell]]:
@@ -134,7 +102,7 @@ def _orders(status: messages.Status) -> list[Sequence[Cell]]:
         text = f"{order['subject']}{where} by {order['by']} {age} ago, {ends}: {order['reason']}"
         rows.append((FORCED[order["kind"]], (text, "" if order["expires_at"] else "warn")))
     if (more := status.get("overrides_total", 0) - len(orders)) > 0:
-        rows.append(("", f"and {more:,} more: dnslbctl overrides"))
+        rows.append(("", f"and {more:,} more; see dnslbctl overrides"))
     return rows
 
 
@@ -147,16 +115,17 @@ def dead_in_dns(dead: messages.DeadInDns, age: str) -> str:
     if more := dead["names"] - len(named):
         named.append(f"{more:,} more")
     names = " and ".join((", ".join(named[:-1]), named[-1]) if len(named) > 1 else named)
-    addresses = count(dead["addresses"], "dead address", "dead addresses")
+    addresses = count(dead["addresses"], "failed address", "failed addresses")
     if dead["observed"]:
-        return f"DNS answers {addresses} of {names}, for {age}"
-    return f"DNS may answer {addresses} of {names}, for {age}: no name server says what it answers"
+        return f"{addresses} in DNS for {age}: {names}"
+    return f"{addresses} probably in DNS for {age} (not verified): {names}"
 
 
 def _site(site: messages.Site, status: messages.Status) -> Cell:
     living, total = site["addresses"]["living"], site["addresses"]["total"]
     there = f"{site['published_addresses']:,} {_where(status)}"
-    text = f"{site['name']}: {living:,} of {total:,} living, {there}"
+    health = "health unknown" if is_health_unknown(status) else f"{living:,} of {total:,} up"
+    text = f"{site['name']}: {health}, {there}"
     if override := site["override"]:
         said = f"{FORCED[override['kind']]} by {override['by']}: {override['reason']}"
         return f"{text}; {said}", "warn"
@@ -167,9 +136,9 @@ def addresses_in_dns(status: messages.Status) -> str:
     """Describe how many addresses are in DNS, without reporting unread records as zero."""
     unread, names = status["unread_names"], status["loadbalancers"]["total"]
     if status["provider"] is None:
-        return "nothing is published"
+        return "nothing is published (no provider)"
     if unread == names:
-        return "what is in DNS is not known yet"
+        return "DNS records not read yet"
     text = published(status)
     return f"{text}; {count(unread, 'name')} not read yet" if unread else text
 
@@ -204,14 +173,16 @@ def check_page(status: messages.Status, terminal: Terminal) -> list[str]:
     rows = [row for row in incidents(status) if row["severity"] != "info"]
     if not rows and status["leader"] is None:
         why = "this is a dry run" if status["dry_run"] else "there is no leader"
-        return [f"{terminal.mark('warn')} nothing is written to DNS: {why}"]
+        return [f"{terminal.mark('warn')} DNS is not being updated: {why}"]
     if not rows:
-        return [f"{terminal.mark('good')} nothing needs a person"]
+        return [f"{terminal.mark('good')} no action required"]
     return attention_page(rows, status["at"], terminal)
 
 
-def _status_head(status: messages.Status, terminal: Terminal) -> list[str]:
-    word, tone = summary_word(status)
+def _status_head(
+    status: messages.Status, members: Sequence[messages.Member], terminal: Terminal
+) -> list[str]:
+    word, tone, detail = headline(status, members)
     dot = f" {terminal.mark('dot')} "
     name = f"dnslb {plain(status['instance_id'])}"
     first = f"{terminal.paint(name, 'bold')}  {terminal.paint(f'[{word}]', tone)}"
@@ -233,15 +204,12 @@ def _status_head(status: messages.Status, terminal: Terminal) -> list[str]:
         f"version {status['version']}",
         clock(status["at"], status["at"]),
     ]
-    lines = [first, *paragraph(dot.join(parts), terminal)]
-    if status["dry_run"]:
-        sentence = "DRY RUN: nothing is written to DNS."
-        lines.append(terminal.paint(sentence, "warn"))
+    lines = [first, *paragraph(detail, terminal), *paragraph(dot.join(parts), terminal)]
     if (dead := status.get("dead_in_dns")) and dead["since"] is not None:
         text = plain(dead_in_dns(dead, since(dead["since"], status["at"])))
         lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
     for pause in status["pauses"]:
-        what = plain(pause["scope"]) or "all DNS changes"
+        what = plain(pause["scope"]) or "all DNS updates"
         ends = until(pause["expires_at"], status["at"])
         age = since(pause["created_at"], status["at"])
         who = f"by {plain(pause['by'])} {age} ago, {ends}: {plain(pause['reason'])}"
@@ -252,7 +220,7 @@ def _status_head(status: messages.Status, terminal: Terminal) -> list[str]:
 def _loadbalancer_counts(status: messages.Status) -> tuple[Cell, Cell]:
     lbs = status["loadbalancers"]
     if not lbs["total"]:
-        return "names", "no load balancer is configured: there is nothing to publish"
+        return "names", "no load balancers are configured"
     kinds = ("healthy", "degraded", "down", "unknown")
     parts = [f"{lbs[k]:,} {k}" for k in kinds if lbs[k]]  # type: ignore[literal-required]
     return "names", f"{lbs['total']:,}: {', '.join(parts)}"
@@ -260,26 +228,30 @@ def _loadbalancer_counts(status: messages.Status) -> tuple[Cell, Cell]:
 
 def _agents(agents: Sequence[messages.Agent]) -> tuple[Cell]:
     if not agents:
-        return (("no agent is configured: nobody votes", "warn"),)
+        return (("no health agents are configured", "warn"),)
     # An agent can report and still have no vote, for example if it reaches none of its anchors.
     voiceless = [agent for agent in agents if not agent["fresh"]]
     suspect = [agent for agent in agents if agent["suspect"]]
-    text = f"{len(agents) - len(voiceless)} of {len(agents)} report"
+    text = f"{len(agents) - len(voiceless)} of {len(agents)} reporting"
     for agent in voiceless:
         age_s = agent["age_seconds"]
-        how_long = "never heard" if age_s is None else f"has no vote, heard {duration(age_s)} ago"
+        how_long = (
+            "has never reported"
+            if age_s is None
+            else f"has no vote (last report {duration(age_s)} ago)"
+        )
         text += f"; {agent['name']} {how_long}"
     for agent in suspect:
-        text += f"; {agent['name']} is suspect"
+        text += f"; {agent['name']} sees failures that the other agents do not"
     return ((text, "warn" if voiceless or suspect else ""),)
 
 
 def _changes_summary(status: messages.Status) -> tuple[Cell]:
     pending, held = status["pending_changes"], status["held_changes"]
     if not pending and not held:
-        return ("none waiting",)
+        return ("none pending",)
     text = f"{pending:,} pending, {held:,} held"
-    return ((f"{text}: dnslbctl changes" if held else text, "warn" if held else ""),)
+    return ((f"{text}; see dnslbctl changes" if held else text, "warn" if held else ""),)
 
 
 def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
@@ -289,7 +261,7 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     waits = status["pending_changes"] > 0
     text = at_provider(zone["name"], zone)
     if writer is not None:
-        text += f", read and written by {writer['id']}"
+        text += f", managed by the leader {writer['id']}"
     elif zone["last_read_at"]:
         text += f", read {since(zone['last_read_at'], at)} ago"
     else:
@@ -299,13 +271,13 @@ def _zone(zone: messages.Zone, status: messages.Status) -> Cell:
     if zone["unverified"]:
         text += ", unverified"
     if zone["in_flight"]:
-        text += ", a write is under way"
+        text += ", write in progress"
     if zone["error"]:
         text += f"; failed {count(zone['failures'], 'time')}: {zone['error'].rstrip('.')}"
     if zone["blocked"] and (waits or zone["error"]):
-        text += f"; not written now: {zone['blocked']}"
+        text += f"; writes blocked: {zone['blocked']}"
     for lag in zone["lagging"]:
-        how = "gives no answer" if lag["silent"] else "lags"
+        how = "not responding" if lag["silent"] else "lagging"
         text += f"; {lag['server']} {how} for {since(lag['since'], at)}"
     strangers = zone.get("not_serving")
     if strangers is None:  # older daemons omit this field
@@ -325,13 +297,13 @@ def _troubled(status: messages.Status, terminal: Terminal) -> list[str]:
             (
                 lb["name"],
                 (f"{terminal.mark(mark)} {lb['state']}", tone),
-                f"{endpoints['living']} of {endpoints['total']}",
+                f"{up_count(lb['state'], endpoints['living'])} of {endpoints['total']}",
                 str(len(lb["published"] or ())) if known else "?",
                 lb["frozen"] or lb["sentence"],
             )
         )
-    lines = table(("NAME", "STATE", "LIVING", "IN DNS", "WHY"), rows, terminal)
+    lines = table(("NAME", "STATE", "UP", "IN DNS", "REASON"), rows, terminal)
     lbs = status["loadbalancers"]
     if (more := lbs["total"] - lbs["healthy"] - len(rows)) > 0:
-        lines.append(f"and {more:,} more that are not healthy")
+        lines.append(f"and {more:,} more names that are not healthy")
     return lines

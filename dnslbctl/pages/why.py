@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 from dnslbctl import sparkline
-from dnslbctl.display_terms import FORCED, STATES, Sight, at_provider
+from dnslbctl.display_terms import FORCED, STATES, TREATED_AS, Sight, at_provider, up_count
 from dnslbctl.output import (
     Cell,
     Line,
@@ -28,12 +28,6 @@ if TYPE_CHECKING:
     from dnslb.api import messages
     from dnslbctl.viewmodel import Balancer
 
-_COUNTS = {
-    "living": "counts as living",
-    "dead": "counts as dead",
-    "unknown": "not decided, so it stays as it is",
-    "drained": "drained",
-}
 _OPEN = ("held", "failed", "applying", "pending")
 _EARLIER_MAX = 8
 
@@ -46,11 +40,10 @@ def why_page(
     `now` is the daemon's clock, while `why["at"]` may lie in the past. `in_past` is set for --at:
     every vote is then listed, and no change is shown as in progress.
     """
-    answered, sources = why.get("answered"), why.get("sources")
-    past = not (why["endpoints"] or sources or (why["frozen"] and not in_past))
+    past = not (why["endpoints"] or why.get("sources") or (why["frozen"] and not in_past))
     name = terminal.paint(plain(why["name"]), "bold")
     if past:
-        lines = [f"{name}  as it was at {clock(why['at'], now)}"]
+        lines = [f"{name}  as of {clock(why['at'], now)}"]
     else:
         mark, tone = STATES[why["state"]]
         state = terminal.paint(f"[{terminal.mark(mark)} {why['state']}]", tone)
@@ -58,13 +51,13 @@ def why_page(
     if why["sentence"] != why["frozen"]:
         lines += paragraph(_capital(why["sentence"]), terminal)
     if why["frozen"]:
-        frozen = f"FROZEN, since {plain(why['frozen'])}"
+        frozen = f"FROZEN (records are not being updated): {plain(why['frozen'])}"
         lines += [terminal.paint(line, "bad") for line in paragraph(frozen, terminal)]
     lines.append("")
     lines += table(("", ""), _facts(why, now, in_past=in_past), terminal)
     under_way = [change for change in why["changes"] if change["state"] in _OPEN and not in_past]
     if under_way:
-        lines += ["", terminal.paint("changes under way", "bold")]
+        lines += ["", terminal.paint("changes in progress", "bold")]
         lines += changes_page(under_way, now, terminal)
     well = []
     for endpoint in ordered(why["endpoints"], ["state"]):
@@ -73,18 +66,18 @@ def why_page(
         else:
             lines += ["", *_endpoint(endpoint, why, terminal, in_past=in_past)]
     if well:
-        lines += ["", *table(("",) * 6, _well_rows(well, why["at"], answered, terminal), terminal)]
+        lines += ["", *table(("",) * 6, _well_rows(well, why, terminal), terminal)]
     if past:
-        lines += ["", "The votes of that moment are not kept; see dnslbctl events for its time."]
+        lines += ["", "No votes are stored for that time; see dnslbctl events."]
     if done := [change for change in why["changes"] if change not in under_way]:
         newest = done[:_EARLIER_MAX]
-        more = f", the newest {len(newest)} of {len(done)}" if len(newest) < len(done) else ""
+        more = f" (latest {len(newest)} of {len(done)})" if len(newest) < len(done) else ""
         lines += ["", terminal.paint(f"earlier changes{more}", "bold")]
         lines += changes_page(newest, now, terminal)
     if why["history"]:
         lines += ["", terminal.paint("earlier decisions, newest first", "bold")]
         earlier = [
-            (clock(one["at"], now), f"{one['sentence']} (wanted: {addresses(one['desired'])})")
+            (clock(one["at"], now), f"{one['sentence']} (desired: {addresses(one['desired'])})")
             for one in reversed(why["history"][-_EARLIER_MAX:])
         ]
         lines += table(("", ""), earlier, terminal, indent=2)
@@ -100,27 +93,25 @@ def _facts(why: messages.Why, now: str, *, in_past: bool) -> list[Sequence[Cell]
     rows: list[Sequence[Cell]] = [
         (
             "in DNS" if answered is None else "written",
-            "no record of its own" if published == [] else addresses(published),
+            "no records" if published == [] else addresses(published),
         ),
-        ("wanted", _wanted(published, desired)),
+        ("desired", _wanted(published, desired)),
         ("rule", why["rule"]),
-        ("zone", at_provider(why["zone"], why) if why["zone"] else ("none was found yet", "warn")),
+        ("zone", at_provider(why["zone"], why) if why["zone"] else ("not found yet", "warn")),
     ]
     if answered is not None:
-        rows.insert(
-            1, ("answered", (f"{addresses(answered)}, by all name servers together", "warn"))
-        )
+        rows.insert(1, ("returned", (f"{addresses(answered)} (across all name servers)", "warn")))
     if sources:
-        rows.append(("found at", ", ".join(map(plain, sources))))
+        rows.append(("discovery", ", ".join(map(plain, sources))))
     if why["plan_id"]:
-        term = "" if why["term"] is None else f" under term {why['term']}"
+        term = "" if why["term"] is None else f" in term {why['term']}"
         rows.append(("plan", f"{why['plan_id']}{term}"))
     elif in_past and why["term"]:
         rows.append(("term", str(why["term"])))
     if why["gate"]:
-        rows.append(("gate", (f"nothing is written yet: {why['gate']}", "warn")))
+        rows.append(("startup", (why["gate"], "warn")))
     for pause in why["pauses"]:
-        scope = pause["scope"] or "all DNS changes"
+        scope = pause["scope"] or "all DNS updates"
         ends = until(pause["expires_at"], now)
         rows.append(("paused", (f"{scope} by {pause['by']}, {ends}: {pause['reason']}", "warn")))
     return rows
@@ -131,7 +122,7 @@ def _wanted(published: list[str] | None, desired: list[str]) -> Cell:
     if published is None:
         return text
     if sorted(published) == sorted(desired):
-        return f"{text} (as it is)"
+        return f"{text} (in sync)"
     gone = [f"-{v}" for v in published if v not in desired]
     come = [f"+{v}" for v in desired if v not in published]
     return f"{text} ({' '.join([*gone, *come])})", "warn"
@@ -145,25 +136,26 @@ def _where(endpoint: messages.Endpoint, answered: list[str] | None) -> str:
     is_answered = endpoint["published"] if answered is None else endpoint["address"] in answered
     if endpoint["published"]:
         return "in DNS" if is_answered else "written"
-    return "still answered by a name server" if is_answered else ""
+    return "still returned by a name server" if is_answered else ""
 
 
 def _well_rows(
     endpoints: Sequence[messages.Endpoint],
-    at: str,
-    answered: list[str] | None,
+    why: messages.Why,
     terminal: Terminal,
 ) -> Iterator[Sequence[Cell]]:
     """Yield one compact table row for each endpoint that needs no attention."""
+    at, answered = why["at"], why.get("answered")
     for endpoint in endpoints:
         mark, tone = STATES["up"]
+        absent = "not in DNS yet" if endpoint["address"] in why["desired"] else "standby"
         votes = endpoint["votes"]
         trips = [trip_of(vote) for vote in votes.values()]
         said = [f"{agent}: {v['message']}" for agent, v in votes.items() if v["message"]]
         yield (
             (named(endpoint, terminal), "bold"),
             (f"{terminal.mark(mark)} up for {since(endpoint['since'], at)}", tone),
-            _where(endpoint, answered) or "in reserve",
+            _where(endpoint, answered) or absent,
             votes_of(endpoint),
             ("".join(trips), "dim"),
             "; ".join(map(plain, said[:3])),
@@ -183,7 +175,7 @@ def _endpoint(
     verdict = terminal.paint(f"{terminal.mark(mark)} {endpoint['state']}", tone)
     absent = "DNS state unknown" if why["published"] is None else "not in DNS"
     where = _where(endpoint, answered) or absent
-    held = f"{since(endpoint['since'], at)}, {_COUNTS[endpoint['counts_as']]}, {where}"
+    held = f"{since(endpoint['since'], at)}, {TREATED_AS[endpoint['counts_as']]}, {where}"
     lines = [f"{terminal.paint(name, 'bold')}  {verdict} for {held}"]
     lines += paragraph(_capital(endpoint["reason"]), terminal, 2)
     if override := endpoint["override"]:
@@ -191,8 +183,8 @@ def _endpoint(
         if site := override.get("site"):
             ends = f"clear site:{site}"
         said = (
-            f"{_capital(FORCED[override['kind']])} {until(override['expires_at'], at)}; "
-            f"dnslbctl {ends} ends that"
+            f"{_capital(FORCED[override['kind']])}, {until(override['expires_at'], at)}; to "
+            f"undo: dnslbctl {ends}"
         )
         lines += [terminal.paint(line, "warn") for line in paragraph(said, terminal, 2)]
     opinions = {(vote["vote"], vote["message"]) for vote in endpoint["votes"].values()}
@@ -202,7 +194,7 @@ def _endpoint(
     for agent, vote in endpoint["votes"].items():
         vote_mark, vote_tone = STATES[vote["vote"]]
         age = vote["age_seconds"]
-        heard = "never heard" if age is None else f"{duration(age)} ago"
+        heard = "no report" if age is None else f"{duration(age)} ago"
         rows.append(
             (
                 agent,
@@ -223,7 +215,7 @@ def balancer_lines(balancer: Balancer, delays_s: Sequence[float], sight: Sight) 
     `delays_s` are its latest failover times.
     """
     head = balancer.head
-    living = f"  {balancer.living_count} of {len(balancer.rows)} living"
+    living = f"  {up_count(head['state'], balancer.living_count)} of {len(balancer.rows)} up"
     zone = plain(head["zone"] or "none")
     lines: list[Line] = [
         [
@@ -238,16 +230,16 @@ def balancer_lines(balancer: Balancer, delays_s: Sequence[float], sight: Sight) 
     if published is None:
         lines.append([("in DNS  ", "dim"), ("not read yet", "warn")])
     elif sorted(published) == sorted(desired):
-        lines.append([("in DNS  ", "dim"), in_dns, ("  as wanted", "dim")])
+        lines.append([("in DNS  ", "dim"), in_dns, ("  (in sync)", "dim")])
     else:
         lines.append([("in DNS  ", "dim"), in_dns])
-        lines.append([("wanted  ", "dim"), (addresses(desired, SHOWN_MAX), "warn")])
+        lines.append([("desired ", "dim"), (addresses(desired, SHOWN_MAX), "warn")])
     if sources := head.get("sources"):
-        lines.append([("found at  ", "dim"), (addresses(sources, SHOWN_MAX), "")])
+        lines.append([("discovery  ", "dim"), (addresses(sources, SHOWN_MAX), "")])
     if delays_s:
         strip = sparkline.times(delays_s, sight.terminal.unicode)
-        last = f"  the last death left DNS after {duration(delays_s[-1])}"
-        lines.append([("to DNS  ", "dim"), (strip, ""), (last, "dim")])
+        last = f"  the last one took {duration(delays_s[-1])}"
+        lines.append([("failover  ", "dim"), (strip, ""), (last, "dim")])
     return lines
 
 

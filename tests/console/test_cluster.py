@@ -100,7 +100,7 @@ LEADS, FOLLOWS, SEES = ("leader", "voter"), ("follower", "voter"), ("follower", 
 async def change_members(hands: Hands, cluster: Cluster) -> None:
     await hands.until_shown("leader m1 (here)", "voters 1/1")
     await add(hands, cluster, "a", "m2")
-    await hands.until_shown("voters 1 → 2, 1 → 2 must agree")
+    await hands.until_shown("voters 1 → 2, quorum 1 → 2")
     await obey(hands, "m2 is a voter now")
     await add(hands, cluster, "n", "m3")
     await obey(hands, "m3 is a non-voter now")
@@ -152,7 +152,7 @@ async def decide_at_a_follower(hands: Hands, cluster: Cluster) -> None:
     cluster.endpoints[0].down()
     cluster.endpoints[1].down()
     await hands.press("1")
-    await hands.until_shown("NEEDS YOU", "Changes 1 held", "✗ CRITICAL")
+    await hands.until_shown("ACTION REQUIRED", "Changes 1 held", "✗ CRITICAL")
     await hands.press("g", "x", "right")
     await hands.until_shown("Decide a held change", "www.example.org A", "dnslbctl approve")
     await hands.press("tab")
@@ -164,7 +164,7 @@ async def decide_at_a_follower(hands: Hands, cluster: Cluster) -> None:
     await hands.until(lambda: head["published"] == ["192.0.2.3"] or _published(hands) == 1)
     for endpoint in cluster.endpoints[:2]:
         endpoint.up()
-    await hands.until_shown("NOBODY ASKED")
+    await hands.until_shown("UNVERIFIED")
     await to_endpoint(hands, "192.0.2.3")
     await hands.press("d")
     await hands.write("disk swap")
@@ -187,7 +187,7 @@ async def decide_at_a_follower(hands: Hands, cluster: Cluster) -> None:
     await order(hands)
     await hands.until_shown("Close")
     await hands.press("enter")
-    await hands.until_shown("NOBODY ASKED")
+    await hands.until_shown("UNVERIFIED")
 
 
 def _published(hands: Hands) -> int:
@@ -199,7 +199,7 @@ async def hang(hands: Hands, cluster: Cluster) -> None:
     cluster.send_signal("m2", signal.SIGSTOP)
     try:
         # Not in one piece on the screen where the path of its socket is long.
-        await hands.until(lambda: "shows no sign of life" in " ".join(hands.text.split()))
+        await hands.until(lambda: "has not responded" in " ".join(hands.text.split()))
         await hands.until_shown("STALE")
         await hands.press("p")
         await hands.until_shown("refused: there is no connection")
@@ -207,7 +207,7 @@ async def hang(hands: Hands, cluster: Cluster) -> None:
     finally:
         cluster.send_signal("m2", signal.SIGCONT)
     await hands.until(lambda: not hands.console.offline)
-    await hands.until_shown("NOBODY ASKED", "voters 3/3")
+    await hands.until_shown("UNVERIFIED", "voters 3/3")
 
 
 async def lose_members(hands: Hands, cluster: Cluster) -> None:
@@ -284,34 +284,32 @@ def tmux(tmp_path: Path, cluster: Cluster) -> Iterator[Tmux]:
 @pytest.mark.long
 def test_a_night_in_tmux(tmux: Tmux, cluster: Cluster) -> None:
     """One after the other what test_incidents.py tries by itself."""
-    tmux.until_shown("NOBODY ASKED", "leader m1 (here)", "voters 2/2", "nothing needs you")
+    tmux.until_shown("UNVERIFIED", "leader m1 (here)", "voters 2/2", "nothing needs you")
     cluster.wait(lambda: answer(cluster) == {"1", "2", "3"})
 
     tmux.keys("a")
     tmux.write("m3")
     tmux.keys("Tab")
     tmux.write(cluster["m3"].address)
-    tmux.until_shown("voters 2 → 3, 2 → 2 must agree", f"add_voter m3 {cluster['m3'].address}")
+    tmux.until_shown("voters 2 → 3, quorum 2 → 2", f"add_voter m3 {cluster['m3'].address}")
     tmux.keys("Tab", "Tab", "Tab", "Enter")
     tmux.until_shown("m3 is a voter now")
     tmux.keys("Enter", "3")
-    tmux.until_shown("voters 3/3", "3 voters, 2 must agree: 1 may be lost")
+    tmux.until_shown("voters 3/3", "3 of 3 voters up; quorum 2, failure tolerance 1")
     tmux.keys("G", "t")
     tmux.until_shown("Transfer leadership", "m1 stops writing, and m3 is elected")
     tmux.keys("Enter", "Enter")
     tmux.until_shown("m3 leads now, in term")
     tmux.keys("Enter", "2")
-    tmux.until_shown("leader m3", "www.example.org", "192.0.2.1", "✓ up", "✓ 3/3 live")
+    tmux.until_shown("leader m3", "www.example.org", "192.0.2.1", "✓ up", "✓ 3/3 up")
 
     cluster.endpoints[2].down()
-    tmux.until_shown("▲ 2/3 live", "✗ down")
+    tmux.until_shown("▲ 2/3 up", "✗ down")
     cluster.wait(lambda: answer(cluster) == {"1", "2"})
     cluster.endpoints[2].up()
     # While agents disagree on the third endpoint, it stands above the others.
     tmux.until(
-        lambda screen: (
-            "✓ 3/3 live" in screen and screen.find("192.0.2.1") < screen.find("192.0.2.3")
-        )
+        lambda screen: "✓ 3/3 up" in screen and screen.find("192.0.2.1") < screen.find("192.0.2.3")
     )
 
     tmux.keys("g")
@@ -345,7 +343,7 @@ def come_back(tmux: Tmux, cluster: Cluster) -> None:
     tmux.until_shown("refused: there is no connection")
     cluster.start("m1")
     tmux.until(lambda screen: "NO CONNECTION" not in screen and "STALE" not in screen)
-    tmux.until_shown("NOBODY ASKED")
+    tmux.until_shown("UNVERIFIED")
     tmux.keys("d")
     tmux.until_shown("put it back", "the agents decide again")
     tmux.keys("Enter", "Enter")

@@ -63,7 +63,7 @@ def test_watching(tmp_path: Path) -> None:
                     pass
                 assert event["events"][0]["message"] == "news"
                 daemon.stop_soon()
-                with pytest.raises(Broken, match="is stopping"):
+                with pytest.raises(Broken, match="is shutting down"):
                     await drain(events)
 
         asyncio.run(watch())
@@ -79,15 +79,15 @@ def test_a_cut_wire_is_told_as_such(tmp_path: Path, monkeypatch: pytest.MonkeyPa
                 async with aclosing(client.watch()) as events:
                     await anext(events)
                     between.hold()
-                    with pytest.raises(Broken, match=r"shows no sign of life for 0\.3 s"):
+                    with pytest.raises(Broken, match=r"has not responded for 0\.3 s"):
                         await drain(events)
                 between.release()
                 between.cut_at = "POST /v1/commands"
-                with pytest.raises(Unreached, match="may or may not have done"):
+                with pytest.raises(Unreached, match="may or may not have been executed"):
                     await client.post("/commands", {"kind": "sync"})
                 assert len(daemon.shown.commands) == 1
                 await between.cut()
-                with pytest.raises(Unreached, match="there is no socket"):
+                with pytest.raises(Unreached, match="does not exist"):
                     await client.get("/status")
 
         asyncio.run(watch())
@@ -110,13 +110,13 @@ def saying(data: bytes) -> Serve:
 @pytest.mark.parametrize(
     ("said", "told"),
     [
-        (b"", "broke off before it answered"),
-        (b"SSH-2.0-OpenSSH\r\n\r\n", "does not speak HTTP"),
-        (b"x" * 300_000, "does not speak HTTP"),
+        (b"", "closed the connection without a response"),
+        (b"SSH-2.0-OpenSSH\r\n\r\n", "sent a response that is not HTTP"),
+        (b"x" * 300_000, "sent a response that is not HTTP"),
         (b"HTTP/1.1 200 OK\r\n\r\n[]", "is not dnslb"),
-        (HEAD + b"Content-Length: 9\r\n\r\n[]", "broke off in the middle"),
-        (HEAD + b"\r\n[", "cannot be read"),
-        (HEAD + b"\r\n7", "unknown shape"),
+        (HEAD + b"Content-Length: 9\r\n\r\n[]", "sent a truncated response"),
+        (HEAD + b"\r\n[", "malformed response"),
+        (HEAD + b"\r\n7", "unexpected type"),
     ],
 )
 def test_what_is_no_answer(tmp_path: Path, said: bytes, told: str) -> None:
@@ -132,12 +132,12 @@ def test_what_is_no_answer(tmp_path: Path, said: bytes, told: str) -> None:
 @pytest.mark.parametrize(
     ("said", "told"),
     [
-        (b'data: {"seq":1}\n\ndata: {"seq":3}\n\n', "skipped events after number 1"),
-        (b'data: {"at":1}\n\n', "skipped events after number None"),
+        (b'data: {"seq":1}\n\ndata: {"seq":3}\n\n', "skipped events after sequence number 1"),
+        (b'data: {"at":1}\n\n', "skipped events after sequence number None"),
         (b": hello\n\n", "without data"),
-        (b"data: [1]\n\n", "unknown shape"),
-        (b"data: {\n\n", "cannot be read"),
-        (b'data: {"seq":1}', "is stopping"),
+        (b"data: [1]\n\n", "unexpected type"),
+        (b"data: {\n\n", "malformed response"),
+        (b'data: {"seq":1}', "is shutting down"),
     ],
 )
 def test_what_is_no_stream(tmp_path: Path, said: bytes, told: str) -> None:
@@ -161,7 +161,7 @@ def test_a_daemon_that_never_answers(tmp_path: Path) -> None:
 
         path = tmp_path / "s"
         async with await asyncio.start_unix_server(serve, path):
-            with pytest.raises(Broken, match=r"did not answer within 0\.2 s"):
+            with pytest.raises(Broken, match=r"did not respond within 0\.2 s"):
                 await Connection([Client(str(path), 0.2)]).get("/status")
             gone.set()
 

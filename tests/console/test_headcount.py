@@ -42,15 +42,19 @@ def words(found: Picture) -> tuple[str, str]:
 @pytest.mark.parametrize(
     ("others", "head", "pane"),
     [
-        ((True, True), "voters 3/3, 1 may be lost", "must agree: 1 may be lost"),
-        ((True, None), "voters 2/3, none may be lost", "1 not seen: none may be lost"),
-        ((True, False), "voters 2/3, none may be lost", "1 lost: none may be lost"),
+        ((True, True), "voters 3/3, 1 may be lost", "3 voters up; quorum 2, failure tolerance 1"),
+        ((True, None), "voters 2/3, none may be lost", "1 unknown; quorum 2, failure tolerance 0"),
+        (
+            (True, False),
+            "voters 2/3, none may be lost",
+            "2 of 3 voters up; quorum 2, failure tolerance 0",
+        ),
         (
             (False, None),
             "voters 1/3, quorum not seen",
-            "1 lost, 1 not seen: whether a leader can be elected is not known",
+            "1 of 3 voters up, 1 unknown; quorum 2 unconfirmed",
         ),
-        ((False, False), "voters 1/3, no quorum", "2 lost: no leader can be elected"),
+        ((False, False), "voters 1/3, no quorum", "1 of 3 voters up; quorum 2 not met"),
     ],
 )
 def test_who_is_not_seen_is_not_counted_as_present(
@@ -65,11 +69,11 @@ def test_who_does_not_write_says_who_compares() -> None:
     found = Picture()
     found.apply(parsed(b"".join(snapshot_pieces(1, sight(picture())))))
     rows = Rows(found, Terminal(width=120, colour=True, unicode=True))
-    for role, words in (("leader", "ago, 1 zone"), ("follower", "by fra-2, which leads")):
+    for role, words in (("leader", "ago, 1 zone"), ("follower", "by fra-2 (the leader)")):
         found.status["role"] = role
         found.status["leader"] = {"id": "fra-2", "address": ""}
         lines = ["".join(text for text, _ in line) for line in overview(rows.picture, rows)]
-        (compared,) = (line for line in lines if line.startswith("compared"))
+        (compared,) = (line for line in lines if line.startswith("last read"))
         assert compared.endswith(words)
 
 
@@ -78,4 +82,4 @@ def test_that_all_are_seen_is_no_reserve_where_they_do_not_see_each_other() -> N
     row = Attention(severity="warning", kind=kind, subject=subject, since="", sentence="", next="")
     in_header, in_pane = counted(True, True, needs=(row,))
     assert "voters 3/3, none may be lost" in in_header
-    assert "must agree: none may be lost" in in_pane
+    assert "3 of 3 voters up; quorum 2, failure tolerance 0" in in_pane

@@ -54,7 +54,7 @@ def live(cluster: Live) -> Live:
 def watch(live: Live, console: Tmux, request: pytest.FixtureRequest) -> Watch:
     found = Watch(console, request.node.name.removeprefix("test_").replace("_", "-"))
     found.go_home()
-    console.until_shown("NOBODY ASKED", "voters 3/3")
+    console.until_shown("UNVERIFIED", "voters 3/3")
     return found
 
 
@@ -66,14 +66,14 @@ def test_an_endpoint_is_dead(live: Live, watch: Watch) -> None:
 
 def test_one_agent_is_blind(live: Live, watch: Watch) -> None:
     live.servers.unheard = b"X-Member: m3\r\n"
-    watch.sees("NEEDS YOU", "m3 sees everything down", "from the machine of m3")
+    watch.sees("ACTION REQUIRED", "m3 sees everything down", "from the machine of m3")
     watch.press("x", "on m3 (localhost): try what other agents see up", "> curl -vk")
 
 
 def test_half_of_everything_is_dead(live: Live, watch: Watch) -> None:
     live.cluster.wait(lambda: live.withdrawn() == 0)
     live.servers.close(*(a for there in NAMES.values() for a in there[: len(there) * 2 // 3]))
-    watch.sees("NEEDS YOU", "15/40", "CRITICAL", "25 of 40 endpoints died at once", "5 held")
+    watch.sees("ACTION REQUIRED", "15/40", "CRITICAL", "25 of 40 endpoints died at once", "5 held")
     watch.tmux.until_shown("x Decide")
     watch.press("x", "dnslbctl drop")
 
@@ -87,7 +87,7 @@ def test_somebody_edits_a_record_by_hand(live: Live, watch: Watch) -> None:
 
 def test_the_leader_is_killed(live: Live, watch: Watch) -> None:
     leader = live.kill_leader()
-    watch.sees("NEEDS YOU", "voters 2/3", "1 lost", "does not answer the leader")
+    watch.sees("ACTION REQUIRED", "voters 2/3", "1 lost", "does not answer the leader")
     watch.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
     watch.back()
     watch.press("3", "✗ lost", "none may be lost")
@@ -124,7 +124,7 @@ def add(tmux: Tmux, address: str) -> str:
 def test_a_fourth_member_is_added(live: Live, watch: Watch) -> None:
     live.cluster.start("m4")
     live.cluster.wait_ready("m4")
-    watch.press("a", "Add voter", "voters 3 → 4, 2 → 3 must agree")
+    watch.press("a", "Add voter", "voters 3 → 4, quorum 2 → 3")
     while (said := add(watch.tmux, live.cluster["m4"].address)) and MOVING.search(said):
         watch.back()
         watch.tmux.keys("a")
@@ -184,7 +184,7 @@ def test_a_member_is_watched_from_elsewhere(live: Live, watch: Watch) -> None:
     words = (*CONSOLE, "--leader", live.cluster.multi("m1", "m2", "m3"))
     remote = Tmux(live.directory, *words, **environ())
     try:
-        remote.until_shown("NOBODY ASKED", "voters 3/3")
+        remote.until_shown("UNVERIFIED", "voters 3/3")
         live.kill("m1")
         Watch(remote, "a-member-from-elsewhere").sees("voters 2/3", "1 lost")
         remote.keys("q")

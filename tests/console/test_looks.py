@@ -22,13 +22,13 @@ def test_a_healthy_screen_says_what_dnslb_looks_after(daemon: Daemon) -> None:
     daemon.shown.show(replace(well, operator=CROWD.operator))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("nothing needs you", "www.example.org A, answered after 1.8 s")
+        await hands.until_shown("nothing needs you", "www.example.org A, published after 1.8 s")
         for shown in (
             "names       1, all healthy",
-            "endpoints   3, all alive",
-            "members     3 voters, 2 must agree",
-            "▃  1.8 s after a death (median), longest 1.8 s",
-            f"drain of {DRAINED.endpoint} ends in 30m",
+            "endpoints   3, all up",
+            "members     2 of 3 voters up; quorum 2",
+            "▃  median 1.8 s, max 1.8 s",
+            f"drain of {DRAINED.endpoint} expires in 30m00s",
         ):
             assert shown in hands.text, hands.text
 
@@ -40,8 +40,8 @@ def test_an_endpoint_that_flaps_is_named(daemon: Daemon) -> None:
     daemon.shown.show(picture(lb("www.example.org", *of("192.0.2", 3), flaps)))
 
     async def hand(hands: Hands) -> None:
-        told = "flapping    192.0.2.13 of www.example.org died soon after a return"
-        await hands.until_shown("users       get no dead address", told)
+        told = "flapping    192.0.2.13 of www.example.org failed again soon after recovery"
+        await hands.until_shown("clients     get no failed addresses", told)
 
     drive(daemon.path, hand)
 
@@ -53,9 +53,9 @@ def test_withdrawn_address_is_said_to_be_cached_until_its_ttl_has_passed(daemon:
     daemon.shown.show(picture(www, changes=(recent,)))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("users       resolvers may still return 192.0.2.2")
+        await hands.until_shown("clients     resolvers may still return 192.0.2.2")
         daemon.shown.show(picture(www, changes=(expired,)))
-        await hands.until_shown("users       get no dead address")
+        await hands.until_shown("clients     get no failed addresses")
 
     drive(daemon.path, hand)
 

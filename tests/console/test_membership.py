@@ -176,7 +176,7 @@ def test_an_answer_that_is_lost_is_not_called_done(
                 for fill, *_ in orders:
                     await fill(hands)
                     await order(hands)
-                    await hands.until_shown("may or may not have done", "Close")
+                    await hands.until_shown("the command may or may", "been executed", "Close")
                     shown.members = RAFT
                     shown.execute = Cluster(shown).execute  # type: ignore[method-assign]
                     await hands.until(lambda: members(hands) == AS_BEFORE)
@@ -207,13 +207,13 @@ def test_the_arithmetic_is_shown(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await add_voter(hands)
         await hands.until_shown(
-            "voters 3 → 4, 2 → 3 must agree",
-            "3 of 4 reachable: none may be lost (now none may be lost)",
-            "an even number bears no more failures than 3",
+            "voters 3 → 4, quorum 2 → 3",
+            "once it has joined, 3 of 4 up: failure tolerance 0 (now 0)",
+            "4 voters tolerate no more failures than 3",
             "a voter is lost: should it be removed first?",
         )
         await hands.press("escape", "3", "G", "r")
-        await hands.until_shown("the rest could not elect: 1 of 2 are lost")
+        await hands.until_shown("no quorum would remain: 1 of 2 other voters are down")
         assert hands.form.query_one("#do", Button).disabled
 
     drive(daemon.path, hand)
@@ -236,7 +236,7 @@ def test_details_say_where_a_member_is_and_with_what_it_runs(daemon: Daemon) -> 
 
     async def hand(hands: Hands) -> None:
         await hands.press("3", "G", "enter")
-        await hands.until_shown(one.address, one.config_digest, "must agree")
+        await hands.until_shown(one.address, one.config_digest, "quorum 2")
         assert hands.forms == 1
 
     drive(daemon.path, hand)
@@ -260,7 +260,7 @@ def test_a_row_about_a_member_leads_to_it(daemon: Daemon) -> None:
 def test_removing_says_how_a_member_returns(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await remove(hands)
-        await hands.until_shown("stop it afterwards; add_voter takes it in again as it is")
+        await hands.until_shown("stop it afterwards; add_voter can add it back with its data")
         assert not hands.form.query_one("#do", Button).disabled
 
     drive(daemon.path, hand)

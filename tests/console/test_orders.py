@@ -175,7 +175,7 @@ def test_an_answer_that_is_lost_is_not_called_done(
                 for fill, _ in orders:
                     await fill(hands)
                     await order(hands)
-                    await hands.until_shown("may or may not have done", "Close")
+                    await hands.until_shown("the command may or may", "been executed", "Close")
                     await back(hands)
                 sent = [first for first in between.requests if "/commands" in first]
                 assert sent == ["POST /v1/commands HTTP/1.0\r\n"] * len(orders), "each once"

@@ -52,7 +52,7 @@ def test_watched_and_steered_over_tls(member: Member, pki: Pki) -> None:
         await order(hands)
         await hands.until_shown("done", "Close")
         await hands.press("enter", "w")
-        await hands.until_shown("dnslbctl why www.example.org", "in DNS  192.0.2.10")
+        await hands.until_shown("dnslbctl why www.example.org", "in DNS   192.0.2.10")
 
     asyncio.run(driven(client, hand))
     ((found, _),) = member.shown.commands
@@ -83,9 +83,9 @@ def test_what_goes_wrong_is_told_as_by_the_verbs(member: Member, pki: Pki) -> No
     for credentials in (None, alice(pki)):
         nobody = RemoteClient("127.0.0.1:1", 10.0, credentials)
         told = asyncio.run(why(nobody))
-        assert told.startswith("no daemon is reached: nobody listens at 127.0.0.1:1")
+        assert told.startswith("cannot reach the daemon: connection refused at 127.0.0.1:1")
     wrong = RemoteClient(f"localhost:{member.port}", 10.0, alice(pki))
-    assert "is for other host names" in asyncio.run(why(wrong))
+    assert "does not match this host name" in asyncio.run(why(wrong))
 
 
 def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: Pki) -> None:
@@ -137,7 +137,7 @@ def test_where_no_member_is_there_each_is_named_with_its_reason() -> None:
     with pytest.raises(Unreached) as raised:
         Session(cli.parse(["--leader", "multi:///127.0.0.1:1,127.0.0.1:2"])).watched()
     text = str(raised.value)
-    assert text.startswith("no member of the cluster is reached:\n  127.0.0.1:1: nobody listens")
-    assert "\n  127.0.0.1:2: nobody listens" in text
-    with pytest.raises(Unreached, match=r"nobody listens at 127\.0\.0\.1:1"):
+    assert text.startswith("cannot reach any cluster member:\n  127.0.0.1:1: connection refused")
+    assert "\n  127.0.0.1:2: connection refused" in text
+    with pytest.raises(Unreached, match=r"connection refused at 127\.0\.0\.1:1"):
         Session(cli.parse(["--address", "127.0.0.1:1"])).watched()

@@ -191,7 +191,7 @@ def test_without_colour_there_is_none(daemon: Daemon, monkeypatch: pytest.Monkey
         for code in found:
             red, green, blue = Color.parse(code).rgb
             assert max(red, green, blue) - min(red, green, blue) <= 3, code
-        assert "[NEEDS YOU]" in hands.text
+        assert "[ACTION REQUIRED]" in hands.text
         assert "[2 Endpoints]" in hands.text
 
     drive(daemon.path, hand, colour=False)
@@ -226,12 +226,12 @@ def test_dead_addresses_that_people_get_are_said_aloud(daemon: Daemon) -> None:
     daemon.shown.show(replace(CROWD, loadbalancers=lbs, gate="no full round yet"))
 
     async def hand(hands: Hands) -> None:
-        told = "DNS answers 3 dead addresses of shop.example.org and api.example.org, for 11m"
+        told = "3 failed addresses in DNS for 11m: shop.example.org and api.example.org"
         await hands.until_shown(told, "no full round yet")
         just_died = replace(shop, down_since={"198.51.100.11": WALL - 2})
         daemon.shown.show(replace(CROWD, loadbalancers={shop.name: just_died}))
-        await hands.until_shown("users       get 1 dead address at the moment")
-        assert "DNS answers" not in hands.text
+        await hands.until_shown("clients     currently get 1 failed address")
+        assert "in DNS for" not in hands.text
 
     drive(daemon.path, hand)
 
@@ -244,7 +244,7 @@ def test_a_holder_that_is_not_known_is_not_called_nobody(daemon: Daemon) -> None
 
     async def hand(hands: Hands) -> None:
         await hands.press("3")
-        assert "nobody is known to hold the Lease" in hands.text
+        assert "no instance is known to hold the Lease" in hands.text
 
     drive(daemon.path, hand)
 
@@ -259,10 +259,10 @@ def test_a_pane_never_shows_what_was_true_when_it_was_left(
         await hands.press("3", "1")
         members = tuple(replace(m, reached=m.is_self) for m in RAFT.members)
         daemon.shown.members = replace(RAFT, role="candidate", leader=None, members=members)
-        await hands.until_shown("no leader can be elected")
+        await hands.until_shown("quorum 2 not met")
         monkeypatch.setattr(hands.console, "call_after_refresh", lambda *_: True)
         await hands.press("3")
-        assert "no leader can be elected" in hands.text
+        assert "quorum 2 not met" in hands.text
 
     drive(daemon.path, hand)
 
@@ -389,7 +389,7 @@ def test_a_daemon_that_is_gone_and_comes_back(tmp_path: Path, daemon: Daemon) ->
                 await hands.until_shown("refused: there is no connection")
                 assert hands.forms == 0
                 await between.start()
-                await hands.until_shown("NEEDS YOU")
+                await hands.until_shown("ACTION REQUIRED")
                 assert "NO CONNECTION" not in hands.text
                 assert hands.rows()[8].startswith("│>"), "the cursor is where it was"
 
@@ -403,7 +403,7 @@ def test_a_console_that_is_there_before_its_daemon(tmp_path: Path, daemon: Daemo
         between = wire(tmp_path / "w", daemon.path)
 
         async def hand(hands: Hands) -> None:
-            await hands.until_shown("CONNECTING", "there is no socket")
+            await hands.until_shown("CONNECTING", "cannot reach the daemon: socket")
             for key in (
                 "2",
                 "3",
@@ -422,7 +422,7 @@ def test_a_console_that_is_there_before_its_daemon(tmp_path: Path, daemon: Daemo
             ):
                 await hands.press(key)
             async with between:
-                await hands.until_shown("NEEDS YOU")
+                await hands.until_shown("ACTION REQUIRED")
 
         await driven(tmp_path / "w", hand, connected=False)
 

@@ -33,7 +33,7 @@ def test_the_state_is_shown_and_taken_back_if_no_console_follows(
     shown = ""
     for is_time_left in looks():
         shown += capsys.readouterr().out
-        if "[NEEDS YOU]" in shown:
+        if "[ACTION REQUIRED]" in shown:
             break
         assert is_time_left, shown
     assert shown.startswith(SECOND_SCREEN)

@@ -101,7 +101,7 @@ rows.Rows.now = fail"""
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_ends_it_in_good_order(daemon: Daemon, number: int) -> None:
     terminal = Terminal(daemon)
-    terminal.until(b"NEEDS YOU")
+    terminal.until(b"ACTION REQUIRED")
     terminal.process.send_signal(number)
     assert terminal.finish() == 0
     assert is_restored(terminal.output)
@@ -109,7 +109,7 @@ def test_a_signal_ends_it_in_good_order(daemon: Daemon, number: int) -> None:
 
 def test_q_ends_it(daemon: Daemon) -> None:
     terminal = Terminal(daemon)
-    terminal.until(b"NEEDS YOU")
+    terminal.until(b"ACTION REQUIRED")
     os.write(terminal.master, b"q")
     assert terminal.finish() == 0
     assert is_restored(terminal.output)
@@ -118,7 +118,7 @@ def test_q_ends_it(daemon: Daemon) -> None:
 
 def test_all_of_it_is_drawn_again_after_ctrl_z(daemon: Daemon) -> None:
     terminal = Terminal(daemon, "import dnslbctl.client; dnslbctl.client.QUIET_S = 60.0")
-    everything = (b"Endpoints", b"NEEDS YOU", b"Quit")
+    everything = (b"Endpoints", b"ACTION REQUIRED", b"Quit")
     for text in everything:
         terminal.until(text)
     state = Path(f"/proc/{terminal.process.pid}/stat")
@@ -136,7 +136,7 @@ def test_all_of_it_is_drawn_again_after_ctrl_z(daemon: Daemon) -> None:
 def test_a_terminal_that_is_gone_ends_it(daemon: Daemon) -> None:
     """Nobody sees it any more, and nobody would find it on the host but by its load."""
     terminal = Terminal(daemon)
-    terminal.until(b"NEEDS YOU")
+    terminal.until(b"ACTION REQUIRED")
     os.close(terminal.master)
     try:
         assert terminal.process.wait(PATIENCE_S) == 128 + signal.SIGHUP
@@ -155,13 +155,13 @@ def test_a_terminal_that_can_nothing_is_refused(daemon: Daemon) -> None:
 def test_without_a_daemon_it_does_not_open(daemon: Daemon) -> None:
     terminal = Terminal(daemon, DNSLB_SOCKET="/nonexistent/s")
     assert terminal.finish() == 3
-    assert b"there is no socket /nonexistent/s" in terminal.output
+    assert b"socket /nonexistent/s does not exist" in terminal.output
     assert ENTERS not in terminal.output
 
 
 def test_ascii_by_the_environment(daemon: Daemon) -> None:
     terminal = Terminal(daemon, DNSLB_ASCII="1")
-    terminal.until(b"NEEDS YOU")
+    terminal.until(b"ACTION REQUIRED")
     terminal.until(b"x CRITICAL")
     os.write(terminal.master, b"q")
     assert terminal.finish() == 0

@@ -35,7 +35,7 @@ def test_no_key_of_a_read_only_console_changes_anything(
                 assert any("read-only" in said for said in hands.told)
 
             client = Connection([Client(str(between.path), 10.0)], read_only=True)
-            await driven(client, hand, read_only=True)
+            await driven(client, hand, size=(100, 24), read_only=True)
             assert not [first for first in between.requests if "POST" in first]
 
     asyncio.run(main())
@@ -55,11 +55,11 @@ def test_the_screen_is_saved_as_text(
         await hands.press("e")
         assert f"saved as {tmp_path}/dnslb-" in hands.told[0]
         text = saved()
-        assert "NEEDS YOU" in text
+        assert "ACTION REQUIRED" in text
         assert "ams-3 has been silent" in text
         await hands.press("w")
-        await hands.until_shown("in DNS  198.51.100.10")
+        await hands.until_shown("in DNS   198.51.100.10")
         await hands.press("e")
-        assert "in DNS  198.51.100.10" in saved()
+        assert "in DNS   198.51.100.10" in saved()
 
     drive(daemon.path, hand)

@@ -101,29 +101,32 @@ def test_no_verb_is_the_console() -> None:
 @pytest.mark.parametrize(
     ("line", "sentence"),
     [
-        ("statsu", "there is no verb 'statsu'; did you mean status?"),
-        ("qqq", "there is no verb 'qqq'"),
-        ("--jsn status", "there is no option '--jsn'; did you mean --json?"),
-        ("--reason r drain x", "--reason goes behind its verb: drain, force-up, force-down, pause"),
-        ("-f events", "-f goes behind its verb: events"),
-        ("status --al", "status has no option '--al'"),
-        ("status --json=yes", "--json takes no value"),
-        ("--socket", "--socket needs a value: --socket PATH"),
-        ("why", "why needs NAME"),
-        ("why a b", "why does not take 'b'"),
-        ("drain", "drain needs ENDPOINT"),
-        ("drain x", "drain needs --reason R"),
-        ("drain x --reason", "--reason needs a value"),
-        ("drain x --reason ", "--reason needs a value"),
-        ("drain x --reason=", "drain needs --reason R"),
-        ("force-up x --reason r", "force-up needs --for D|forever"),
-        ("force-down x --reason r --for soon", "--for: 'soon' is no duration"),
-        ("pause --reason r --for 0", "--for: '0' is no duration"),
-        ("--timeout never status", "--timeout: 'never' is no duration"),
-        ("approve", "approve needs ID..."),
-        ("release", "release needs NAME"),
-        ("pause", "pause needs --reason R"),
-        ("completion", "completion needs bash|zsh|fish"),
+        ("statsu", "unknown command 'statsu'; did you mean status?"),
+        ("qqq", "unknown command 'qqq'"),
+        ("--jsn status", "unknown option '--jsn'; did you mean --json?"),
+        (
+            "--reason r drain x",
+            "--reason must follow its command: drain, force-up, force-down, pause",
+        ),
+        ("-f events", "-f must follow its command: events"),
+        ("status --al", "unknown option '--al' for status"),
+        ("status --json=yes", "--json does not take a value"),
+        ("--socket", "--socket requires a value: --socket PATH"),
+        ("why", "why requires NAME"),
+        ("why a b", "unexpected argument 'b' for why"),
+        ("drain", "drain requires ENDPOINT"),
+        ("drain x", "drain requires --reason R"),
+        ("drain x --reason", "--reason requires a value"),
+        ("drain x --reason ", "--reason requires a value"),
+        ("drain x --reason=", "drain requires --reason R"),
+        ("force-up x --reason r", "force-up requires --for D|forever"),
+        ("force-down x --reason r --for soon", "--for: invalid duration 'soon'"),
+        ("pause --reason r --for 0", "--for: invalid duration '0'"),
+        ("--timeout never status", "--timeout: invalid duration 'never'"),
+        ("approve", "approve requires ID..."),
+        ("release", "release requires NAME"),
+        ("pause", "pause requires --reason R"),
+        ("completion", "completion requires bash|zsh|fish"),
     ],
 )
 def test_what_is_wrong_is_said(line: str, sentence: str) -> None:
@@ -160,5 +163,5 @@ def test_durations(text: str, seconds: float) -> None:
     ],
 )
 def test_what_is_no_duration(text: str) -> None:
-    with pytest.raises(ValueError, match="is no duration"):
+    with pytest.raises(ValueError, match="invalid duration"):
         duration_s(text)

@@ -69,7 +69,7 @@ def test_an_answer_that_is_perhaps_out_of_date_is_shown_with_a_note(
         assert main(["--socket", found.path, "--json", "changes"]) == 0
     said = capsys.readouterr()
     assert said.out == "[]\n"
-    assert said.err == "the last known answer, perhaps out of date: no leader is known\n"
+    assert said.err == "this data may be out of date: no leader is known\n"
 
 
 @pytest.mark.parametrize("verb", ["changes", "availability", "events"])
@@ -108,16 +108,16 @@ def test_a_post(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("pieces", "sentence"),
     [
-        ((), "broke off before it answered"),
-        ((b"SSH-2.0-x\r\n",), "does not speak HTTP"),
-        ((b"HTTP/1.1 OK\r\n\r\n",), "does not speak HTTP"),
+        ((), "closed the connection without a response"),
+        ((b"SSH-2.0-x\r\n",), "sent a response that is not HTTP"),
+        ((b"HTTP/1.1 OK\r\n\r\n",), "sent a response that is not HTTP"),
         ((b"HTTP/1.1 200 OK\r\n\r\n{}",), "is not dnslb"),
-        ((HEAD,), "cannot be read"),
-        ((HEAD, b"\r\n"), "cannot be read"),
-        ((HEAD, b"\r\n", b'{"a":'), "cannot be read"),
-        ((HEAD, b"Content-Length: 9\r\n\r\n{}"), "broke off in the middle"),
-        ((HEAD, b"\r\n17"), "unknown shape"),
-        ((HEAD, b"\r\n\xff"), "cannot be read"),
+        ((HEAD,), "malformed response"),
+        ((HEAD, b"\r\n"), "malformed response"),
+        ((HEAD, b"\r\n", b'{"a":'), "malformed response"),
+        ((HEAD, b"Content-Length: 9\r\n\r\n{}"), "sent a truncated response"),
+        ((HEAD, b"\r\n17"), "unexpected type"),
+        ((HEAD, b"\r\n\xff"), "malformed response"),
     ],
 )
 def test_half_an_answer_is_none(tmp_path: Path, pieces: tuple[bytes, ...], sentence: str) -> None:
@@ -136,13 +136,16 @@ def test_a_daemon_that_hangs_is_given_up(tmp_path: Path) -> None:
 def test_a_daemon_that_hangs_in_the_middle_is_given_up(tmp_path: Path) -> None:
     with (
         peer(tmp_path, HEAD, b"\r\n{", hang=True) as found,
-        pytest.raises(Broken, match="did not answer"),
+        pytest.raises(Broken, match="did not respond"),
     ):
         Client(found.path, 0.05).get("/status")
 
 
 def test_a_command_whose_answer_is_lost_may_have_been_done(tmp_path: Path) -> None:
-    with peer(tmp_path) as found, pytest.raises(Unreached, match="may or may not have done"):
+    with (
+        peer(tmp_path) as found,
+        pytest.raises(Unreached, match="may or may not have been executed"),
+    ):
         Client(found.path, 5).post("/commands", {})
 
 
@@ -153,8 +156,8 @@ def test_a_command_whose_answer_is_lost_may_have_been_done(tmp_path: Path) -> No
         (b'503 C\r\n\r\n{"error":"nobody leads","kind":"no-leader"}', NoLeader, "nobody leads"),
         (b'409 C\r\n\r\n{"ok":false,"sentences":["one","two"]}', Refused, "one; two"),
         (b"413 C\r\n\r\nA body may have at most 9 bytes.\n", Refused, "at most 9 bytes"),
-        (b"500 C\r\n\r\n", Refused, "answered HTTP status 500"),
-        (b"500 C\r\n\r\n[]", Refused, "answered HTTP status 500"),
+        (b"500 C\r\n\r\n", Refused, "returned HTTP status 500"),
+        (b"500 C\r\n\r\n[]", Refused, "returned HTTP status 500"),
     ],
 )
 def test_a_refusal_keeps_its_sentence(
@@ -166,14 +169,14 @@ def test_a_refusal_keeps_its_sentence(
 
 
 def test_nobody_there(tmp_path: Path) -> None:
-    with pytest.raises(Unreached, match="there is no socket"):
+    with pytest.raises(Unreached, match="does not exist"):
         Client(str(tmp_path / "none"), 1).get("/status")
     dead = tmp_path / "dead"
     with socket.socket(socket.AF_UNIX) as left_behind:
         left_behind.bind(str(dead))
-    with pytest.raises(Unreached, match="nobody serves"):
+    with pytest.raises(Unreached, match="connection refused"):
         Client(str(dead), 1).get("/status")
-    with pytest.raises(Unreached, match="no daemon is reached at"):
+    with pytest.raises(Unreached, match="cannot reach the daemon at"):
         Client(str(tmp_path / ("x" * 200)), 1).get("/status")
 
 

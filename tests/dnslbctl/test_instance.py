@@ -81,7 +81,9 @@ def test_none_at_all_says_where_it_looked(tmp_path: Path, monkeypatch: pytest.Mo
     monkeypatch.setattr(instance_module, "search_directories", lambda environ, uid: places)
     with pytest.raises(Unreached) as unreached:
         find_instance({}, 1)
-    assert f"no socket in {tmp_path}, {tmp_path}/none; is dnslb running?" in str(unreached.value)
+    assert f"no socket found in {tmp_path}, {tmp_path}/none; is dnslb running?" in str(
+        unreached.value
+    )
 
 
 def test_the_one_that_lives_is_taken(tmp_path: Path) -> None:
@@ -95,7 +97,7 @@ def test_the_one_that_lives_is_taken(tmp_path: Path) -> None:
 def test_none_that_lives(tmp_path: Path) -> None:
     for name in ("a.sock", "b.sock"):
         dead_socket(tmp_path / name)
-    with pytest.raises(Unreached, match="nobody serves"):
+    with pytest.raises(Unreached, match="connection refused"):
         choose_instance([str(tmp_path / "a.sock"), str(tmp_path / "b.sock")], 5)
 
 
@@ -118,7 +120,7 @@ def test_a_process_is_found_beside_members_of_its_cluster(
     monkeypatch.setattr(
         "dnslbctl.socket_discovery.search_directories", lambda environ, uid: [str(tmp_path)]
     )
-    with pytest.raises(Unreached, match="no socket in"):
+    with pytest.raises(Unreached, match="no socket found in"):
         find_process({}, 1)
     a, b = tmp_path / "a.sock", tmp_path / "b.sock"
     dead_socket(a)
@@ -142,7 +144,7 @@ def test_a_process_is_found_beside_members_of_its_cluster(
         other.stdout.readline()
         assert find_process({"MAINPID": str(os.getpid())}, 5).path == str(b)
         assert find_process({"MAINPID": str(other.pid)}, 5).path == str(tmp_path / "c.sock")
-        with pytest.raises(Ambiguous, match="several instances run here"):
+        with pytest.raises(Ambiguous, match="several instances are running"):
             find_process({}, 5)
         other.kill()
 
@@ -152,7 +154,7 @@ def test_one_that_hangs_counts(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as hanging:
         hanging.bind(str(b))
         hanging.listen()
-        with running(a, picture()), pytest.raises(Ambiguous, match="does not answer"):
+        with running(a, picture()), pytest.raises(Ambiguous, match="not responding"):
             choose_instance([str(a), str(b)], 0.1)
 
 

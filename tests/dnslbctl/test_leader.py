@@ -74,10 +74,10 @@ def test_no_leader_within_the_time_out(
     code, err = tried.refused("--timeout", "60", "--leader", leader_of(three), "sync")
     assert code == 4
     assert err.splitlines() == [
-        "dnslbctl: no leader within 60 s:",
-        f"  {a.address}: is follower and knows of no leader",
-        f"  {b.address}: says that {c.address} leads, which does not",
-        f"  {c.address}: says that {b.address} leads, which does not",
+        "dnslbctl: no leader found within 60 s:",
+        f"  {a.address}: knows of no leader (role: follower)",
+        f"  {b.address}: reports {c.address} as the leader, which did not confirm it",
+        f"  {c.address}: reports {b.address} as the leader, which did not confirm it",
     ]
     assert [member.shown.commands for member in three] == [[], [], []]
 
@@ -88,9 +88,9 @@ def test_no_member_at_all(tried: Tried) -> None:
     assert code == 3
     *lines, last = err.splitlines()
     assert lines == [
-        "dnslbctl: no member of the cluster is reached:",
-        "  127.0.0.1:1: nobody listens at 127.0.0.1:1",
-        "  127.0.0.1:2: nobody listens at 127.0.0.1:2",
+        "dnslbctl: cannot reach any cluster member:",
+        "  127.0.0.1:1: connection refused at 127.0.0.1:1",
+        "  127.0.0.1:2: connection refused at 127.0.0.1:2",
     ]
     assert "kubectl exec POD -- dnslbctl ..." in last
 
@@ -110,7 +110,7 @@ def test_nobody_is_sent_round_in_circles(three: list[Member], tried: Tried) -> N
     b.shown.cluster_answer = NotLeader("a", a.address)
     code, err = tried.refused("--address", a.address, "raft", "verify_leader")
     assert code == 4
-    assert "the members name each other as the leader" in err
+    assert "the members disagree on the leader" in err
     assert len(a.shown.cluster_commands) + len(b.shown.cluster_commands) == 4
 
 
@@ -162,8 +162,11 @@ def test_the_port_of_the_metrics_is_no_raft_address(tried: Tried) -> None:
 @pytest.mark.parametrize(
     ("answer", "said"),
     [
-        (b'{"error":"x","kind":"not-leader","leader":{"address":"nowhere"}}', "names no address"),
-        (b'{"error":"x","kind":"not-leader","leader":{}}', "names no address of the leader"),
+        (
+            b'{"error":"x","kind":"not-leader","leader":{"address":"nowhere"}}',
+            "invalid leader address",
+        ),
+        (b'{"error":"x","kind":"not-leader","leader":{}}', "returned an invalid leader address"),
         (b'{"error":"go on","kind":"not-leader","leader":7}', "dnslbctl: go on\n"),
         (
             b'{"error":"go there","kind":"control-socket","socket":"\\u0000abstract"}',
@@ -171,10 +174,10 @@ def test_the_port_of_the_metrics_is_no_raft_address(tried: Tried) -> None:
         ),
         (
             b'{"error":"x","kind":"control-socket","socket":"/nonexistent"}',
-            "no socket /nonexistent",
+            "socket /nonexistent does not exist",
         ),
         (b'{"error":{"a":1},"sentences":7}', "{'a': 1}"),
-        (b'{"error":"","sentences":7}', "answered HTTP status 421"),
+        (b'{"error":"","sentences":7}', "returned HTTP status 421"),
     ],
 )
 def test_answers_that_lead_nowhere(answer: bytes, said: str, tried: Tried) -> None:
@@ -204,7 +207,7 @@ def test_one_that_drips_is_given_up(tried: Tried) -> None:
         thread.join(10)
     assert (code, err) == (
         3,
-        f"dnslbctl: the daemon at {address} did not answer within 0.2 s\n",
+        f"dnslbctl: the daemon at {address} did not respond within 0.2 s\n",
     )
 
 

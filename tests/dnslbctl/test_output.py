@@ -81,9 +81,9 @@ def test_how_long_an_answer_took(seconds: float | None, text: str) -> None:
 def test_times() -> None:
     assert since("2025-12-31T23:56:00Z", AT) == "4m00s"
     assert since(None, AT) == "-"
-    assert until("2026-01-01T01:20:00Z", AT) == "for 1h20m more"
-    assert until(None, AT) == "without end"
-    assert until("2025-12-31T00:00:00Z", AT) == "past its end"
+    assert until("2026-01-01T01:20:00Z", AT) == "expires in 1h20m"
+    assert until(None, AT) == "no expiry"
+    assert until("2025-12-31T00:00:00Z", AT) == "expired, not yet lifted"
     assert clock("2026-01-01T03:12:07.250Z", AT) == "03:12:07Z"
     assert clock("2025-12-31T03:12:07Z", AT) == "2025-12-31 03:12:07Z"
 
@@ -91,8 +91,8 @@ def test_times() -> None:
 def test_counts_and_addresses() -> None:
     assert count(1, "endpoint") == "1 endpoint"
     assert count(12_345, "address", "addresses") == "12,345 addresses"
-    assert addresses(None) == "not known yet"
-    assert addresses([]) == "nothing"
+    assert addresses(None) == "unknown"
+    assert addresses([]) == "none"
     assert addresses(["192.0.2.1", "192.0.2.2"]) == "192.0.2.1, 192.0.2.2"
 
 

@@ -16,13 +16,15 @@ from dnslb.model.cluster import ClusterView
 from dnslb.model.operator_commands import OperatorState, Pause
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import NO_PROVIDER, Status, ZoneView
-from dnslbctl.output import Terminal, plain
+from dnslbctl.output import Terminal, plain, time_left
 from dnslbctl.pages.changes import changes_page
 from dnslbctl.pages.endpoints import endpoints_page
+from dnslbctl.pages.headline import headline
 from dnslbctl.pages.members import members_page
 from dnslbctl.pages.overrides import orders_page
-from dnslbctl.pages.status import check_page, published, status_page, summary_word
+from dnslbctl.pages.status import check_page, published, status_page
 from dnslbctl.pages.why import why_page
+from dnslbctl.selection import ordered
 from tests.dnslbctl.scenes import TROUBLE
 from tests.doubles.operations import (
     ALONE,
@@ -57,12 +59,12 @@ def endpoints(of: Status = TROUBLE) -> Any:
     ("zones", "given", "word"),
     [
         ((ANSWERED,), {}, "HEALTHY"),
-        ((replace(ANSWERED, is_answered=False),), {}, "WRITTEN, NOT SEEN IN DNS"),
-        ((UNASKED,), {}, "WRITTEN, NOBODY ASKED"),
-        ((UNASKED, ANSWERED), {}, "WRITTEN, NOT ALL ASKED"),
-        ((ANSWERED,), {"changes": (change(),)}, "NOT WRITTEN YET"),
-        ((ANSWERED,), {"lease": None}, "ENDPOINTS LIVE"),
-        ((), {"attention": (row("info", NO_PROVIDER),)}, "ENDPOINTS LIVE"),
+        ((replace(ANSWERED, is_answered=False),), {}, "UPDATING"),
+        ((UNASKED,), {}, "UNVERIFIED"),
+        ((UNASKED, ANSWERED), {}, "UNVERIFIED"),
+        ((ANSWERED,), {"changes": (change(),)}, "UPDATING"),
+        ((ANSWERED,), {"lease": None}, "UNVERIFIED"),
+        ((), {"attention": (row("info", NO_PROVIDER),)}, "UNVERIFIED"),
         ((FORCED,), {}, "DEGRADED"),
     ],
 )
@@ -72,8 +74,10 @@ def test_healthy_is_what_name_servers_answer(
     live = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.9": WALL})
     shown = status(picture(live, zones=dict(zip((live.zone, "b"), zones, strict=False)), **given))
     assert status_page(shown, WIDE)[0] == f"dnslb here  [{word}]"
-    assert check_page(shown, WIDE) == ["✓ nothing needs a person"]
-    assert (" in DNS" in published(shown)) == (word in ("HEALTHY", "NOT WRITTEN YET", "DEGRADED"))
+    assert check_page(shown, WIDE) == ["✓ no action required"]
+    assert (" in DNS" in published(shown)) == (
+        word in ("HEALTHY", "DEGRADED") or "changes" in given
+    )
 
 
 def test_dead_addresses_that_people_get_are_told_first() -> None:
@@ -87,13 +91,12 @@ def test_dead_addresses_that_people_get_are_told_first() -> None:
     assert shown["dead_in_dns"]["of"] == [
         {"name": "www.example.org", "addresses": ["192.0.2.2"], "since": to_time(WALL - 90)}
     ]
-    told = "DNS answers 1 dead address of www.example.org, for 1m30s"
-    assert status_page(shown, WIDE)[2] == told
-    told = "DNS may answer 1 dead address of api.example.org, for 30s: no name server says what it "
-    told += "answers"
+    told = "1 failed address in DNS for 1m30s: www.example.org"
+    assert status_page(shown, WIDE)[3] == told
+    told = "1 failed address probably in DNS for 30s (not verified): api.example.org"
     for zone in (UNASKED, replace(ANSWERED, silent=True)):
         unknown = status(picture(www, api, zones={"example.org": zone}))
-        assert status_page(unknown, WIDE)[2] == told
+        assert status_page(unknown, WIDE)[3] == told
 
 
 def paused(scope: str) -> OperatorState:
@@ -104,18 +107,18 @@ def paused(scope: str) -> OperatorState:
     ("given", "cluster", "word"),
     [
         ({"attention": (row(),)}, ClusterView("candidate", 3, None, ()), "NO LEADER"),
-        ({"attention": (row(),)}, ClusterView("removed", 3, None, ()), "REMOVED"),
+        ({"attention": (row(),)}, ClusterView("removed", 3, None, ()), "ACTION REQUIRED"),
         ({"attention": (row(),)}, ClusterView("dry-run", 3, None, ()), "DRY RUN"),
-        ({"attention": (row(),)}, ALONE, "NEEDS YOU"),
+        ({"attention": (row(),)}, ALONE, "ACTION REQUIRED"),
         ({"operator": paused("")}, ALONE, "PAUSED"),
         ({"operator": paused("www.example.org")}, ALONE, "DEGRADED"),
-        ({"attention": (row("warning"),)}, ALONE, "NEEDS YOU"),
+        ({"attention": (row("warning"),)}, ALONE, "ACTION REQUIRED"),
         ({"attention": (row("info"),)}, ALONE, "DEGRADED"),
     ],
 )
 def test_one_word_sums_up(given: dict[str, Any], cluster: ClusterView, word: str) -> None:
     of = picture(lb("www.example.org", ep("tcp://192.0.2.1:80"), state="degraded"), **given)
-    assert summary_word(status(of, cluster))[0] == word
+    assert headline(status(of, cluster)).word == word
 
 
 def test_why_shows_each_vote_where_agents_differ() -> None:
@@ -159,3 +162,55 @@ def test_nothing_hostile_is_printed_from_any_field() -> None:
     ]
     assert any("\\x1b[2J" in line for line in lines)
     assert [line for line in lines if line != plain(line)] == []
+
+
+def test_closed_startup_gate_is_not_healthy() -> None:
+    live = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    shown = status(picture(live, zones={live.zone: ANSWERED}, gate="nothing is withdrawn yet"))
+    assert headline(shown).word == "STARTING"
+
+
+def test_unreachable_voter_is_not_healthy() -> None:
+    live = lb("www.example.org", ep("tcp://192.0.2.1:80"))
+    shown = status(picture(live, zones={live.zone: ANSWERED}))
+    lost: Any = {"id": "b", "self": False, "suffrage": "voter", "reached": False}
+    assert headline(shown).word == "HEALTHY"
+    assert headline(shown, [lost]) == ("DEGRADED", "warn", "Unreachable voters: b.")
+
+
+@pytest.mark.parametrize(("gate", "word"), [("no reports", "STARTING"), (None, "UNVERIFIED")])
+def test_unknown_health_is_not_shown_as_zero_up(gate: str | None, word: str) -> None:
+    unknown = lb("www.example.org", ep("tcp://192.0.2.1:80", "unknown"), state="unknown")
+    page = "\n".join(status_page(status(picture(unknown, gate=gate)), WIDE))
+    assert f"[{word}]" in page
+    assert "1, health unknown" in page
+    assert "? of 1" in page
+    assert "0 of 1 up" not in page
+
+
+@pytest.mark.parametrize(
+    ("primary", "reason"),
+    [
+        ("up", "standby (priority 1); priority 0 is active"),
+        ("down", "up but not published; see dnslbctl why www.example.org"),
+    ],
+)
+def test_healthy_endpoint_outside_dns_shows_the_real_reason(primary: Any, reason: str) -> None:
+    first = ep("tcp://192.0.2.1:80", primary, published=True)
+    rows = endpoints(picture(lb("www.example.org", first, ep("tcp://192.0.2.2:80"))))
+    rows[1].update(priority=1, published=False)
+    pipe = Terminal(width=None, colour=False, unicode=True)
+    assert endpoints_page(rows, AT, pipe)[-1].endswith(reason)
+    assert endpoints_page(rows[1:], AT, pipe, unfiltered=rows)[-1].endswith(reason)
+
+
+def test_failing_check_sorts_first_while_health_is_unknown() -> None:
+    both = (ep(f"tcp://192.0.2.{n}:80", "unknown") for n in (1, 2))
+    rows = endpoints(picture(lb("www.example.org", *both)))
+    rows[1]["votes"] = {"a1": {"vote": "down"}}
+    assert [one["address"] for one in ordered(rows, ["state"])] == ["192.0.2.2", "192.0.2.1"]
+
+
+@pytest.mark.parametrize(("seconds", "text"), [(7195, "1h59m"), (299, "4m59s"), (5.5, "5s")])
+def test_time_left_is_not_rounded_down_by_a_whole_unit(seconds: float, text: str) -> None:
+    assert time_left(seconds) == text

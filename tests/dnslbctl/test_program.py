@@ -90,16 +90,16 @@ def as_json(daemon: Daemon, *words: str) -> Any:
 
 
 def test_looking(daemon: Daemon) -> None:
-    assert "NEEDS YOU" in done(daemon, "status")
+    assert "ACTION REQUIRED" in done(daemon, "status")
     assert "here (here)" in done(daemon, "members")
     assert done(daemon, "endpoints").count("tcp://") == 3
     assert done(daemon, "--lb", "api.example.org", "endpoints").count("tcp://") == 1
     assert "c0ffee01" in done(daemon, "changes")
     assert "old" not in done(daemon, "changes")
     assert "old" in done(daemon, "changes", "--all")
-    assert done(daemon, "overrides") == "nothing is overridden, paused, approved or dropped\n"
-    assert "in DNS  192.0.2.1\n" in done(daemon, "why", "WWW.example.org.")
-    assert "as it was at" in done(daemon, "why", "www.example.org", "--at", "5m")
+    assert done(daemon, "overrides") == "no active overrides, pauses or approvals\n"
+    assert "in DNS   192.0.2.1\n" in done(daemon, "why", "WWW.example.org.")
+    assert "as of" in done(daemon, "why", "www.example.org", "--at", "5m")
     assert done(daemon, "events").splitlines()[1].endswith("two")
 
 
@@ -128,7 +128,7 @@ def test_check(daemon: Daemon) -> None:
 def test_check_when_all_is_well(tmp_path: Path) -> None:
     with running(tmp_path / "s", picture(attention=(row("info"),))) as daemon:
         found = ctl(daemon, "status", "--check")
-    assert (found.returncode, found.stdout) == (0, "✓ nothing needs a person\n")
+    assert (found.returncode, found.stdout) == (0, "✓ no action required\n")
 
 
 @pytest.mark.parametrize(
@@ -195,7 +195,7 @@ def test_a_command_that_waits_is_repeated_when_the_leader_changes(daemon: Daemon
 
 def test_all_that_match_are_listed_before_anything_is_done(daemon: Daemon) -> None:
     assert done(daemon, "drain", "192.0.2.1", "--reason", "r").splitlines() == [
-        "192.0.2.1 is 2 endpoints:",
+        "192.0.2.1 matches 2 endpoints:",
         "  www.example.org  tcp://192.0.2.1:80",
         "  api.example.org  tcp://192.0.2.1:80",
         "done",
@@ -206,7 +206,7 @@ def test_an_endpoint_that_nobody_knows(daemon: Daemon) -> None:
     found = ctl(daemon, "drain", "192.0.2.9", "--reason", "r")
     assert (found.returncode, found.stdout, daemon.shown.commands) == (1, "", [])
     assert found.stderr == (
-        "dnslbctl: no endpoint is called 192.0.2.9: dnslbctl endpoints lists them\n"
+        "dnslbctl: no endpoint matches 192.0.2.9; dnslbctl endpoints lists them\n"
     )
 
 
@@ -215,13 +215,13 @@ def test_a_name_is_no_endpoint_for_any_order(daemon: Daemon) -> None:
     for words in ("drain www.example.org --reason r", "clear www.example.org --wait"):
         found = ctl(daemon, *words.split())
         assert (found.returncode, found.stdout) == (1, "")
-        assert f"is a name, and {words.split()[0]} takes an endpoint" in found.stderr
+        assert f"is a load balancer, but {words.split()[0]} takes an endpoint" in found.stderr
 
 
 def test_a_variable_that_is_not_set_is_no_endpoint() -> None:
     found = ctl(None, "drain", "", "--reason", "r")
     assert (found.returncode, found.stdout) == (2, "")
-    assert "drain needs ENDPOINT" in found.stderr
+    assert "drain requires ENDPOINT" in found.stderr
 
 
 def test_the_timeout_is_not_waited_for_twice() -> None:
@@ -232,7 +232,7 @@ def test_the_timeout_is_not_waited_for_twice() -> None:
 
 def test_resume_says_what_it_will_write(daemon: Daemon) -> None:
     shown = done(daemon, "resume")
-    assert shown.startswith("waiting to be written:\n")
+    assert shown.startswith("pending changes:\n")
     assert shown.index("-192.0.2.2") < shown.index("done")
 
 
@@ -264,18 +264,18 @@ def test_raft_answers_with_the_daemon_s_sentence(daemon: Daemon) -> None:
         (
             "",
             1,
-            "the interactive console needs a terminal for its input and output: dnslbctl status",
+            "the interactive console requires a terminal; use dnslbctl status",
         ),
         ("statsu", 2, "did you mean status?"),
-        ("drain x", 2, "usage: dnslbctl [options] drain ENDPOINT --reason R [--for D]"),
+        ("drain x", 2, "usage: dnslbctl [options] drain ENDPOINT... --reason R [--for D]"),
         ("raft", 2, "Usage: dnslbctl raft <command> <args...>\nCommands: add_nonvoter, add_voter,"),
         ("raft add_voter b", 2, "Usage: dnslbctl raft add_voter <id> <address> [previous_index]"),
         ("raft nonsense", 2, "Unknown command 'nonsense'"),
-        ("raft recover", 2, "is stopped, where that is: dnslb raft recover -cfg F"),
+        ("raft recover", 2, "on its host: dnslb raft recover --config FILE"),
         ("raft --leader multi:///127.0.0.1:1 leader", 3, "kubectl exec"),
         ("--address 127.0.0.1:1 status", 3, "ssh -L"),
-        ("--socket /nonexistent/s status", 3, "there is no socket /nonexistent/s"),
-        ("completion tcsh", 2, "completion is for bash, zsh, fish"),
+        ("--socket /nonexistent/s status", 3, "socket /nonexistent/s does not exist"),
+        ("completion tcsh", 2, "unsupported shell 'tcsh'; expected one of bash, zsh, fish"),
     ],
 )
 def test_errors_without_a_daemon(words: str, code: int, said: str) -> None:
@@ -295,7 +295,7 @@ def test_the_previous_index_may_be_left_out(words: str) -> None:
 
 
 def test_help_and_version() -> None:
-    assert ctl(None, "--help").stdout.startswith("usage: dnslbctl [options] VERB")
+    assert ctl(None, "--help").stdout.startswith("usage: dnslbctl [options] COMMAND")
     assert ctl(None, "drain", "-h").stdout.startswith("usage: dnslbctl [options] drain")
     assert ctl(None, "--version").stdout.startswith("dnslbctl ")
 
@@ -449,7 +449,7 @@ def test_events_are_followed_until_the_daemon_stops(daemon: Daemon) -> None:
     daemon.say_soon(entry("three"))
     screen.wait_for("three")
     daemon.stop_soon()
-    screen.wait_for("the daemon ended the stream")
+    screen.wait_for("the daemon is shutting down")
     assert screen.finish() == 1
 
 

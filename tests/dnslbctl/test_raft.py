@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import io
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from dnslb.model.cluster import ClusterReply, ClusterView, MemberView
-from dnslbctl import commands
+from dnslb.model.cluster import ClusterCommand, ClusterReply, ClusterView, MemberView
+from dnslbctl import prompt, raft_outcome
 from dnslbctl.__main__ import main
 from dnslbctl.raft_usage import COMMANDS
 from tests.dnslbctl.daemon import running
@@ -47,7 +48,7 @@ def test_what_a_removal_leaves_is_said_before_the_question(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(commands, "at_terminal", lambda: True)
+    monkeypatch.setattr(prompt, "at_terminal", lambda: True)
     monkeypatch.setattr("sys.stdin", io.StringIO(answer))
     reply = ClusterReply(("index: 9",), {"index": 9})
     with running(tmp_path / "s", STATUS, members=THREE, cluster_answer=reply) as daemon:
@@ -55,10 +56,10 @@ def test_what_a_removal_leaves_is_said_before_the_question(
         assert len(daemon.shown.cluster_commands) == sent
         assert main(["--socket", str(daemon.path), "raft", "remove_server", "x"]) == 1
     said = capsys.readouterr()
-    assert said.err.endswith("dnslbctl: x is no member: there are a, b, c\n")
+    assert said.err.endswith("dnslbctl: x is not a member; the members are a, b, c\n")
     text = said.out
-    assert text.index("voters 3 → 2, 2 → 2 must agree") < text.index("remove_server b: really?")
-    assert "none may be lost (now 1 may be lost)" in text
+    assert text.index("voters 3 → 2, quorum 2 → 2") < text.index("Run remove_server b?")
+    assert "failure tolerance 0 (now 1)" in text
 
 
 @pytest.mark.parametrize(
@@ -70,3 +71,42 @@ def test_who_is_sure_is_not_asked(words: list[str], tmp_path: Path) -> None:
         assert main(["--socket", str(daemon.path), "raft", *words]) == 0
         [command] = daemon.shown.cluster_commands
         assert command.arguments == ("b", "0")
+
+
+TWO = replace(THREE, members=THREE.members[:2])
+DEMOTED = replace(THREE, members=(*TWO.members, replace(THREE.members[2], suffrage="nonvoter")))
+
+
+@pytest.mark.parametrize(
+    ("line", "before", "after", "summary"),
+    [
+        ("add-voter c 127.0.0.1:2", TWO, THREE, "c added as a voter: 3 voters, quorum 2"),
+        ("add_nonvoter c 127.0.0.1:2", TWO, DEMOTED, "c added as a non-voter: 2 voters, quorum 2"),
+        ("add_voter c 127.0.0.1:2", THREE, THREE, "c is already a voter: 3 voters, quorum 2"),
+        ("demote-voter c -y", THREE, DEMOTED, "c demoted to a non-voter: 2 voters, quorum 2"),
+        ("remove_server c -y", THREE, TWO, "c removed from the cluster: 2 voters, quorum 2"),
+        ("remove_server c -y", THREE, THREE, "remove_server c succeeded; see dnslbctl members"),
+    ],
+)
+def test_membership_change_is_summarized_on_a_terminal(
+    line: str,
+    before: ClusterView,
+    after: ClusterView,
+    summary: str,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(raft_outcome, "CATCH_UP_S", 0.0)
+    with running(tmp_path / "s", STATUS, members=before) as daemon:
+
+        async def execute(command: ClusterCommand) -> ClusterReply:
+            daemon.shown.members = after
+            return ClusterReply(("index: 9",), {"index": 9})
+
+        monkeypatch.setattr(daemon.shown, "execute", execute)
+        for is_terminal, expected in ((True, f"{summary}\n"), (False, "")):
+            daemon.shown.members = before
+            monkeypatch.setattr("sys.stderr.isatty", lambda answer=is_terminal: answer)
+            assert main(["--socket", str(daemon.path), "raft", *line.split()]) == 0
+            assert tuple(capsys.readouterr()) == ("index: 9\n", expected)

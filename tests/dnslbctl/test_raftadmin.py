@@ -141,13 +141,13 @@ def test_options(plain: Member, tried: Tried) -> None:
         ("a:1", 1, "Usage: raftadmin <host:port> <command> <args...>\nCommands: add_nonvoter, "),
         ("a:1 add_voter b", 1, "Usage: raftadmin <host:port> add_voter <id> <address> <previous"),
         ("a:1 addvoter b b:1 0", 1, "Unknown command 'addvoter'"),
-        ("a:1 demote_voter b x", 1, "previous_index: a whole number was expected, not 'x'"),
-        ("a leader", 1, "--address: 'a' is not host:port"),
-        ("-nonsense a:1 leader", 2, "there is no option '-nonsense'"),
+        ("a:1 demote_voter b x", 1, "previous_index: expected a whole number, not 'x'"),
+        ("a leader", 1, "--address: invalid address 'a'"),
+        ("-nonsense a:1 leader", 2, "unknown option '-nonsense'"),
         ("-leader=maybe a:1 leader", 2, "-leader: expected true or false, not 'maybe'"),
-        ("-timeout x a:1 leader", 2, "--timeout: 'x' is no duration"),
-        ("-timeout", 2, "-timeout needs a value"),
-        ("-ca x a:1 leader", 2, "--ca, --crt and --key go together"),
+        ("-timeout x a:1 leader", 2, "--timeout: invalid duration 'x'"),
+        ("-timeout", 2, "-timeout requires a value"),
+        ("-ca x a:1 leader", 2, "--ca, --crt and --key must be given together"),
     ],
 )
 def test_wrong_words(words: str, code: int, said: str, tried: Tried) -> None:
@@ -216,6 +216,6 @@ def test_the_wait_has_the_end_that_is_given(tried: Tried) -> None:
     for words in ((nobody,), ("-leader", nobody)):
         code, _, err = tried.raftadmin("-timeout", "1", *words, "leader")
         assert code == 1
-        assert logged(err).startswith("Waiting: no ")
-        assert f"nobody listens at {nobody}" in err
-        assert err.count("only members of a raft cluster") == 1
+        assert logged(err).startswith("Waiting: cannot reach ")
+        assert f"connection refused at {nobody}" in err
+        assert err.count("only Raft members") == 1

@@ -95,13 +95,13 @@ def test_certificates_that_the_member_refuses(
     old = Pki(tmp_path / "old", began_days_ago=9)
     expired = old.issue(CertificateRequest("bob", "operator", days=1))
     for files, why in (
-        (foreign, "it refuses our certificate: it comes from another CA than its own"),
-        (replace(expired, ca=ours), "it refuses our certificate: it comes from another CA"),
+        (foreign, "it rejected the client certificate: unknown CA"),
+        (replace(expired, ca=ours), "it rejected the client certificate: unknown CA"),
     ):
         for words in (["status"], ["sync"]):
             code, err = tried.refused("--address", member.address, *options(files), *words)
             assert code == 3
-            assert err.startswith(f"dnslbctl: no daemon is reached at {member.address}: {why}")
+            assert err.startswith(f"dnslbctl: cannot reach the daemon at {member.address}: {why}")
             assert "may or may not" not in err
     assert member.shown.commands == []
 
@@ -114,7 +114,7 @@ def test_a_certificate_that_has_expired(tried: Tried, tmp_path: Path) -> None:
     with running(one := Member(tmp_path / "a", server), two := Member(tmp_path / "b", late)):
         code, err = tried.refused("--address", one.address, *options(expired), "sync")
         assert code == 3
-        assert err.endswith(f"at {one.address}: it refuses our certificate: expired\n")
+        assert err.endswith(f"at {one.address}: it rejected the client certificate: expired\n")
         code, err = tried.refused("--address", two.address, *options(server), "status")
         assert code == 3
         assert err.endswith(f"at {two.address}: its certificate has expired\n")
@@ -127,14 +127,14 @@ def test_members_that_dnslbctl_refuses(
     alice = foreign.issue(CertificateRequest("alice", "operator"))
     code, err = tried.refused("--address", member.address, *options(alice), "status")
     assert code == 3
-    assert "its certificate comes from another CA than --ca names" in err
+    assert "its certificate was not issued by the CA in --ca" in err
     elsewhere = pki.issue(
         CertificateRequest("elsewhere", "member", ("192.0.2.1", "fra-9.example.org"))
     )
     agent = pki.issue(CertificateRequest("stand-in", "agent"))
     for files, why in (
-        (elsewhere, "is for other addresses than the one that was asked for"),
-        (agent, "is not a member's"),
+        (elsewhere, "does not match this IP address"),
+        (agent, "is not a member certificate"),
     ):
         with running(other := Member(tmp_path / f"{files.cert}"[-9:], files)):
             there = ["--address", other.address, *person(pki, "operator", "alice")]
@@ -167,7 +167,7 @@ def test_an_end_that_was_not_announced_is_no_end(pki: Pki, tried: Tried) -> None
         code, err = tried.refused(*there, "--json", "members")
         thread.join(10)
     assert code == 3
-    assert f"the daemon at {address} broke the connection off" in err
+    assert f"the daemon at {address} dropped the connection" in err
 
 
 def test_a_file_at_fault_is_named(pki: Pki, tried: Tried, tmp_path: Path) -> None:
@@ -186,12 +186,12 @@ def test_a_file_at_fault_is_named(pki: Pki, tried: Tried, tmp_path: Path) -> Non
     damaged.write_text("-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n")
     for files, why in (
         (replace(good, ca=tmp_path / "none"), "none cannot be read: No such file"),
-        (replace(good, cert=junk), f"--crt {junk}: a PEM file with a certificate was expected"),
-        *((replace(good, ca=file), "begins with a byte-order mark") for file in marked),
-        (replace(good, key=good.cert), "a PEM file with a private key was expected"),
-        (replace(good, ca=damaged), f"--ca {damaged}: damaged, or no certificate"),
-        (replace(good, cert=damaged), "damaged, or not a pair"),
-        (replace(good, key=other.key), f"--key {other.key} does not belong to --crt {good.cert}"),
+        (replace(good, cert=junk), f"--crt {junk}: expected a PEM file with a certificate"),
+        *((replace(good, ca=file), "starts with a byte-order mark") for file in marked),
+        (replace(good, key=good.cert), "expected a PEM file with a private key"),
+        (replace(good, ca=damaged), f"--ca {damaged}: the file is corrupt or not a certificate"),
+        (replace(good, cert=damaged), "are corrupt or do not match"),
+        (replace(good, key=other.key), f"--key {other.key} does not match --crt {good.cert}"),
         (replace(good, key=locked), f"--key {locked}: the key is encrypted"),
     ):
         code, err = tried.refused("--address", "127.0.0.1:1", *options(files), "status")
@@ -205,7 +205,7 @@ def test_a_key_that_others_can_read_is_told_once(member: Member, pki: Pki, tried
     key.chmod(0o644)
     code, _, err = tried.ctl(*there, "endpoints")
     assert (code, err.count("\n")) == (0, 1)
-    assert f"--key: every user of this machine can read {key}: chmod o-r" in err
+    assert f"--key: {key} is world-readable; fix it with chmod o-r" in err
     key.chmod(0o640)
     assert tried.ctl(*there, "endpoints")[2] == ""
 
@@ -228,7 +228,7 @@ def test_the_socket_s_mode_decides_then(plain: Member, tried: Tried) -> None:
     plain.socket.unlink()
     code, err = tried.refused("--address", plain.address, "sync")
     assert code == 3
-    assert f"there is no socket {plain.socket}" in err
+    assert f"socket {plain.socket} does not exist" in err
     assert plain.shown.commands == []
 
 
@@ -236,13 +236,13 @@ def test_tls_to_a_member_without(plain: Member, pki: Pki, tried: Tried) -> None:
     there = ["--address", plain.address, *person(pki, "operator", "alice")]
     code, err = tried.refused(*there, "sync")
     assert code == 3
-    assert "it hung up: it may serve without TLS, or its log says why" in err
+    assert "it closed the connection; see its log, or try without TLS" in err
 
 
 def test_no_tls_to_a_member_with(member: Member, tried: Tried) -> None:
     code, err = tried.refused("--address", member.address, "status")
     assert code == 3
-    assert "where it was started with -raft-ca it wants --ca, --crt and --key" in err
+    assert "if it uses TLS (--raft-ca), pass --ca, --crt and --key" in err
 
 
 # ------------------------------------------------------------------------------- words and usage
@@ -251,19 +251,19 @@ def test_no_tls_to_a_member_with(member: Member, tried: Tried) -> None:
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        ("--address a:1 --leader multi:///a:1 status", "--address and --leader exclude each"),
-        ("availability --csv --json", "--csv and --json exclude each other"),
-        ("--socket s --address a:1 status", "--socket and --address exclude each other"),
-        ("--ca a --crt b --key c status", "--ca goes with --address or --leader"),
-        ("--socket s --ca a status", "--ca goes with --address or --leader"),
-        ("--address a:1 --ca a status", "--ca, --crt and --key go together"),
-        ("--address a status", "--address: 'a' is not host:port"),
-        ("--address ::1:1 status", "--address: '::1:1' is not host:port"),
-        ("--address a:0 status", "a port from 1 to 65535 was expected"),
-        ("--leader a:1 status", "--leader: 'a:1' is not multi:///A,B,C"),
-        ("--leader multi:///a:1, status", "is not multi:///A,B,C"),
-        ("raft --timeout x leader", "--timeout: 'x' is no duration"),
-        ("raft --ca a leader", "--ca goes with --address or --leader"),
+        ("--address a:1 --leader multi:///a:1 status", "--address and --leader cannot be combined"),
+        ("availability --csv --json", "--csv and --json cannot be combined"),
+        ("--socket s --address a:1 status", "--socket and --address cannot be combined"),
+        ("--ca a --crt b --key c status", "--ca requires --address or --leader"),
+        ("--socket s --ca a status", "--ca requires --address or --leader"),
+        ("--address a:1 --ca a status", "--ca, --crt and --key must be given together"),
+        ("--address a status", "--address: invalid address 'a'"),
+        ("--address ::1:1 status", "--address: invalid address '::1:1'"),
+        ("--address a:0 status", "the port must be from 1 to 65535"),
+        ("--leader a:1 status", "--leader: invalid value 'a:1'; expected multi:///A,B,C"),
+        ("--leader multi:///a:1, status", "expected multi:///A,B,C"),
+        ("raft --timeout x leader", "--timeout: invalid duration 'x'"),
+        ("raft --ca a leader", "--ca requires --address or --leader"),
     ],
 )
 def test_wrong_words_are_usage(words: str, said: str, tried: Tried) -> None:
@@ -276,7 +276,7 @@ def test_addresses() -> None:
     assert split_address("[2001:db8::1]:3648") == ("2001:db8::1", 3648)
     assert split_address("m1.STRAẞE.example:1") == ("m1.xn--strae-oqa.example", 1)
     assert split_members("multi:///a:1,b:2,a:1") == ["a:1", "b:2"]
-    with pytest.raises(ValueError, match="is not host:port"):
+    with pytest.raises(ValueError, match="expected host:port"):
         split_members("multi:///a:1,b")
 
 
@@ -285,6 +285,6 @@ def test_what_cannot_be_taken_back_wants_a_yes(plain: Member, tried: Tried) -> N
         code, err = tried.refused("--address", plain.address, "raft", *words)
         assert (code, err) == (
             1,
-            f"dnslbctl: {words[0]} wants --yes, since nobody can be asked here\n",
+            f"dnslbctl: {words[0]} requires --yes when not run from a terminal\n",
         )
     assert plain.shown.cluster_commands == []

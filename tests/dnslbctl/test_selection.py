@@ -66,9 +66,9 @@ def test_chosen(states: list[str], sites: list[str], expected: str) -> None:
 
 
 def test_a_site_that_is_nowhere() -> None:
-    with pytest.raises(Refused, match="no endpoint is at site 'frq': there are fra, ham"):
+    with pytest.raises(Refused, match="no endpoints at site 'frq'; the sites are fra, ham"):
         chosen(endpoints(), [], ["frq"])
-    with pytest.raises(Refused, match="none has a site"):
+    with pytest.raises(Refused, match="no endpoint has a site"):
         chosen([], [], ["fra"])
 
 
@@ -129,9 +129,9 @@ def test_a_part_of_several_names_lists_them() -> None:
     with pytest.raises(Refused) as refused:
         name_meant("www", NAMES)
     assert str(refused.value) == (
-        "www can be one of 2 names:\n  www.example.net\n  www.example.org"
+        "www is ambiguous; it matches 2 names:\n  www.example.net\n  www.example.org"
     )
-    with pytest.raises(Refused, match=r"(?s)one of 30 names:.*and 10 more"):
+    with pytest.raises(Refused, match=r"(?s)matches 30 names:.*and 10 more"):
         name_meant("a", [f"a.{i}.org" for i in range(30)])
 
 

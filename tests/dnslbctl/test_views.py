@@ -38,7 +38,7 @@ def _daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         ("why 192.0.2.1", ["NAME", "api.example.org", "✗ down", "www.example.org", "✓ up"]),
         ("endpoints api", ["api.example.org", "192.0.2.1:443", "192.0.2.3:80"]),
         ("endpoints --state Down", ["www.example.org", "192.0.2.2", "api.example.org"]),
-        ("endpoints --state unknown", ["no endpoint is like that"]),
+        ("endpoints --state unknown", ["no endpoints match the filter"]),
         ("endpoints --sort state", ["NAME", "192.0.2.2", "192.0.2.1:443", "192.0.2.1:80"]),
     ],
 )
@@ -66,20 +66,28 @@ def test_an_address_has_endpoints_in_json(capsys: pytest.CaptureFixture[str]) ->
 @pytest.mark.parametrize(
     ("line", "code", "said"),
     [
-        ("why example", 1, "example can be one of 2 names:\n  api.example.org\n  www"),
+        ("why example", 1, "example is ambiguous; it matches 2 names:\n  api.example.org\n  www"),
         ("why wwww.example.org", 1, "did you mean www.example.org?"),
-        ("why 192.0.2.9", 1, "no name has the endpoint 192.0.2.9"),
+        ("why 192.0.2.9", 1, "no endpoint matches 192.0.2.9"),
         ("why 192.0.2.1 --at 5m", 1, "192.0.2.1 serves 2 names"),
         ("why https://ftp.example.net/", 1, "there is no load balancer ftp.example.net"),
-        ("drain www --reason x", 1, "www.example.org is a name, and drain takes an endpoint"),
-        ("drain ftp --reason x", 1, "no endpoint is called ftp"),
-        ("approve", 2, "approve needs ID...: dnslbctl changes lists them"),
-        ("help drian", 2, "there is no verb 'drian'; did you mean drain?"),
-        ("endpoints --state dead", 2, "'dead' is not up, down, unknown, drained or forced"),
-        ("endpoints --sort up", 2, "'up' is not name, state, since or site"),
-        ("endpoints --site=", 2, "--site needs a value"),
-        ("endpoints api --lb www", 2, "endpoints takes a name or --lb, not both"),
-        ("endpoints --site fra", 1, "none has a site"),
+        (
+            "drain www --reason x",
+            1,
+            "www.example.org is a load balancer, but drain takes an endpoint",
+        ),
+        ("drain ftp --reason x", 1, "no endpoint matches ftp"),
+        ("approve", 2, "approve requires ID...; dnslbctl changes lists them"),
+        ("help drian", 2, "unknown command 'drian'; did you mean drain?"),
+        (
+            "endpoints --state dead",
+            2,
+            "invalid value 'dead'; expected up, down, unknown, drained or forced",
+        ),
+        ("endpoints --sort up", 2, "invalid value 'up'; expected name, state, since or site"),
+        ("endpoints --site=", 2, "--site requires a value"),
+        ("endpoints api --lb www", 2, "NAME and --lb cannot be combined"),
+        ("endpoints --site fra", 1, "no endpoint has a site"),
     ],
 )
 def test_mistakes(line: str, code: int, said: str, capsys: pytest.CaptureFixture[str]) -> None:

@@ -103,9 +103,9 @@ def test_a_restart_of_the_daemon_is_survived(
     assert said.out.count("---") == 2
     assert "✗ down" in said.out
     lost, found = said.err.splitlines()
-    assert lost.startswith("dnslbctl: no daemon is reached: ")
-    assert lost.endswith("; still trying")
-    assert found == "dnslbctl: the daemon answers again"
+    assert lost.startswith("dnslbctl: cannot reach the daemon: ")
+    assert lost.endswith("; retrying")
+    assert found == "dnslbctl: the daemon is responding again"
 
 
 def test_events_go_on_after_a_restart(
@@ -125,7 +125,7 @@ def test_events_go_on_after_a_restart(
     assert stage.run("events", "--watch", then=then) == 130
     said = capsys.readouterr()
     assert [line.split()[-1] for line in said.out.splitlines()] == ["one", "one", "two", "three"]
-    assert said.err.count("; still trying\n") == 3
+    assert said.err.count("; retrying\n") == 3
 
 
 @pytest.mark.parametrize(
@@ -142,7 +142,7 @@ def test_at_a_terminal_the_page_is_drawn_in_place(tmp_path: Path) -> None:
         daemon.shown.status = Watchable(DOWN)
         screen.wait_for("✗ down")
         daemon.stop()
-        screen.wait_for("as it was at 2026-01-01 00:00:00Z: no daemon is reached")
+        screen.wait_for("last updated 2026-01-01 00:00:00Z: cannot reach the daemon")
         screen.type("q")
         assert screen.finish() == 0
     assert screen.text.endswith("\x1b[?1049l"), "the shell has its own screen again"

@@ -22,7 +22,7 @@ import yaml
 from dnslb.providers.bind.server import load_key
 from dnslbctl import cli
 from dnslbctl.client import Client
-from dnslbctl.pages.status import summary_word
+from dnslbctl.pages.headline import headline
 from dnslbctl.session import READ_TIMEOUT_S
 from tests.patience import PATIENCE_S, looks
 from tests.system.grounds import ZONE, BindGround
@@ -153,7 +153,7 @@ def test_beside_a_named_that_reads_other_files_nothing_is_called_healthy(
     words: list[str] = []
 
     def word() -> str:
-        words.append(summary_word(ask("/status"))[0])
+        words.append(headline(ask("/status")).word)
         return words[-1]
 
     def ask(path: str) -> Any:
@@ -161,13 +161,13 @@ def test_beside_a_named_that_reads_other_files_nothing_is_called_healthy(
 
     try:
         newcomer.wait_for(1, 2)
-        wait_until(lambda: word() == "WRITTEN, NOT SEEN IN DNS")
+        wait_until(lambda: word() == "UPDATING")
         (second,) = [step for step in blocks("docs/tutorial.md", "sh") if "echo 'api" in step]
         newcomer.type(second)
-        wait_until(lambda: word() == "NEEDS YOU" and ask("/status")["held_changes"] == 1)
+        wait_until(lambda: word() == "ACTION REQUIRED" and ask("/status")["held_changes"] == 1)
         (held,) = [change["id"] for change in ask("/changes") if change["state"] == "held"]
         newcomer.type(f"dnslbctl approve {held}")
-        wait_until(lambda: word() == "WRITTEN, NOT SEEN IN DNS")
+        wait_until(lambda: word() == "UPDATING")
         assert "HEALTHY" not in words
         copy.unlink()
         copy.symlink_to(newcomer.here / "zones/example.org.zone")

@@ -65,7 +65,7 @@ def what_comes_to_nothing(typed: Typed) -> None:
         assert "m9 at localhost:1 cannot be reached" in typed.refused("m2", "await", token)
     assert typed.done("m1", "forget", token) == "ok\n"
     # What is dangerous is asked for first, waited for or not.
-    assert "wants --yes" in typed.refused("m1", "--async", "remove_server", "m3", "0")
+    assert "requires --yes" in typed.refused("m1", "--async", "remove_server", "m3", "0")
 
 
 def what_is_typed_wrong(typed: Typed) -> None:

@@ -69,26 +69,25 @@ def leaderless(picture: Picture) -> str:
 
 
 def _arithmetic(before: Sequence[messages.Member], lost_after: int, count_after: int) -> list[Line]:
-    """How many must agree and how many may be lost, before and after."""
+    """Describe the quorum and the failure tolerance before and after a membership change."""
     n, lost = len(before), sum(map(is_lost, before))
     q, q_after = quorum(n), quorum(count_after) if count_after else 0
     alive = count_after - lost_after
+    condition = "once it has joined, " if count_after > n else ""
     lines = [
-        say(f"voters {n} → {count_after}, {q} → {q_after} must agree"),
+        say(f"voters {n} → {count_after}, quorum {q} → {q_after}"),
         say(
-            f"{alive} of {count_after} reachable: {_bears(alive - q_after)} "
-            f"(now {_bears(n - lost - q)})"
+            f"{condition}{alive} of {count_after} up: {_bears(alive - q_after)} "
+            f"(now {max(n - lost - q, 0)})"
         ),
     ]
     if count_after and count_after % 2 == 0:
-        lines.append(warn(f"an even number bears no more failures than {count_after - 1}"))
+        lines.append(warn(f"{count_after} voters tolerate no more failures than {count_after - 1}"))
     return lines
 
 
 def _bears(spare: int) -> str:
-    return (
-        "none may be lost" if spare == 0 else f"{spare} may be lost" if spare > 0 else "no quorum"
-    )
+    return f"failure tolerance {spare}" if spare >= 0 else "no quorum"
 
 
 def _index_of(values: Mapping[str, str]) -> tuple[str, str, Line]:
@@ -192,16 +191,16 @@ class Leave(Form):
             rest = [m for m in picture.voters() if m["id"] != self.id]
             lost = sum(map(is_lost, rest))
             if not rest:
-                forbids = "it is the last voter: nobody could be elected"
+                forbids = "it is the last voter, so no leader could be elected"
             elif len(rest) - lost < quorum(len(rest)):
-                forbids = f"the rest could not elect: {lost} of {len(rest)} are lost"
+                forbids = f"no quorum would remain: {lost} of {len(rest)} other voters are down"
             so = _arithmetic(picture.voters(), lost, len(rest))
         elif self.command == "demote_voter":
-            forbids = f"{plain(self.id)} is no voter"
+            forbids = f"{plain(self.id)} is not a voter"
         if member["role"] == "leader":
-            so.append(warn("it leads: it hands over first, and writes nothing meanwhile"))
+            so.append(warn("it is the leader: DNS updates pause while it hands over"))
         if self.command == "remove_server":
-            so.append(say("stop it afterwards; add_voter takes it in again as it is"))
+            so.append(say("stop it afterwards; add_voter can add it back with its data"))
         return Judgement(verb, request, (*so, meaning), wrong, forbids, plain(self.id))
 
 

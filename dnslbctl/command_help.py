@@ -1,0 +1,163 @@
+"""The description and the examples that `dnslbctl COMMAND --help` prints for each command."""
+
+from __future__ import annotations
+
+_PARTIAL_NAME = "NAME can be any part of a load balancer's name that is unique."
+_ENDPOINT = (
+    "ENDPOINT is tcp://192.0.2.1:80, 192.0.2.1:80, 192.0.2.1 or a whole site (site:fra). The "
+    "command applies to all endpoints that match, unless --lb selects one load balancer. On a "
+    "terminal, it asks for confirmation if an address has several matches."
+)
+_CLEAR = (
+    "The endpoint is checked at once, and returns to DNS if it is up. With --wait, the command "
+    f"exits when the name servers return it. {_ENDPOINT}"
+)
+
+COMMAND_HELP: dict[str, tuple[str, ...]] = {
+    "console": (
+        "It shows alerts, endpoints, members, changes and events live. Press ? for its keys.",
+        "console --read-only",
+    ),
+    "status": (
+        (
+            "Alerts come first, each with a next step. HEALTHY means that clients get correct "
+            "answers and that the next failover will work."
+        ),
+        "status",
+        "status --check",
+    ),
+    "members": (
+        (
+            "LAST SEEN is the time since the last contact, LAG the number of log entries that a "
+            "member is behind, and CONFIG the digest of its configuration."
+        ),
+        "members",
+    ),
+    "endpoints": (
+        (
+            "VOTES counts the agents that see an endpoint up or down (? means no recent report). "
+            f"RTT is the duration of this instance's last check. {_PARTIAL_NAME}"
+        ),
+        "endpoints --state down,unknown",
+        "endpoints www --site fra --sort since",
+        "endpoints --watch",
+    ),
+    "changes": (
+        (
+            "By default, finished changes are listed for one hour. A change is applied when the "
+            "provider has accepted it, and published when all name servers return it."
+        ),
+        "changes --since 2d",
+    ),
+    "events": (
+        "Events include health changes, DNS updates and operator commands.",
+        "events --since 10m -n 20",
+        "events -f",
+    ),
+    "availability": (
+        (
+            "FAILOVER is the median time from an endpoint being marked down until the provider "
+            f"accepted its withdrawal. {_PARTIAL_NAME}"
+        ),
+        "availability www --since 30d",
+    ),
+    "overrides": ("Each is listed with who set it, why, and when it expires.", "overrides"),
+    "why": (
+        (
+            "It compares the current records with the desired ones, and shows the agents' votes "
+            f"and anything that blocks a change. {_PARTIAL_NAME}"
+        ),
+        "why www.example.org",
+        "why www --at 03:12",
+        "why 192.0.2.7",
+    ),
+    "drain": (
+        (
+            "A drain is refused if fewer than min-published healthy endpoints would remain; --yes "
+            "overrides this, except for the last one. With --wait, the command exits when cached "
+            f"answers have expired and the server can be stopped. Undo it with clear. {_ENDPOINT}"
+        ),
+        'drain 192.0.2.7 --reason "kernel update" --for 2h --wait',
+        'drain 192.0.2.7 192.0.2.8 --reason "rack move"',
+        "drain site:fra --reason INC-1234",
+    ),
+    "force-up": (
+        f"Use it when a health check is wrong. Undo it with clear. {_ENDPOINT}",
+        'force-up 192.0.2.7 --reason "broken check" --for 1h',
+    ),
+    "force-down": (
+        f"Use it when a broken server passes its health check. Undo it with clear. {_ENDPOINT}",
+        'force-down 192.0.2.7 --reason "serves stale data" --for forever',
+    ),
+    "clear": (_CLEAR, "clear 192.0.2.7 --wait", "clear 192.0.2.7 192.0.2.8"),
+    "undrain": (_CLEAR, "undrain 192.0.2.7"),
+    "pause": (
+        "Health checks continue, but failed endpoints stay in DNS until the pause ends.",
+        'pause example.org --reason "provider migration" --for 1h',
+    ),
+    "resume": (
+        "The pending changes are listed first. Give the same name or zone as to pause.",
+        "resume",
+        "resume example.org",
+    ),
+    "approve": (
+        (
+            "dnslbctl changes lists the IDs. An approval covers exactly the change that was shown. "
+            "For a manual failback, you can give an endpoint, name or site instead of an ID."
+        ),
+        "approve 5f1c9a02",
+    ),
+    "drop": (
+        (
+            "DNS stays unchanged, and you can still approve the change later. dnslbctl changes "
+            "lists the IDs."
+        ),
+        "drop 5f1c9a02",
+    ),
+    "release": (
+        (
+            "When you remove a name from the configuration, its records stay in DNS and dnslbctl "
+            "status lists it until you release it."
+        ),
+        "release old.example.org --delete",
+    ),
+    "sync": (
+        "dnslb compares them with the desired records. Without arguments, it reads all zones.",
+        "sync example.org",
+    ),
+    "learn": (
+        (
+            "The responses that its servers give now become the definition of healthy. This "
+            "applies to endpoints that are configured as a bare address."
+        ),
+        "learn www.example.org",
+    ),
+    "reload": (
+        (
+            "Only this instance reloads. If the configuration has errors, they are listed and the "
+            "previous one stays in effect."
+        ),
+        "reload",
+    ),
+    "raft": (
+        (
+            "Commands can be spelled with dashes or underscores (add-voter, add_voter). Options go "
+            "before the command. dnslbctl raft COMMAND --help describes one command."
+        ),
+        "raft add-voter ams-1 10.20.4.5:3648",
+        "raft --yes remove-server ams-1",
+    ),
+    "config": (
+        "This runs dnslb config; see dnslb config convert --help for its options.",
+        "config convert dnslb.yaml -o dnslb.toml",
+    ),
+    "pki": ("This runs dnslb pki; see dnslb pki --help for its options.", "pki init --dir pki"),
+    "completion": (
+        (
+            "To enable it, run source <(dnslbctl completion bash) in bash, likewise in zsh, or "
+            "dnslbctl completion fish | source in fish."
+        ),
+        "completion bash",
+    ),
+}
+"""For each command: the text that follows its summary, then its example command lines."""

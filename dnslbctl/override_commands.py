@@ -1,0 +1,122 @@
+"""The commands that set and remove endpoint overrides: drain, force-up, force-down and clear.
+
+The daemon takes one endpoint per request. With several, all arguments are checked first, so that
+a typo changes nothing; the requests then go out in order and stop at the first failure.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dnslbctl import output, prompt, streams
+from dnslbctl.client import Denied, Failed, Refused, query
+from dnslbctl.command_request import send_command, show_reply
+from dnslbctl.name_matching import is_endpoint, name_meant
+from dnslbctl.session import Session
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+MATCHES_LISTED_MAX = 20
+
+
+def run_override(session: Session) -> int:
+    """Run `drain`, `force-up`, `force-down` or `clear` on each endpoint on the command line."""
+    kind = "clear" if session.call.verb == "undrain" else session.call.verb
+    subjects = [*dict.fromkeys(session.call.arguments)]
+    matches = {subject: _find_matches(session, kind, subject) for subject in subjects}
+    unmatched = [subject for subject in subjects if not matches[subject]]
+    if len(subjects) > 1:
+        for subject in unmatched:
+            _reject_load_balancer_name(session, kind, subject)
+    _confirm_ambiguous(session, kind, matches)
+    if len(subjects) > 1:
+        _send_each(session, kind, subjects)
+        return 0
+    try:
+        show_reply(session, send_command(session, kind, subjects, wait=session.call.has("--wait")))
+    except Refused as refusal:
+        if unmatched and not isinstance(refusal, Denied):
+            _reject_load_balancer_name(session, kind, subjects[0])
+        raise
+    return 0
+
+
+def _find_matches(session: Session, kind: str, subject: str) -> list[messages.Endpoint]:
+    """Return the endpoints that an argument matches, raising `Refused` if there are none.
+
+    `clear` needs no match, because an override can outlive its endpoint's configuration.
+    """
+    lb = session.call.given.get("--lb")
+    reply = session.commander().get("/endpoints" + query(lb=lb, called=subject))
+    matches: list[messages.Endpoint] = reply.value
+    if not matches and kind != "clear":
+        _reject_load_balancer_name(session, kind, subject)
+        where = f" in {lb}" if lb else ""
+        raise Refused(f"no endpoint matches {subject}{where}; dnslbctl endpoints lists them")
+    return matches
+
+
+def _reject_load_balancer_name(session: Session, kind: str, subject: str) -> None:
+    """Raise `Refused` if `subject` names a load balancer where an endpoint was expected."""
+    if is_endpoint(subject):
+        return
+    names = [endpoint["lb"] for endpoint in session.commander().get("/endpoints").value]
+    if name := name_meant(subject, names):
+        raise Refused(
+            f"{name} is a load balancer, but {kind} takes an endpoint; "
+            f"dnslbctl endpoints {name} lists them"
+        )
+
+
+def _confirm_ambiguous(
+    session: Session, kind: str, matches: dict[str, list[messages.Endpoint]]
+) -> None:
+    """List what each argument matches if that is more than one address of one name.
+
+    On a terminal the user must then confirm; a script acts on all matches. A site is exempt.
+    """
+    ambiguous = {
+        subject: endpoints
+        for subject, endpoints in matches.items()
+        if len({(endpoint["lb"], endpoint["address"]) for endpoint in endpoints}) > 1
+        and not subject.strip().lower().startswith("site:")
+    }
+    if session.json or not ambiguous:
+        return
+    for subject, endpoints in ambiguous.items():
+        lines = [f"{subject} matches {output.count(len(endpoints), 'endpoint')}:"]
+        lines += [f"  {e['lb']}  {e['endpoint']}" for e in endpoints[:MATCHES_LISTED_MAX]]
+        if (more := len(endpoints) - MATCHES_LISTED_MAX) > 0:
+            lines.append(f"  and {more} more")
+        streams.print_lines(map(output.plain, lines))
+    if prompt.at_terminal() and not session.call.has("--yes"):
+        prompt.confirm(f"{kind} all of them?", " (--lb NAME selects one load balancer)")
+        session.restart_timeout()
+
+
+def _send_each(session: Session, kind: str, subjects: list[str]) -> None:
+    """Send the command for each subject, and report how far it got if one fails.
+
+    With --wait, all are applied before waiting for any, so that their TTLs elapse together.
+    """
+    waits = session.call.has("--wait")
+    sentences: list[str] = []
+    for wait in (False, True) if waits else (False,):
+        for index, subject in enumerate(subjects):
+            try:
+                reply = send_command(session, kind, [subject], wait=wait)
+            except Failed as error:
+                applied, skipped = (
+                    (subjects, []) if wait else (subjects[:index], subjects[index + 1 :])
+                )
+                progress = [f"{kind} was applied to {', '.join(applied)}"] if applied else []
+                progress += [f"not attempted: {', '.join(skipped)}"] if skipped else []
+                error.args = (f"{subject}: {error}\n{'; '.join(progress)}",)
+                raise
+            if wait == waits:
+                sentences += reply["sentences"]
+                if not session.json:
+                    show_reply(session, reply)
+    if session.json:
+        show_reply(session, {"ok": True, "sentences": sentences})

@@ -1,0 +1,110 @@
+"""The status headline, shared by `dnslbctl status` and the console. No I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from dnslbctl.output import count
+from dnslbctl.pages.alerts import incidents
+from dnslbctl.quorum import is_lost, voters_of
+
+if TYPE_CHECKING:
+    from dnslb.api import messages
+
+ACTION_REQUIRED = "ACTION REQUIRED"
+
+
+class Headline(NamedTuple):
+    """The overall state: a label, the tone to show it in, and a sentence that explains it."""
+
+    word: str
+    tone: str
+    detail: str
+
+
+def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -> Headline:
+    """Return the most serious state that applies.
+
+    HEALTHY means that clients get correct answers and that the next failover will work.
+    """
+    found = _blocking_state(status) or _endpoint_state(status) or _dns_state(status)
+    # The alert about an unreachable voter only fires after some seconds.
+    lost = [member["id"] for member in voters_of(members) if is_lost(member)]
+    if found.word == "HEALTHY" and lost:
+        return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(lost)}.")
+    return found
+
+
+def is_health_unknown(status: messages.Status) -> bool:
+    """Return whether no endpoint is known to be up, although no name is known to be down."""
+    names = status["loadbalancers"]
+    return not status["endpoints"]["living"] and names["unknown"] > 0 and not names["down"]
+
+
+def _blocking_state(status: messages.Status) -> Headline | None:
+    """Return the headline if DNS updates have stopped or an alert needs the operator."""
+    severities = {alert["severity"] for alert in status["attention"]}
+    if status["role"] == "removed":
+        return Headline(ACTION_REQUIRED, "bad", "This instance was removed from its cluster.")
+    if status["dry_run"] or status["role"] == "dry-run":
+        return Headline("DRY RUN", "warn", "This instance does not write to DNS.")
+    if status["leader"] is None:
+        return Headline("NO LEADER", "bad", "DNS is not being updated, so failover is unavailable.")
+    if status["stale"]:
+        return Headline("STALE", "bad", "The leader is not responding; this may be out of date.")
+    if "critical" in severities:
+        return Headline(ACTION_REQUIRED, "bad", _count_alerts(status))
+    if any(not pause["scope"] for pause in status["pauses"]):
+        return Headline("PAUSED", "held", "There is no failover until the pause ends.")
+    if "warning" in severities:
+        return Headline(ACTION_REQUIRED, "warn", _count_alerts(status))
+    return None
+
+
+def _count_alerts(status: messages.Status) -> str:
+    listed = [alert["severity"] for alert in incidents(status)]
+    nouns = {"critical": "critical alert", "warning": "warning"}
+    counts = [count(listed.count(key), noun) for key, noun in nouns.items() if key in listed]
+    return f"{' and '.join(counts)}; see below." if counts else "See the alerts below."
+
+
+def _endpoint_state(status: messages.Status) -> Headline | None:
+    """Return the headline unless load balancers are configured and all of them are healthy."""
+    names, failed = status["loadbalancers"], status.get("dead_in_dns")
+    if names["unknown"] and status["gate"]:
+        return Headline("STARTING", "warn", "Waiting for the agents' health checks.")
+    if names["unknown"]:
+        detail = f"The health of {count(names['unknown'], 'name')} is unknown; see below."
+        return Headline("UNVERIFIED", "warn", detail)
+    if names["healthy"] < names["total"]:
+        affected = f"{names['total'] - names['healthy']:,} of {count(names['total'], 'name')}"
+        return Headline("DEGRADED", "warn", f"Not all endpoints are up for {affected}.")
+    if failed and failed["addresses"]:  # such as one that was forced up
+        return Headline("DEGRADED", "warn", "An address in DNS is failing its health check.")
+    if not names["total"]:
+        return Headline("IDLE", "aside", "No load balancers are configured.")
+    return None
+
+
+def _dns_state(status: messages.Status) -> Headline:
+    """Return the headline for when all names are healthy, which depends on what DNS returns."""
+    word, tone = "UNVERIFIED", ""
+    match status.get("dns", "answered"):  # older daemons omit this field
+        case "answered" | "unwritten" if status["gate"] and status["role"] == "leader":
+            word, tone, dns = "STARTING", "warn", "failover begins once enough agents have reported"
+        case "answered":
+            word, tone, dns = "HEALTHY", "ok", "the name servers return the expected records"
+        case "unanswered":
+            word, tone, dns = "UPDATING", "warn", "a name server does not return the records yet"
+        case "unwritten":
+            word, tone, dns = "UPDATING", "warn", "some records are still to be read or written"
+        case "unasked" if status.get("asked_zones"):
+            dns = "the records are written, but some zones have no name server to query"
+        case "unasked":
+            dns = "the records are written, but no name server could be queried"
+        case _ if status["provider"] is None:
+            word, dns = "IDLE", "nothing is published, because no provider is configured"
+        case _:
+            dns = "this instance does not know what DNS returns"
+    return Headline(word, tone, f"All names are healthy; {dns}.")

@@ -1,0 +1,20 @@
+"""Confirmation prompts."""
+
+from __future__ import annotations
+
+import sys
+
+from dnslbctl.errors import Refused
+
+
+def at_terminal() -> bool:
+    """Return whether standard input and output are a terminal, so that prompting is possible."""
+    return sys.stdin.isatty() and sys.stdout.isatty()
+
+
+def confirm(question: str, hint: str = "") -> None:
+    """Prompt for confirmation, raising `Refused` with the `hint` unless the user answers yes."""
+    sys.stdout.write(f"{question} [y/N] ")
+    sys.stdout.flush()
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise Refused(f"cancelled; nothing was changed{hint}")

@@ -1,0 +1,94 @@
+"""Command-line conventions that users bring from other tools: short flags, help, suggestions."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from dnslb.cli.main import VERBS as DNSLB_COMMANDS
+from dnslbctl import cli, help_text, raft_usage
+from dnslbctl.__main__ import main
+from dnslbctl.completion import fitting
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["-o json status", "status -o json", "status -ojson", "status -o=JSON", "status --output json"],
+)
+def test_output_json_equals_the_json_flag(line: str) -> None:
+    assert cli.parse(line.split()).given == {"--json": ""}
+
+
+def test_output_text_is_the_default() -> None:
+    assert cli.parse(["status", "-o", "text"]).given == {}
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("status -o yaml", "--output: invalid value 'yaml'; expected text or json"),
+        ("status -o text --json", "--output text and --json cannot be combined"),
+        ("availability --csv -o json", "--csv and --json cannot be combined"),
+    ],
+)
+def test_invalid_output_format_is_a_usage_error(line: str, error: str) -> None:
+    with pytest.raises(cli.Usage, match=error):
+        cli.parse(line.split())
+
+
+def test_y_is_short_for_yes() -> None:
+    assert cli.parse(["-y", "clear", "x"]).has("--yes")
+    assert cli.parse(["clear", "x", "-y"]).has("--yes")
+
+
+def test_commands_of_dnslb_point_to_dnslb(capsys: pytest.CaptureFixture[str]) -> None:
+    foreign = [name for name in DNSLB_COMMANDS if cli.find_verb(name) is None]
+    assert "plan" in foreign
+    for name in foreign:
+        assert main([name, "--config", "f"]) == 2
+        assert f"did you mean dnslb {name}?" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("line", "meant"),
+    [("drain 192.0.2.1 --reson disk", "--reason"), ("--sockt /run/s status", "--socket")],
+)
+def test_mistyped_flag_gives_one_error(
+    line: str, meant: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(line.split()) == 2
+    error, _usage = capsys.readouterr().err.splitlines()
+    assert error.startswith("dnslbctl: unknown option")
+    assert error.endswith(f"did you mean {meant}?")
+
+
+@pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
+def test_help_has_description_options_and_example(verb: cli.Verb) -> None:
+    _usage, description, *_, examples = help_text.help_for(verb).split("\n\n")
+    assert len(description) > len(verb.text) + 20
+    assert examples.startswith("examples:\n  dnslbctl ")
+
+
+@pytest.mark.parametrize("command", raft_usage.COMMANDS)
+def test_raft_help_has_a_valid_example(command: str) -> None:
+    words = shlex.split(raft_usage.help_for(command)[-1])
+    assert words[:2] == ["dnslbctl", "raft"]
+    assert raft_usage.check_words(words[2:], raft_usage.DNSLBCTL)[0] == command
+
+
+@pytest.mark.parametrize("command", [name for name in raft_usage.COMMANDS if "_" in name])
+def test_raft_commands_accept_dashes(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    dashed, arguments = command.replace("_", "-"), ["1"] * len(raft_usage.COMMANDS[command])
+    assert raft_usage.check_words([dashed, *arguments], raft_usage.DNSLBCTL) == (command, arguments)
+    assert main(["raft", dashed, "--help"]) == 0
+    assert capsys.readouterr().out.startswith(f"usage: dnslbctl raft {command}")
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [("raft add-v", ["add-voter"]), ("raft add_v", ["add_voter"]), ("status -o j", ["json"])],
+)
+def test_completion_offers_the_new_spellings(line: str, expected: list[str]) -> None:
+    found = fitting(line.split(), lambda given: pytest.fail("no daemon is needed"))
+    assert [one.partition("\t")[0] for one in found] == expected

@@ -1,0 +1,77 @@
+"""`drain` and `clear` with several endpoints in one command."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from dnslb.errors import CommandRefused
+from dnslb.model.operator_commands import Command, CommandReply
+from dnslbctl.__main__ import main
+from tests.dnslbctl.daemon import Daemon, running
+from tests.doubles.operations import ep, lb, picture
+
+A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
+STATUS = picture(lb("www.example.org", *(ep(f"tcp://{address}:80") for address in (A, B, C))))
+Output = pytest.CaptureFixture[str]
+
+
+@pytest.fixture
+def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Daemon]:
+    with running(tmp_path / "s", STATUS) as found:
+        monkeypatch.setenv("DNSLB_SOCKET", str(found.path))
+        yield found
+
+
+def sent(daemon: Daemon) -> list[tuple[str, bool]]:
+    return [(" ".join(command.subjects), command.wait) for command, _ in daemon.shown.commands]
+
+
+@pytest.mark.parametrize("words", [["drain", "--reason", "r"], ["clear"], ["undrain"]])
+def test_each_endpoint_is_sent_once(daemon: Daemon, words: list[str], capsys: Output) -> None:
+    assert main([*words, A, B, A, "--json"]) == 0
+    assert sent(daemon) == [(A, False), (B, False)]
+    assert json.loads(capsys.readouterr().out) == {"ok": True, "sentences": ["done", "done"]}
+
+
+def test_all_are_drained_before_waiting_for_any(daemon: Daemon, capsys: Output) -> None:
+    assert main(["drain", A, B, "--reason", "r", "--wait"]) == 0
+    assert sent(daemon) == [(A, False), (B, False), (A, True), (B, True)]
+    assert capsys.readouterr().out == "done\ndone\n"
+
+
+@pytest.mark.parametrize(
+    ("words", "code"),
+    [
+        (["drain", A, "192.0.2.99", "--reason", "r"], 1),
+        (["drain", A, "", "--reason", "r"], 2),
+        (["clear", A, "www.example.org"], 1),
+    ],
+)
+def test_one_bad_argument_changes_nothing(daemon: Daemon, words: list[str], code: int) -> None:
+    assert main(words) == code
+    assert sent(daemon) == []
+
+
+@pytest.mark.parametrize(
+    ("flags", "refused", "progress"),
+    [
+        ([], (B, False), f"drain was applied to {A}; not attempted: {C}"),
+        (["--wait"], (B, False), f"drain was applied to {A}; not attempted: {C}"),
+        (["--wait"], (A, True), f"drain was applied to {A}, {B}, {C}"),
+    ],
+)
+def test_refusal_reports_what_was_applied(
+    daemon: Daemon, flags: list[str], refused: tuple[str, bool], progress: str, capsys: Output
+) -> None:
+    async def perform(command: Command, timeout_s: float) -> CommandReply:
+        if (*command.subjects, command.wait) == refused:
+            raise CommandRefused("not now")
+        return CommandReply(True, ("done",))
+
+    daemon.shown.perform = perform  # type: ignore[method-assign]
+    assert main(["drain", A, B, C, "--reason", "r", *flags]) == 1
+    assert capsys.readouterr().err == f"dnslbctl: {refused[0]}: not now\n{progress}\n"
