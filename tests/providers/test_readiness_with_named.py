@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 from collections.abc import Collection
 from functools import partial
@@ -11,6 +12,7 @@ import pytest
 import trio
 
 from dnslb.cli.check.provider_readonly import Examination, Finding
+from dnslb.cli.main import run
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
 from dnslb.daemon.factory import make_publication
@@ -158,3 +160,23 @@ async def test_check_provider_warns_of_a_name_that_a_wildcard_answers_for(
     (finding,) = [finding for finding in findings if finding.subject == WWW]
     assert finding.level == "warning"
     assert f"wildcard *.{ZONE} (A, MX)" in finding.sentence
+
+
+@pytest.mark.parametrize(
+    ("flags", "error"),
+    [
+        (["-verify-servers", "127.0.0.1:{port}"], "no name server served it within 1 s"),
+        (["-verify-servers", "off", "-file-reload-command", "false"], "'false' failed (1)"),
+    ],
+    ids=["no command", "failing command"],
+)
+def test_canary_fails_if_the_zone_file_is_not_reloaded(
+    named: StartNamed, capsys: pytest.CaptureFixture[str], flags: list[str], error: str
+) -> None:
+    server = named(NamedZone(ZONE, RECORD, ""))
+    flags = [flag.format(port=server.port) for flag in flags]
+    flags += ["-election", "singleton", "-provider", "file", "-file-dir", str(server.directory)]
+    flags += ["-verify-timeout", "1", "--canary", f"canary.{ZONE}", "--json"]
+    assert run(["check", "provider", *flags]) == 1
+    findings = json.loads(capsys.readouterr().out)["findings"]
+    assert error in next(one["sentence"] for one in findings if one["level"] == "error")

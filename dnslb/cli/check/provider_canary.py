@@ -60,6 +60,7 @@ class Canary:
         self._taken: FencingToken | None = None
         self._stands = False
         self._unsure = False
+        self._is_zone_served = False
         self._why_left = "it was interrupted"
         self._work = trio.CancelScope()
         self._cleaning = trio.CancelScope(shield=True)
@@ -226,6 +227,12 @@ class Canary:
         async with trio.open_nursery() as nursery:
             for server in found.servers:
                 nursery.start_soon(ask, server)
+        if self._is_zone_served and all(one["seconds"] is None for one in served):
+            self._tell(
+                "error",
+                f"no name server served it within {self._config.verify.timeout_s:g} s "
+                "(verify-timeout), so a failover would not reach clients in that time either",
+            )
 
     async def _wait_served(
         self, exchange: Exchange, server: Server, began_mono: float
@@ -236,6 +243,7 @@ class Canary:
             while True:
                 answer = await exchange.ask(server, Question(*self._key), ANSWER_S_MAX)
                 last = str(answer)
+                self._is_zone_served |= isinstance(answer, Records)
                 if isinstance(answer, Records) and answer.values == (ADDRESS,):
                     return self._mono() - began_mono, last
                 attempt += 1
