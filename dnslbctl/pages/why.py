@@ -53,6 +53,9 @@ def why_page(
     if why["frozen"]:
         frozen = f"FROZEN (records are not being updated): {plain(why['frozen'])}"
         lines += [terminal.paint(line, "bad") for line in paragraph(frozen, terminal)]
+    for blocker in why.get("blockers", ()):
+        text = f"CANNOT FAIL OVER: {plain(blocker)}"
+        lines += [terminal.paint(line, "bad") for line in paragraph(text, terminal)]
     lines.append("")
     lines += table(("", ""), _facts(why, now, in_past=in_past), terminal)
     under_way = [change for change in why["changes"] if change["state"] in _OPEN and not in_past]

@@ -14,6 +14,7 @@ from dnslb.control.serializers import endpoint_pieces
 from dnslb.control.why import why_message
 from dnslb.model.cluster import ClusterView
 from dnslb.model.operator_commands import OperatorState, Pause
+from dnslb.model.readiness import Blocker
 from dnslb.model.records import RRsetKey
 from dnslb.model.status import NO_PROVIDER, Status, ZoneView
 from dnslbctl.output import Terminal, plain, time_left
@@ -214,3 +215,14 @@ def test_failing_check_sorts_first_while_health_is_unknown() -> None:
 @pytest.mark.parametrize(("seconds", "text"), [(7195, "1h59m"), (299, "4m59s"), (5.5, "5s")])
 def test_time_left_is_not_rounded_down_by_a_whole_unit(seconds: float, text: str) -> None:
     assert time_left(seconds) == text
+
+
+@pytest.mark.parametrize(
+    ("blocked", "expected"),
+    [("www.example.org", ["CANNOT FAIL OVER: denied; grant it"]), ("api.example.org", [])],
+)
+def test_why_shows_the_blockers_of_its_name(blocked: str, expected: list[str]) -> None:
+    blockers = {RRsetKey(blocked, rtype): Blocker("denied", "grant it") for rtype in ("A", "AAAA")}
+    of = replace(TROUBLE, zones={"example.org": replace(ANSWERED, blockers=blockers)})
+    shown = why_page(why_message(of, of.loadbalancers["www.example.org"], NOW), AT, WIDE)
+    assert [line for line in shown if "FAIL OVER" in line] == expected
