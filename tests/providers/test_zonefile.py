@@ -91,7 +91,7 @@ async def test_two_files_that_may_be_the_zone_are_left_alone(tmp_path: Path) -> 
         (tmp_path / name).write_text(TEXT)
     provider = ZoneFileProvider(tmp_path)
     with pytest.raises(
-        ProviderRefusal, match=r"db\.example\.org and example\.org\.db .*-file-zones"
+        ProviderRefusal, match=r"db\.example\.org and example\.org\.db.*--file-zones"
     ):
         await provider.find_zone(KEY.name)
     # On Debian that is the zone localhost.
@@ -169,7 +169,7 @@ async def test_serial_stays_ahead_of_what_was_served_before(file: Path) -> None:
 async def test_address_in_an_included_file_is_read_and_never_doubled(file: Path) -> None:
     provider = provider_of(file)
     file.write_text(TEXT.replace("www 60 A 192.0.2.1\n", "$INCLUDE common\n"))
-    with pytest.raises(ProviderRefusal, match=r"'common' .* was not found .* its whole path"):
+    with pytest.raises(ProviderRefusal, match=r"'common' .* was not found .* an absolute path"):
         await provider.read(ZONE, NAMES)
     common = file.parent.parent / "common"  # below the directory of `named`
     common.write_text("www 60 A 192.0.2.1\n")
@@ -179,7 +179,7 @@ async def test_address_in_an_included_file_is_read_and_never_doubled(file: Path)
     common.write_text("mail 60 A 192.0.2.1\n")
     assert (await provider.read(ZONE, NAMES)).rrsets == {}
     (file.parent / "common").write_text("www 60 A 192.0.2.1\n")
-    with pytest.raises(ProviderRefusal, match="may be one of several"):
+    with pytest.raises(ProviderRefusal, match="is ambiguous"):
         await provider_of(file).read(ZONE, NAMES)
 
 
@@ -233,7 +233,7 @@ async def test_journal_with_newer_changes_means_that_named_owns_the_file(file: P
     put_journal(file, 8)
     with pytest.raises(ProviderRefusal, match=r"up to serial 8.* serial 7.* a serial above 8"):
         await provider.read(ZONE, NAMES)
-    with pytest.raises(ProviderRefusal, match="has a journal"):
+    with pytest.raises(ProviderRefusal, match="has a BIND journal"):
         await prepared.send()
     await prepared.aclose()
     assert file.read_text() == TEXT
@@ -244,14 +244,14 @@ async def test_file_that_named_wrote_belongs_to_named(file: Path, text: str) -> 
     file.write_text(text)
     await provider_of(file).read(ZONE, NAMES)  # without a journal it was put here by a person
     put_journal(file, 7)
-    with pytest.raises(ProviderRefusal, match=r"named changes this file itself.* provider bind"):
+    with pytest.raises(ProviderRefusal, match=r"named rewrites this file itself.* --provider bind"):
         await provider_of(file).read(ZONE, NAMES)
 
 
 async def test_journal_that_cannot_be_understood_belongs_to_named(file: Path) -> None:
     for header in (b"", b"something else".ljust(64)):
         Path(f"{file}.jnl").write_bytes(header)
-        with pytest.raises(ProviderRefusal, match="named changes this file itself"):
+        with pytest.raises(ProviderRefusal, match="named rewrites this file itself"):
             await provider_of(file).read(ZONE, NAMES)
 
 
@@ -341,7 +341,7 @@ async def test_serial_that_nobody_raises_is_told(
         await trio.sleep(10)
         ((severity, sentence),) = board.rows.values()
         assert severity == "warning"
-        assert "its serial is not above 7, which it had before" in sentence
+        assert "its serial is not above the previous 7" in sentence
         in_the_way.clear()
         await trio.sleep(10)
         assert board.rows == {}
@@ -355,9 +355,12 @@ async def test_read_only_file_and_hard_links_are_respected(
     with pytest.raises(ProviderRefusal, match="2 hard links"):
         await write(provider_of(file))
     monkeypatch.setattr(os, "access", lambda path, mode: False)
-    for user, cure in ((0, "make it writable"), (file.stat().st_uid + 1, "give it to the user")):
+    for user, cure in (
+        (0, "make it writable"),
+        (file.stat().st_uid + 1, "make the dnslb user its owner"),
+    ):
         monkeypatch.setattr(os, "geteuid", lambda user=user: user)
-        with pytest.raises(ProviderRefusal, match=f"read-only for this user; {cure}"):
+        with pytest.raises(ProviderRefusal, match=f"read-only for the dnslb user; {cure}"):
             await write(provider_of(file))
     assert file.read_text() == TEXT
 
@@ -377,7 +380,7 @@ async def test_any_edit_after_the_preparation_is_a_conflict(file: Path) -> None:
     status = file.stat()
     file.write_text(TEXT.replace("192.0.2.99", "192.0.2.98"))
     os.utime(file, ns=(status.st_atime_ns, status.st_mtime_ns))  # same size, same time
-    with pytest.raises(ProviderConflict, match="changed by somebody else"):
+    with pytest.raises(ProviderConflict, match="modified by another process"):
         await prepared.send()
     await prepared.aclose()
     assert "192.0.2.98" in file.read_text()
@@ -489,7 +492,9 @@ def changes(name: str, count: int, before: int = 0) -> Plan:
 
 async def test_name_that_makes_servers_refuse_the_zone_is_not_written(file: Path) -> None:
     provider = provider_of(file)
-    with pytest.raises(ProviderRefusal, match=r"my_app\.example\.org has an underscore.*yourself"):
+    with pytest.raises(
+        ProviderRefusal, match=r"my_app\.example\.org has an underscore.*yourself"
+    ):
         await write(provider, changes("my_app", 1))
     assert file.read_text() == TEXT
     file.write_text(TEXT + "their_app 60 IN A 192.0.2.9\n")  # so their server loads such names
@@ -500,7 +505,9 @@ async def test_name_that_makes_servers_refuse_the_zone_is_not_written(file: Path
 async def test_more_records_than_servers_load_are_not_written(file: Path) -> None:
     provider = provider_of(file)
     await write(provider, changes("many", 100))
-    with pytest.raises(ProviderRefusal, match=r"would have 101 records.* more than 100 of a type"):
+    with pytest.raises(
+        ProviderRefusal, match=r"would have 101 records.* more than 100 in one RRset"
+    ):
         await write(provider, changes("many", 101, before=100))
     more = "".join(f"lots 60 A 198.51.100.{i}\n" for i in range(150))
     file.write_text(TEXT + more)  # so their server loads that many
@@ -552,7 +559,7 @@ async def test_more_types_than_servers_load_are_not_written(file: Path) -> None:
     await write(provider, changes("full", 1))
     aaaa = RRset(RRsetKey(f"full.{ZONE}", "AAAA"), 60, ("2001:db8::1",))
     plan = Plan(ZONE, (Change(aaaa.key, None, aaaa, "a test", "health"),), 0)
-    with pytest.raises(ProviderRefusal, match=r"full\.example\.org would have 101 types"):
+    with pytest.raises(ProviderRefusal, match=r"full\.example\.org would have 101 record types"):
         await write(provider, plan)
     file.write_text(TEXT + "".join(others))  # so their server loads that many
     await write(provider, plan)

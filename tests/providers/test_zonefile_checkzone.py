@@ -116,7 +116,7 @@ async def test_broken_line_is_told_while_addresses_go_on_changing(stage: Stage) 
     await until(lambda: bool(stage.rows()))
     severity, sentence = stage.rows()[ZONE]
     assert severity == "critical"
-    assert f"refuse {stage.directory}/{ZONE}.zone: line 6: near '192.0.2.300'" in sentence
+    assert f"cannot load {stage.directory}/{ZONE}.zone: line 6: near '192.0.2.300'" in sentence
     await stage.replace_address(1, 2)
     assert "192.0.2.2\n" in (stage.directory / f"{ZONE}.zone").read_text()
     await trio.sleep(0.1)
@@ -152,7 +152,7 @@ async def test_our_own_reader_judges_where_there_are_no_tools(
     stage.start()
     await stage.put(BROKEN)
     await until(lambda: bool(stage.rows()))
-    assert f"{ZONE}.zone: line 6: '192.0.2.300' is no address" in stage.rows()[ZONE][1]
+    assert f"{ZONE}.zone: line 6: '192.0.2.300' is not a valid address" in stage.rows()[ZONE][1]
     await stage.put(TEXT)
     await until(lambda: not stage.rows())
 
@@ -222,7 +222,7 @@ def test_more_types_than_named_loads_are_told() -> None:
     assert list(crowded_rrsets(TEXT + types[: types.rindex("lots")], ZONE, "the file")) == []
     ((line, reason),) = crowded_rrsets(TEXT + types, ZONE, "the file")
     assert line == TEXT.count("\n") + 101
-    assert reason == f"lots.{ZONE} has more than 100 types of records (max-types-per-name)"
+    assert reason == f"lots.{ZONE} has more than 100 record types (max-types-per-name)"
 
 
 async def test_file_that_named_may_not_read_is_told(
@@ -237,7 +237,7 @@ async def test_file_that_named_may_not_read_is_told(
     file.chmod(0o600)  # by somebody who edits with a strict umask
     await stage.provider.read(ZONE, frozenset({f"www.{ZONE}"}))
     await until(lambda: bool(stage.rows()))
-    assert "may not read this file" in stage.rows()[ZONE][1]
+    assert "has no permission to read this file" in stage.rows()[ZONE][1]
     file.chmod(0o644)
     await stage.provider.read(ZONE, frozenset({f"www.{ZONE}"}))
     await until(lambda: not stage.rows())
@@ -316,7 +316,7 @@ async def test_many_broken_files_do_not_bury_the_rest(stage: Stage) -> None:
     for zone in stage.news.kept:
         await stage.put(BROKEN, zone)
     await until(
-        lambda: stage.rows().get("more", ("", ""))[1].startswith("Name servers refuse 3 more")
+        lambda: stage.rows().get("more", ("", ""))[1].startswith("Name servers cannot load 3 more")
     )
     assert len(stage.rows()) == ROWS_MAX + 1
 

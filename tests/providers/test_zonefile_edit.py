@@ -136,14 +136,16 @@ def test_our_line_moves_to_where_others_inherit_from() -> None:
 
 def test_change_that_would_rename_others_records_is_refused() -> None:
     zone = zone_of("www 60 A 192.0.2.1\n TXT x\n")
-    with pytest.raises(ProviderRefusal, match=r"line 5: .* write www\.example\.org\. at its"):
+    with pytest.raises(
+        ProviderRefusal, match=r"line 5: .* start the line with www\.example\.org\. as its"
+    ):
         revised(zone, change(zone, "www"))
 
 
 def test_change_that_would_alter_others_ttl_is_refused() -> None:
     head = "@ 60 SOA ns1 hostmaster 7 3600 900 1w 300\n@ NS ns1\n"
     zone = zone_of("www 5 A 192.0.2.1\nmail A 192.0.2.9\n", head)
-    with pytest.raises(ProviderRefusal, match=r"line 4: .* put a \$TTL line at the top"):
+    with pytest.raises(ProviderRefusal, match=r"line 4: .* add a \$TTL line at the top"):
         revised(zone, change(zone, "www"))
 
 
@@ -172,8 +174,8 @@ def test_duplicate_lines_are_one_address() -> None:
         ("sub NS ns.example.net.\n", "www.sub", "below the NS record of sub.example.org"),
         ("sub NS ns.example.net.\n", "sub", "below the NS record of sub.example.org"),
         ("sub DNAME example.net.\n", "www.sub", "below the DNAME record of sub.example.org"),
-        ("@ ZONEMD 7 1 1 " + "00" * 48 + "\n", "www", "holds ZONEMD records: it was signed"),
-        ("$GENERATE 1-2 w$ 60 A 192.0.2.$\n", "w1", r"comes from \$GENERATE; take it out there"),
+        ("@ ZONEMD 7 1 1 " + "00" * 48 + "\n", "www", "is signed .it has ZONEMD records"),
+        ("$GENERATE 1-2 w$ 60 A 192.0.2.$\n", "w1", r"comes from \$GENERATE; remove it there"),
         ("$ORIGIN www\n$GENERATE 1-2 @ A 192.0.2.$\n", "www", r"comes from \$GENERATE"),
     ],
 )
@@ -191,5 +193,5 @@ def test_apex_of_a_dname_may_be_written() -> None:
 def test_file_that_is_not_as_believed_is_a_conflict() -> None:
     zone = zone_of("www 60 A 192.0.2.1\n")
     before = zone_of("www 60 A 192.0.2.2\n")
-    with pytest.raises(ProviderConflict, match="not as it was read"):
+    with pytest.raises(ProviderConflict, match="changed since it was read"):
         revised(zone, change(before, "www", "192.0.2.3"))

@@ -33,7 +33,7 @@ async def read(directory: Path, text: str) -> tuple[ZoneFileProvider, ZoneReadin
         ("$INCLUDE hosts\n", "A", "192.0.2.1", "the included file hosts"),
         ("$GENERATE 1-2 www A 192.0.2.$\n", "A", "192.0.2.1", "$GENERATE"),
         (PLAIN + "www NS ns.example.net.\n", "A", "192.0.2.1", "below the NS record"),
-        ('www AAAA 2001:db8::1\n  TXT "x"\n' + PLAIN, "AAAA", None, "takes its name"),
+        ('www AAAA 2001:db8::1\n  TXT "x"\n' + PLAIN, "AAAA", None, "inherits its name"),
     ],
     ids=["include", "generate", "delegated", "inherited owner"],
 )
@@ -55,8 +55,8 @@ async def test_blocked_name_is_reported_and_the_other_one_fails_over(
 @pytest.mark.parametrize(
     ("text", "cause"),
     [
-        (HEAD + PLAIN + "www NSEC @ A NSEC\n", "holds NSEC records"),
-        (HEAD.replace(" 7 ", " 7d ") + PLAIN, "no plain number"),
+        (HEAD + PLAIN + "www NSEC @ A NSEC\n", "has NSEC records"),
+        (HEAD.replace(" 7 ", " 7d ") + PLAIN, "not a plain number"),
     ],
     ids=["signed", "serial"],
 )
@@ -84,4 +84,4 @@ async def test_full_disk_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyP
     full = os.statvfs_result((4096, 4096, 1000, 0, 0, 100, 50, 50, 0, 255))
     monkeypatch.setattr(os, "statvfs", lambda path: full)
     _, reading = await read(tmp_path, HEAD + PLAIN)
-    assert "has no room" in reading.blockers[WWW, "A"].cause
+    assert "has no space" in reading.blockers[WWW, "A"].cause

@@ -77,9 +77,9 @@ async def test_good_or_not_known(
 @pytest.mark.parametrize(
     ("answers", "expected"),
     [
-        ([[says(HERE, 7)]], "127.0.0.1 answers serial 7 and not 8"),
-        ([[says(HERE, 30)]], "127.0.0.1 answers serial 30 and not 8"),
-        ([[says(HERE, 7)], [says(HERE, None)]], "127.0.0.1 answers SERVFAIL and not 8"),
+        ([[says(HERE, 7)]], "127.0.0.1 answers serial 7 instead of 8"),
+        ([[says(HERE, 30)]], "127.0.0.1 answers serial 30 instead of 8"),
+        ([[says(HERE, 7)], [says(HERE, None)]], "127.0.0.1 answers SERVFAIL instead of 8"),
     ],
 )
 async def test_refused(
@@ -134,7 +134,7 @@ async def test_new_names_and_ttls_are_taken_back_and_other_addresses_stay(
     assert found is not None
     assert found.sentence.endswith(
         "with the change of new.example.org, ttl.example.org, so that is taken back: "
-        "127.0.0.1 answers serial 7 and not 8."
+        "127.0.0.1 answers serial 7 instead of 8."
     )
     expected = TEXT.replace("192.0.2.1\n", "192.0.2.9\n").replace(" 7 ", " 9 ")
     assert file.read_text() == expected + "ttl\t60\tIN\tA\t192.0.2.4\n"
@@ -186,7 +186,7 @@ async def test_file_that_is_not_loaded_is_told_whoever_changed_it(
         assert (kind, subject) == ("old-zone-served", ZONE)
         severity, sentence = board.rows[kind, subject]
         assert severity == "critical"
-        assert "127.0.0.1 answers serial 7, and /zones/example.org has serial 8" in sentence
+        assert "127.0.0.1 answers serial 7, but /zones/example.org has serial 8" in sentence
         servers.answers = [[says(HERE, 8), says(ELSEWHERE, 7)]]
         await trio.sleep(40)
         assert board.rows == {}

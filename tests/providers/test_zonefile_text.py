@@ -23,7 +23,7 @@ def read(text: str, include: Include | None = None) -> ZoneText:
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-16-be", "utf-16-le"])
 def test_a_file_in_utf_16_is_called_that(encoding: str) -> None:
     text = (SOA + WWW).encode(encoding).decode("latin-1")
-    with pytest.raises(ProviderRefusal, match=r"the zone is saved as UTF-16.*save it as UTF-8"):
+    with pytest.raises(ProviderRefusal, match=r"the zone is encoded as UTF-16.*save it as UTF-8"):
         parse(text, "example.org", "the zone", NAMES)
 
 
@@ -35,19 +35,19 @@ def values(text: str) -> list[tuple[str, int, str]]:
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        ("", "the zone has no SOA record; one at example.org was expected"),
+        ("", "the zone has no SOA record; expected exactly one at example.org"),
         ("; nothing\n", "no SOA record"),
         (WWW, "no SOA record"),
         (SOA.replace("@ 60 SOA", "sub 60 SOA"), "no SOA record"),
         (SOA + SOA, "more than one SOA record"),
-        (SOA + "www 60 A 192.0.2.256\n", r"line 3: this is no valid A record: 192\.0\.2\.256"),
-        (SOA + "www 60 A 192.0.2.1 192.0.2.2\n", "line 3: this is no valid A record"),
-        (SOA + "www 60 A 2001:db8::1\n", "line 3: this is no valid A record"),
-        (SOA + "www 60 A\n", "line 3: this is no valid A record"),
-        (SOA + "www 60 A \\# 192.0.2.1\n", "line 3: this is no valid A record"),
-        (SOA + "www 60 A \\# 4 c00002\n", "line 3: this is no valid A record"),
-        (SOA + "$GENERATE 1-3 www A\n", r"line 3: this \$GENERATE cannot be followed"),
-        (SOA + "$GENERATE 1-3 www CNAME\n", r"line 3: this \$GENERATE cannot be followed"),
+        (SOA + "www 60 A 192.0.2.256\n", r"line 3: invalid A record: 192\.0\.2\.256"),
+        (SOA + "www 60 A 192.0.2.1 192.0.2.2\n", "line 3: invalid A record"),
+        (SOA + "www 60 A 2001:db8::1\n", "line 3: invalid A record"),
+        (SOA + "www 60 A\n", "line 3: invalid A record"),
+        (SOA + "www 60 A \\# 192.0.2.1\n", "line 3: invalid A record"),
+        (SOA + "www 60 A \\# 4 c00002\n", "line 3: invalid A record"),
+        (SOA + "$GENERATE 1-3 www A\n", r"line 3: cannot expand this \$GENERATE"),
+        (SOA + "$GENERATE 1-3 www CNAME\n", r"line 3: cannot expand this \$GENERATE"),
         (SOA.replace(" 60 SOA ", " 60 SOA\\ "), "no SOA record"),
         (SOA + f"www {'9' * 5000} A 192.0.2.1\n", "line 3: this A record has no valid TTL"),
         (SOA + "www 1h30 A 192.0.2.1\n", "line 3: this A record has no valid TTL"),
@@ -55,10 +55,10 @@ def values(text: str) -> list[tuple[str, int, str]]:
         (SOA + WWW + "mail 60 TXT ( open\n", "line 4: this parenthesis is not closed"),
         (SOA + 'mail 60 TXT "open\n' + WWW, "line 3: this quotation mark is not closed"),
         (SOA + 'mail 60 TXT "open\n' + WWW + '"\n', "line 3: this quotation mark is not closed"),
-        (SOA + WWW + "$GENERATE 1-2 a$ 60 A 192.0.2.$\n 60 TXT x\n", "line 5: .* in two ways"),
+        (SOA + WWW + "$GENERATE 1-2 a$ 60 A 192.0.2.$\n 60 TXT x\n", "line 5: .* ambiguous after"),
         (SOA + "$GENERATE 1-999999999 ww$ 60 A 192.0.2.$\n", None),
         (SOA + "$GENERATE 1-999999999 $ 60 NS ns\n", r"line 3: .* 1 to 65536 records"),
-        (SOA + "$INCLUDE other.zone\n", r"line 3: \$INCLUDE other\.zone is not followed"),
+        (SOA + "$INCLUDE other.zone\n", r"line 3: cannot follow \$INCLUDE other\.zone"),
     ],
 )
 def test_what_makes_our_names_uncertain_is_refused(text: str, expected: str | None) -> None:
@@ -194,7 +194,7 @@ def test_included_files_are_searched_for_our_names() -> None:
     ]
     with pytest.raises(ProviderRefusal, match="line 1: the SOA record is in a"):
         read("$INCLUDE a\n", lambda name: SOA)
-    with pytest.raises(ProviderRefusal, match=r"a, line 1: .*INCLUDE a is not followed"):
+    with pytest.raises(ProviderRefusal, match=r"a, line 1: cannot follow .INCLUDE a"):
         read(SOA + "$INCLUDE a\n", lambda name: "$INCLUDE a\n")
 
 

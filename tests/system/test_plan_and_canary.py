@@ -96,7 +96,7 @@ def test_a_plan_names_what_the_write_would_meet(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     try:
         before = sorted(stage.zone.parent.iterdir())
-        for refused in ("", "hard links", "was signed"):
+        for refused in ("", "hard links", "is signed"):
             if refused == "hard links":
                 os.link(stage.zone, tmp_path / "second-name")
             elif refused:

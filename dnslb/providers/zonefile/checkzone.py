@@ -259,8 +259,10 @@ def _unreadable(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
     servers = tuple(running_servers())
     for zone, file in files.items() if servers else ():
         if (server := who_cannot_read(servers, file.path)) is not None:
-            why = f"named runs as {server.user_name}, which may not read this file"
-            cure = f"let it read the file, for example with chmod o+r {shlex.quote(str(file.path))}"
+            why = f"named runs as {server.user_name}, which has no permission to read this file"
+            cure = (
+                f"make the file readable, for example with chmod o+r {shlex.quote(str(file.path))}"
+            )
             found[zone] = [ZoneError("", why, cure)]
     return found
 
@@ -453,17 +455,17 @@ class BrokenFiles:
         first = min(errors, key=lambda error: error.is_by_setting)
         more = f" (and {len(errors) - 1} more)" if len(errors) > 1 else ""
         sentence = (
-            f"Name servers refuse {path}: {first}{more}. They lose the whole zone when they "
-            "restart, at the latest"
+            f"Name servers cannot load {path}: {first}{more}. They will stop serving the whole "
+            "zone at their next restart, if not sooner"
         )
         step = f"{first.cure or 'correct the file'}, then reload the zone"
         may_be_told = self._ask is None and first.is_by_setting
         if may_be_told:
             sentence = (
-                f"named refuses {path}, unless its settings accept this: {first}{more}. It then "
-                "loses the whole zone when it restarts, at the latest"
+                f"named cannot load {path} with its default settings: {first}{more}. If so, it "
+                "will stop serving the whole zone at its next restart, if not sooner"
             )
-            step += "; if your server is told to accept this, name it in verify-servers"
+            step += "; if your server is configured to accept this, list it in verify-servers"
         if self._check.command and not first.cure:
             command = ["named-checkzone", "-k", "fail", "-i", "local", zone, str(path)]
             step += f". To check the file: {shlex.join(command)}"
@@ -474,8 +476,12 @@ class BrokenFiles:
         zones = [zone for zone in self._rows if zone in ours]
         rows = {zone: self._rows[zone] for zone in zones[:ROWS_MAX]}
         if more := zones[ROWS_MAX:]:
-            sentence = f"Name servers refuse {len(more)} more zone files, that of {more[0]} too"
-            rows["more"] = _Row("critical", sentence, "correct the others first")
+            sentence = (
+                f"Name servers cannot load {len(more)} more zone files, including that of {more[0]}"
+            )
+            rows["more"] = _Row(
+                "critical", sentence, "fix the zone files that are already listed to see the rest"
+            )
         for subject in self._shown - rows.keys():
             alerts.clear(KIND, subject)
         for subject, row in rows.items():

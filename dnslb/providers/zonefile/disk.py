@@ -159,8 +159,8 @@ class ZoneFiles:
     def _note(self, zone: str, files: Sequence[str]) -> bool:
         if len(files) > 1:
             raise ProviderRefusal(
-                f"Each of {' and '.join(files)} in {self._directory} may be the zone file of "
-                f"{zone}: name the right one with -file-zones."
+                f"Several files in {self._directory} may be the zone file of {zone} "
+                f"({' and '.join(files)}): select one with --file-zones."
             )
         if files:
             self._found[zone] = self._directory / files[0]
@@ -172,7 +172,7 @@ def read_zone_file(path: Path) -> tuple[Snapshot, bytes]:
 
     Raises `ProviderError` if it is missing, not a regular file, or too large.
     """
-    with _translated(f"The zone file {path}", "; if it has another name now, set -file-zones"):
+    with _translated(f"The zone file {path}", "; if it was renamed, set --file-zones"):
         is_link = stat.S_ISLNK(os.lstat(path).st_mode)
         target = Path(os.path.realpath(path, strict=True)) if is_link else path
     return _read_file(path, target, "zone file")
@@ -185,14 +185,14 @@ def _read_file(path: Path, target: Path, what: str) -> tuple[Snapshot, bytes]:
         try:
             status = os.fstat(descriptor)
             if not stat.S_ISREG(status.st_mode):
-                raise ProviderRefusal(f"The {what} {path} is no plain file.")
+                raise ProviderRefusal(f"The {what} {path} is not a regular file.")
             if status.st_size > BYTES_MAX:
                 raise ProviderRefusal(f"The {what} {path} is larger than {BYTES_MAX} bytes.")
             data = b"".join(iter(lambda: os.read(descriptor, status.st_size + 1), b""))
         finally:
             os.close(descriptor)
     if len(data) != status.st_size:
-        raise ProviderTemporary(f"The {what} {path} changed while it was read.", 1.0)
+        raise ProviderTemporary(f"The {what} {path} changed while it was being read.", 1.0)
     return _snapshot(path, target, status, data), data
 
 
@@ -210,11 +210,14 @@ def read_included_file(path: Path, name: str) -> tuple[Path, tuple[int, ...], by
                 status = os.stat(file)
                 found.setdefault((status.st_dev, status.st_ino), file)
     if len(found) != 1:
-        there = " and ".join(map(str, found.values())) or f"beside {path} or in a directory above"
-        state = "may be one of several" if found else "was not found"
+        there = (
+            " and ".join(map(str, found.values()))
+            or f"searched next to {path} and in its parent directories"
+        )
+        state = "is ambiguous" if found else "was not found"
         raise ProviderRefusal(
-            f"The file {name!r} that {path} includes {state} ({there}); write its whole path "
-            "into the $INCLUDE line, so that dnslb can see whether it holds names of ours."
+            f"The file {name!r} that {path} includes {state} ({there}); use an absolute path "
+            "in the $INCLUDE line, so that dnslb can check the file for managed names."
         )
     (file,) = found.values()
     snapshot, data = _read_file(file, file, "included file")
@@ -253,7 +256,9 @@ def check_replaceable(snapshot: Snapshot) -> None:
         free_blocks = space.f_bfree if os.geteuid() == 0 else space.f_bavail
         # Some network file systems report a total of zero blocks.
         if space.f_blocks and free_blocks * space.f_frsize < status.st_size:
-            cause = f"the file system of {directory} has no room for a new version of the zone file"
+            cause = (
+                f"the file system of {directory} has no space for a new version of the zone file"
+            )
             raise WriteBlocked(Blocker(cause, "free some disk space"))
         try:
             # O_TMPFILE creates an invisible file that disappears when it is closed.
@@ -289,25 +294,25 @@ def _replaceable_status(snapshot: Snapshot) -> os.stat_result:
     if not os.access(target, os.W_OK):
         # The new file must keep this owner, and only root can chown to another user.
         is_theirs = os.geteuid() not in (0, status.st_uid)
-        cure = "give it to the user that runs dnslb" if is_theirs else "make it writable"
-        cause = f"the zone file {path} is read-only for this user"
-        raise WriteBlocked(Blocker(cause, f"{cure}, so that dnslb may change it"))
+        cure = "make the dnslb user its owner (chown)" if is_theirs else "make it writable"
+        cause = f"the zone file {path} is read-only for the dnslb user"
+        raise WriteBlocked(Blocker(cause, f"{cure} so that dnslb can update it"))
     if not os.access(target.parent, os.W_OK | os.X_OK):
-        cause = f"this user may not write to the directory {target.parent}"
-        fix = "dnslb replaces zone files by new ones, so let it write there"
+        cause = f"the dnslb user has no write permission for the directory {target.parent}"
+        fix = "grant it, because dnslb replaces zone files instead of editing them in place"
         raise WriteBlocked(Blocker(cause, fix))
     if (links := status.st_nlink) > 1:
-        cause = f"the zone file {path} has {links} hard links, which a new version would part"
-        raise WriteBlocked(Blocker(cause, "use a symbolic link"))
+        cause = f"the zone file {path} has {links} hard links, which replacing it would break"
+        raise WriteBlocked(Blocker(cause, "use a symbolic link instead"))
     return status
 
 
 def _owner_refusal(snapshot: Snapshot, status: os.stat_result) -> WriteBlocked:
     cause = (
-        f"a new version of {snapshot.path} could not be given to its owner (uid {status.st_uid}, "
-        f"gid {status.st_gid})"
+        f"dnslb cannot preserve the owner of {snapshot.path} (uid {status.st_uid}, gid "
+        f"{status.st_gid}) when replacing it"
     )
-    fix = "give the file to the user that runs dnslb, in a group of that user"
+    fix = "chown the file to the dnslb user and one of that user's groups"
     return WriteBlocked(Blocker(cause, fix))
 
 
@@ -319,14 +324,15 @@ def put_in_place(beside: Path, snapshot: Snapshot, data: bytes) -> Snapshot:
     """
     current, _ = read_zone_file(snapshot.path)
     if (current.digest, current.target) != (snapshot.digest, snapshot.target):
-        raise ProviderConflict(f"The zone file {snapshot.path} was changed by somebody else.")
+        raise ProviderConflict(f"The zone file {snapshot.path} was modified by another process.")
     with _translated(f"The zone file {snapshot.path}"):
         os.rename(beside, snapshot.target)
     try:
         return _snapshot(snapshot.path, snapshot.target, os.stat(snapshot.target), data)
     except OSError as e:
         raise OutcomeUnknown(
-            f"The zone file {snapshot.path} was replaced, but cannot be found there: {e.strerror}."
+            f"The zone file {snapshot.path} was replaced, but the new file cannot be found: "
+            f"{e.strerror}."
         ) from e
 
 
@@ -388,7 +394,8 @@ def _keep_attributes(snapshot: Snapshot, status: os.stat_result, descriptor: int
         except OSError as e:
             if not name.startswith(_GUARDED_ATTRIBUTES):
                 raise ProviderRefusal(
-                    f"The attribute {name} of {snapshot.path} cannot be kept: {e.strerror}."
+                    f"Cannot preserve the extended attribute {name} of {snapshot.path}: "
+                    f"{e.strerror}."
                 ) from e
     os.fchmod(descriptor, stat.S_IMODE(status.st_mode))
 
@@ -449,26 +456,28 @@ def refuse_dynamic(path: Path, journal: Path, head: str, serial: int | None) -> 
     and ``serial``, the newest seen in the file, is not older than the journal.
     """
     advice = (
-        "Use the provider bind for a dynamic zone; 'rndc sync -clean' removes the journal of one "
-        "that is static by now."
+        "For a dynamic zone, use --provider bind. If the zone is no longer dynamic, remove "
+        "the journal with 'rndc sync -clean'."
     )
-    found = f"The zone file {path} has a journal beside it ({journal.name})"
+    found = f"The zone file {path} has a BIND journal ({journal.name})"
     try:
         last = last_serial(journal)
     except FileNotFoundError:
         return
     except OSError as e:
         raise ProviderRefusal(
-            f"{found} that cannot be read ({e.strerror}), so it is not known whether named "
-            f"changes this file itself. Let this user read it. {advice}"
+            f"{found} that cannot be read ({e.strerror}), so dnslb cannot tell whether the "
+            f"zone is dynamic. Make the journal readable for the dnslb user. {advice}"
         ) from e
     if last is None or serial is None or _DUMPED.match(head):
-        raise ProviderRefusal(f"{found}: named changes this file itself. {advice}")
+        raise ProviderRefusal(
+            f"{found}: the zone is dynamic, and named rewrites this file itself. {advice}"
+        )
     if is_newer(last, serial):
         raise ProviderRefusal(
-            f"{found} with changes up to serial {last}, and the file has serial {serial}: it "
-            f"seems that named changes this zone itself. {advice} If it is static, give the file "
-            f"a serial above {last}."
+            f"{found} with changes up to serial {last}, but the file has serial {serial}: the "
+            f"zone appears to be dynamic. {advice} If it is static, give the file a serial "
+            f"above {last}."
         )
 
 

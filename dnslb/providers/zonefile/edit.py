@@ -190,19 +190,21 @@ class Editor:
     def _check(self, change: Change) -> None:
         key, place = change.key, self.place
         if self.rrsets.get(key) != change.before:
-            raise ProviderConflict(f"{key} in {place} is not as it was read; reading it again")
+            raise ProviderConflict(
+                f"{key} in {place} has changed since it was read; reading it again"
+            )
         if key.name in self.cnames and change.after is not None:
             raise ProviderConflict(f"{key.name} has become a CNAME in {place}; reading it again")
         if cut := cut_above(self.zone, key.name):
             cause = (
                 f"{key.name} is below the {cut[1]} record of {cut[0]} in {place}, so this zone "
-                "does not answer for it"
+                "does not serve it"
             )
-            fix = "remove that record, or take the name out of the configuration"
+            fix = "delete that record, or remove the name from the configuration"
             raise WriteBlocked(Blocker(cause, fix))
         if (by := self._made_by.get(key)) is not None:
             cause = f"an address in {place} comes from {by}"
-            fix = "take it out there, and write it as a record of its own into the zone file"
+            fix = "remove it there, and add it as a regular record to the zone file"
             raise WriteBlocked(Blocker(cause, fix), f"{key} in {place} comes from {by}; {fix}")
 
     def _with_anchors(self, changes: Sequence[Change], *, append: bool) -> _Edit:
@@ -224,10 +226,11 @@ class Editor:
 def _signed(rtype: str, place: str) -> Blocker:
     """Return the blocker for a file signed by `dnssec-signzone` or written back by Knot."""
     return Blocker(
-        f"{place} holds {rtype} records: it was signed, and a change would break the signatures",
-        'use provider = "bind" (dynamic updates), or put back the unsigned file and let the name '
-        "server sign without changing it (BIND: inline-signing yes; Knot: zonefile-sync: -1, "
-        "zonefile-load: difference-no-serial, journal-content: all)",
+        f"{place} is signed (it has {rtype} records), and editing it would invalidate the "
+        "signatures",
+        'use provider = "bind" (dynamic updates), or restore the unsigned file and let the '
+        "name server sign without changing it (BIND: inline-signing yes; Knot: zonefile-sync: "
+        "-1, zonefile-load: difference-no-serial, journal-content: all)",
     )
 
 
@@ -314,7 +317,9 @@ class _Edit:
         stated = DEFAULT_TTL if position > self._ttl_from else ttl
         made = parse_line(text, origin, zone.zone, self.place)
         if (made.owner, made.rtype, made.ttl, made.value) != (*key, ttl, value):
-            raise ProviderRefusal(f"{self.place}: {text.strip()!r} would not mean {key} {value}")
+            raise ProviderRefusal(
+                f"{self.place}: the generated line {text.strip()!r} does not parse as {key} {value}"
+            )
         return made._replace(stated_ttl=stated)
 
     def settle(self) -> None:
@@ -403,11 +408,14 @@ class _Edit:
     def _refuse(self, position: int, entry: Entry, lost_owner: bool) -> NoReturn:
         at = f"{self.place}, line {self._line_of(position)}"
         if lost_owner:
-            cause = f"{at}: this {entry.rtype} record takes its name from a line that is to go"
-            fix = f"write {entry.owner}. at its beginning"
+            cause = (
+                f"{at}: this {entry.rtype} record inherits its name from a line that dnslb would "
+                "remove"
+            )
+            fix = f"start the line with {entry.owner}. as its explicit name"
             raise _Uprooted(Blocker(cause, fix), position, entry.owner)
-        cause = f"{at}: this record takes its TTL from a line that is to change"
-        fix = "put a $TTL line at the top of the file, or a TTL into this record"
+        cause = f"{at}: this record inherits its TTL from a line that dnslb would change"
+        fix = "add a $TTL line at the top of the file, or give this record its own TTL"
         raise WriteBlocked(Blocker(cause, fix))
 
 
@@ -430,7 +438,7 @@ def _with_raised_serial(
 ) -> tuple[Entry, ...]:
     serial = serial_of(zone)
     if serial is None:
-        cause = f"{place}: the serial in the SOA record is no plain number"
+        cause = f"{place}: the serial in the SOA record is not a plain number"
         raise WriteBlocked(Blocker(cause, "write it as a decimal number below 4294967296"))
     raised = str(raised_serial(serial, above))
     position = next(i for i, e in enumerate(entries) if e.rtype == "SOA")
@@ -529,10 +537,10 @@ def refuse_unservable(
     is_long = had <= RECORDS_MAX < count and _MAX_RECORDS not in lifted
     if is_long and _MAX_RECORDS not in limits_lifted(text):
         raise ProviderRefusal(
-            f"{after.key} would have {count} records, and named refuses a whole zone with more "
-            f"than {RECORDS_MAX} of a type at a name. Take addresses away; or, if your server "
-            f"accepts more (max-records-per-type), put the first {RECORDS_MAX + 1} into {place} "
-            "yourself."
+            f"{after.key} would have {count} records, and by default named refuses to load a "
+            f"zone with more than {RECORDS_MAX} in one RRset. Use fewer addresses or, if your "
+            f"server accepts more (max-records-per-type), add the first {RECORDS_MAX + 1} to "
+            f"{place} yourself."
         )
 
 
@@ -550,9 +558,9 @@ def refuse_many_types(
         before, after = len(types_before[name]), len(types_after[name])
         if before <= TYPES_MAX < after:
             raise ProviderRefusal(
-                f"{name} would have {after} types of records in {place}, and named refuses a whole "
-                f"zone with more than {TYPES_MAX} at a name (max-types-per-name). Choose another "
-                "name, or take other records away."
+                f"{name} would have {after} record types in {place}, and by default named "
+                f"refuses to load a zone with more than {TYPES_MAX} at one name "
+                "(max-types-per-name). Choose another name, or delete other records."
             )
 
 

@@ -49,7 +49,7 @@ def crowded_rrsets(
         if entry.kind == "record" and (entry.owner, entry.rtype) not in found:
             types[entry.owner] += 1
             if types[entry.owner] == TYPES_MAX + 1:
-                reason = f"{entry.owner} has more than {TYPES_MAX} types of records"
+                reason = f"{entry.owner} has more than {TYPES_MAX} record types"
                 yield whole.line_of(position), f"{reason} (max-types-per-name)"
         values = found.setdefault((entry.owner, entry.rtype), set())
         if entry.kind == "record" and entry.value not in values:
@@ -78,7 +78,7 @@ def _fault_of(entry: Entry, aliases: set[str]) -> str | None:
     if entry.kind == "gap":
         return None
     if not _TYPE.fullmatch(entry.rtype):
-        return f"{entry.rtype!r} stands where a type was expected, such as A"
+        return f"expected a record type such as A, found {entry.rtype!r}"
     if entry.owner in aliases and entry.rtype not in _BESIDE_CNAME:
         return f"{entry.owner} has a CNAME and other records"
     if entry.rtype in ADDRESS_TYPES and not entry.value.startswith("\\#"):
@@ -86,7 +86,9 @@ def _fault_of(entry: Entry, aliases: set[str]) -> str | None:
         try:
             kind(entry.value)
         except ValueError:
-            return f"{entry.value!r} is no address for a record of type {entry.rtype}"
+            return f"{entry.value!r} is not a valid address for an {entry.rtype} record"
         if "_" in entry.owner and not entry.owner.startswith("gc._msdcs."):
-            return f"{entry.owner} has an underscore, so it may have no address (check-names)"
+            return (
+                f"{entry.owner} contains an underscore, so it cannot have an address (check-names)"
+            )
     return None

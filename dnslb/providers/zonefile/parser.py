@@ -177,7 +177,7 @@ def _whole(scan: _Scan, text: str) -> ZoneText:
         scan.refuse_utf_16()
     if scan.soas != 1:
         found = "no SOA record" if not scan.soas else "more than one SOA record"
-        raise ProviderRefusal(f"{scan.place} has {found}; one at {scan.zone} was expected")
+        raise ProviderRefusal(f"{scan.place} has {found}; expected exactly one at {scan.zone}")
     newline = "\r\n" if "\r\n" in text else "\n"
     made = tuple(scan.made)
     return ZoneText(
@@ -199,7 +199,7 @@ def parse_line(line: str, origin: str, zone: str, place: str) -> Entry:
     scan = _Scan(zone, frozenset({name[:-1]}), place, None, f"{origin}.")
     scan.read(line)
     if [entry.kind for entry in scan.entries] != ["record"]:
-        raise ProviderRefusal(f"{place}: {line.strip()[:80]!r} was to be one record and is not")
+        raise ProviderRefusal(f"{place}: {line.strip()[:80]!r} does not parse as a single record")
     return scan.entries[0]
 
 
@@ -328,7 +328,7 @@ class _Scan:
     def refuse_utf_16(self) -> NoReturn:
         """Raise the error for a file saved as UTF-16, as some Windows editors do."""
         raise ProviderRefusal(
-            f"{self.place} is saved as UTF-16, which name servers do not read: save it as UTF-8"
+            f"{self.place} is encoded as UTF-16, which name servers cannot read: save it as UTF-8"
         )
 
     def _refuse(self, position: int, why: str) -> NoReturn:
@@ -393,7 +393,10 @@ class _Scan:
         if self._text[start] not in " \t":
             self._after_generate = False
         elif self._after_generate:
-            self._refuse(start, "this can be read in two ways; begin the line with its name")
+            self._refuse(
+                start,
+                "the record's name is ambiguous after $GENERATE; start the line with its name",
+            )
 
     def _count_ttl(self, own: int | None) -> tuple[int | None, int | None]:
         """Return the TTLs that a record with the explicit TTL ``own`` inherits and passes on."""
@@ -435,7 +438,7 @@ class _Scan:
         try:
             return _to_value(rtype, words)
         except (InvalidValue, ValueError):
-            self._refuse(start, f"this is no valid {rtype} record: {' '.join(words)[:80]}")
+            self._refuse(start, f"invalid {rtype} record: {' '.join(words)[:80]}")
 
     def _read_other(self, start: int, end: int) -> None:
         """Process a directive, or a record that is not in the simple form."""
@@ -476,16 +479,16 @@ class _Scan:
         """Scan an included file for records at the requested names. It is never written to."""
         file = _unquoted(words[1])
         if self._include is None or self._depth == INCLUDES_DEEP_MAX:
-            self._refuse(start, f"$INCLUDE {file} is not followed")
+            self._refuse(
+                start, f"cannot follow $INCLUDE {file} (the nesting limit is {INCLUDES_DEEP_MAX})"
+            )
         origin = _absolute(words[2], self._origin) if len(words) > 2 else self._origin
         inner = type(self)(self.zone, self.names, file, self._include, origin, self._depth + 1)
         inner.owner, inner.may_borrow = self.owner, self.may_borrow
         inner.default_ttl, inner.last_ttl = self.default_ttl, self.last_ttl
         inner.read(self._include(file))
         if inner.soas:
-            self._refuse(
-                start, f"the SOA record is in {file}; it has to be in the zone file itself"
-            )
+            self._refuse(start, f"the SOA record is in {file}; it must be in the zone file itself")
         for entry in inner.entries:
             self._pass_over(entry.borrowed_ttl, entry.stated_ttl)
             if entry.rtype in _MADE_TYPES:
@@ -520,7 +523,7 @@ class _Scan:
                 elif owner in self.names:
                     self.made.append(Record(owner, rtype, in_force, value, "$GENERATE"))
         except ValueError as e:
-            self._refuse(start, f"this $GENERATE cannot be followed: {e}")
+            self._refuse(start, f"cannot expand this $GENERATE: {e}")
 
     def _may_make(self, template: str) -> bool:
         """Return whether this $GENERATE template could produce one of the requested names."""
@@ -638,12 +641,12 @@ def expand(
     """
     found = _RANGE.fullmatch(numbers)
     if found is None:
-        raise ValueError(f"'start-stop[/step]' was expected, not {numbers[:40]!r}")
+        raise ValueError(f"expected 'start-stop[/step]', found {numbers[:40]!r}")
     start, stop, step = int(found[1]), int(found[2]), int(found[3] or 1)
     if step < 1 or stop < start or (stop - start) // step >= GENERATED_MAX:
-        raise ValueError(f"it may make 1 to {GENERATED_MAX} records")
+        raise ValueError(f"the range must produce 1 to {GENERATED_MAX} records")
     if not data:
-        raise ValueError(f"{rtype} needs data")
+        raise ValueError(f"the {rtype} record has no data")
     for number in range(start, stop + 1, step):
         value = _filled_in(data, number)
         if rtype == "CNAME":
@@ -666,7 +669,7 @@ def _filled_in(template: str, number: int) -> str:
         if escaped:
             return "$" if escaped == "$$" else escaped
         if unreadable:
-            raise ValueError("'${offset[,width[,type]]}' was expected")
+            raise ValueError("expected '${offset[,width[,type]]}'")
         offset = int(given or offset)
         width, form = int(width_text or 0), form or "d"
         if form in "nN":

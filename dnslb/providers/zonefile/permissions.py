@@ -30,7 +30,7 @@ class Server(NamedTuple):
         try:
             return pwd.getpwuid(self.user).pw_name
         except KeyError:
-            return f"the user {self.user}"
+            return f"uid {self.user}"
 
 
 def running_servers(processes: Path = Path("/proc")) -> Iterator[Server]:

@@ -80,7 +80,7 @@ class ServedCheck:
             await trio.sleep(_AGAIN.delay_s(attempt, random.random()))
         against = (one for one in answers if one.server in judges and one.speaks)
         one = next(against, None)
-        return None if one is None else f"{one.server} {one.sentence} and not {serial}"
+        return None if one is None else f"{one.server} {one.sentence} instead of {serial}"
 
 
 class RefusalRows:
@@ -97,7 +97,7 @@ class RefusalRows:
     def put(self, zone: str, risky: frozenset[RiskyChange], sentence: str) -> None:
         if self._alerts is not None:
             self._refused[zone] = risky, self._clock.now().mono + ROW_S_MAX
-            step = "look for the zone in the log of that server: it says which record it refuses"
+            step = "search that server's log for the zone to see which record it rejects"
             self._alerts.put("critical", KIND, zone, sentence, step)
 
     def clear(self, zone: str, risky: frozenset[RiskyChange]) -> None:
@@ -247,10 +247,11 @@ class LoadedWatch:
                 "critical",
                 NOT_LOADED,
                 zone,
-                f"{late.server} {late.sentence}, and {file} has serial {due.serial}: the server "
-                "has not loaded it",
-                f"reload the zone; if the server refuses it, named-checkzone {zone} {file} or its "
-                "log says why, and the whole zone is lost at its next restart",
+                f"{late.server} {late.sentence}, but {file} has serial {due.serial}: the "
+                "server has not loaded the file",
+                f"reload the zone. If that fails, run named-checkzone {zone} {file} or check "
+                "the server's log; until this is fixed, a restart of the server takes the "
+                "whole zone offline",
             )
 
     def _clear(self, zone: str, alerts: Alerts) -> None:

@@ -69,7 +69,7 @@ class Versions:
             except FileNotFoundError:
                 pass
             except (OSError, ValueError, TypeError, AttributeError) as e:
-                log.warning("%s is of no use, and is made anew: %s", self._path, e)
+                log.warning("cannot read %s; recreating it: %s", self._path, e)
             self._is_loaded = True
 
     def newest_serial(self, zone: str) -> int | None:
@@ -144,7 +144,7 @@ class Versions:
         try:
             await trio.to_thread.run_sync(_replace_file, self._path, dict(self._by_zone))
         except OSError as e:
-            log.warning("%s cannot be written: %s", self._path, e.strerror)
+            log.warning("cannot write %s: %s", self._path, e.strerror)
 
 
 KIND = "serial-not-raised"
@@ -192,9 +192,9 @@ class IgnoredFiles:
                         "warning",
                         KIND,
                         zone,
-                        f"{file} has other content, and its serial is not above {serial}, which "
-                        "it had before: secondaries keep the old zone",
-                        f"give the SOA record in {file} a serial above {serial}, and reload it",
+                        f"{file} has changed, but its serial is not above the previous "
+                        f"{serial}: secondaries keep serving the old zone",
+                        f"set the SOA serial in {file} above {serial}, and reload the zone",
                     )
 
 
