@@ -1,7 +1,7 @@
-"""The marker of each zone on a server that takes dynamic updates.
+"""Manages the ownership markers of zones on a server that accepts dynamic updates.
 
-It is compared and set in one update: the marker is replaced only while it is exactly what was read.
-After a conflict it is read and judged again (`safety.md` 2.2).
+A marker is written by compare-and-set: a single update replaces it only if it is still exactly what
+was read. After a conflict it is read and evaluated again (`safety.md` 2.2).
 """
 
 from __future__ import annotations
@@ -72,7 +72,8 @@ class Rfc2136Fence:
         names = how.names if self._watch and len(how.names) <= NAMES_ALONG_MAX else ()
         listed = await self._take_at_once(zone, token, how, names)
         if listed is None and names:
-            # A wildcard, or a signed copy that lags behind, answers for what does not stand there.
+            # Retry without the names: a wildcard or lagging signed zone can fail their
+            # prerequisites.
             listed = await self._take_at_once(zone, token, how, ())
         if listed is not None:
             return listed
@@ -98,12 +99,15 @@ class Rfc2136Fence:
     async def _take_at_once(
         self, zone: str, token: FencingToken, how: Takeover, names: Collection[str]
     ) -> tuple[str, ...] | None:
-        """The usual case, in two exchanges instead of four: what the queries say is judged, and
-        the update has it as its prerequisites, so that by taking the update the server confirms
-        what was judged. The queries have shown that the connection is alive. None for anything
-        else, and nothing was changed then: the long way finds out what is right and what to say.
+        """Try to acquire the marker in two round trips instead of four.
 
-        ``names``: what stands there is confirmed as well, and kept for the reading that follows."""
+        The update carries the query results as prerequisites, so its success confirms them. The
+        queries also prove that the connection is alive. The records at ``names`` are confirmed too,
+        and cached for the next read.
+
+        Returns the names that the old marker listed. Returns None, with nothing changed, in any
+        unusual case; the slow path then determines the outcome and the error.
+        """
         link, name = self._link, marker_name(zone)
         observed = Observed(dict.fromkeys(names, ADDRESS_TYPES))
         keys = [(name, "TXT"), *((n, rtype) for n in names for rtype in ADDRESS_TYPES)]
@@ -122,7 +126,7 @@ class Rfc2136Fence:
             update = Update(zone)
             update.require(_prerequisite(zone, found.records), *observed.prerequisites(names))
             if held is None:
-                # BIND would take the marker beside a CNAME without a word, and drop it.
+                # Require that there is no CNAME: BIND would silently drop a marker next to one.
                 update.require(Prerequisite(name, "CNAME"))
             rdata = marker_rdata(token, zone, how.names)
             update.replace(name, "TXT", MARKER_TTL_S, [rdata])
@@ -142,7 +146,7 @@ class Rfc2136Fence:
     async def _ask(
         self, checkout: Checkout, zone: str, keys: list[tuple[str, str]], names: Collection[str]
     ) -> tuple[Look | None, list[Response], bytes]:
-        """The answers; with ``names`` also what the watch begins with."""
+        """Query ``keys`` and, if there are ``names``, also the SOA that `ZoneWatch` starts from."""
         writes = [partial(query, *key) for key in keys]
         if self._watch is None or not names:
             return None, await checkout.ask_all(writes), b""
@@ -150,7 +154,7 @@ class Rfc2136Fence:
         return look, *await checkout.ask_and_glance(writes, look.write)
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
-        """Removes the marker, also one that is no token."""
+        """Delete the zone's ownership marker, even if it cannot be parsed."""
         async with self._link.at_one_server():
             await self._reset(zone, only)
 
@@ -170,7 +174,7 @@ class Rfc2136Fence:
             )
 
     async def check(self, zone: str, token: FencingToken) -> None:
-        """Raises what `marker.check_write` raises when ``token`` is not in the marker."""
+        """Raise an error, as `marker.check_write` does, unless the marker holds ``token``."""
         prerequisite = self.prerequisite(zone, token)
         if await self._reader.holds(zone, [prerequisite]):
             return
@@ -182,7 +186,7 @@ class Rfc2136Fence:
             )
 
     def prerequisite(self, zone: str, token: FencingToken) -> Prerequisite:
-        """That the marker of ``zone`` holds ``token``, with the names that it lists."""
+        """Return the prerequisite that the zone's marker holds ``token`` and its known names."""
         seen = self._seen.get(zone)
         rdata = seen[1] if seen is not None and seen[0] == token else marker_rdata(token)
         return Prerequisite(marker_name(zone), "TXT", (rdata,))
@@ -206,10 +210,10 @@ class Rfc2136Fence:
         return observed.records(name, "TXT")
 
     async def _carry_out(self, zone: str, update: Update) -> bool:
-        """Whether it was done; False when a prerequisite did not hold."""
+        """Send ``update``; return True if it was applied and False if a prerequisite failed."""
         link = self._link
         async with link.updates, link.checkout() as checkout:
-            # The rehearsal finds out, while that is harmless, whether the connection is alive.
+            # Send the prerequisites alone first, to detect a dead connection at no risk.
             answer = await checkout.ask(update.to_rehearsal)
             rehearsed = answer.rcode == dns.rcode.NOERROR
             if rehearsed:
@@ -217,7 +221,7 @@ class Rfc2136Fence:
         rcode = answer.rcode
         if rcode == dns.rcode.NOERROR or rcode in UNMET:
             return rcode == dns.rcode.NOERROR
-        # One whose prerequisites were accepted lacks the right to the marker alone.
+        # If the prerequisites alone were accepted, the key only lacks permission for the marker.
         names = [marker_name(zone)] if rehearsed else []
         raise update_error(link.server, zone, rcode, marked=True, rehearsed=rehearsed, names=names)
 

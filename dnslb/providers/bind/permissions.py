@@ -1,9 +1,9 @@
-"""Asks a primary which records our key may change, by updates that cannot take effect.
+"""Probes which records our TSIG key may change, using updates that cannot take effect.
 
-The prerequisite of such a probe, that the zone has no SOA, never holds, and the records that it
-removes do not exist. BIND checks its policy for each record first (since 9.18.11), so it returns
-REFUSED, or that the prerequisite failed. An older BIND, or another server, may evaluate the
-prerequisite first: a permission that is missing only for some names then goes unnoticed.
+A probe has a prerequisite that never holds (the zone has no SOA) and removes only records that do
+not exist. Since 9.18.11, BIND checks its update policy for each record first, so it returns either
+REFUSED or a failed prerequisite. Older versions and other servers may evaluate the prerequisite
+first; a permission that is missing for only some names then goes unnoticed.
 """
 
 from __future__ import annotations
@@ -22,11 +22,12 @@ from dnslb.providers.bind.update_messages import Prerequisite, Update, address_r
 
 NAMES_MAX = 200
 RRSETS_MAX = 2 * NAMES_MAX
-"""In one probe."""
+"""The maximum number of RRsets in one probe."""
 SEARCH_PROBES_MAX = 128
-"""For finding the denied RRsets in one reading, since the server logs each refusal. If there are
-more than that finds, the rest is reported when the first ones have been corrected."""
-# Addresses for documentation, and a text that no marker has: these records never exist.
+"""The maximum number of probes per read for locating denied RRsets, since the server logs each
+refusal. Any that are not found are reported once the first ones have been fixed.
+"""
+# Probes remove these records, which never exist: documentation addresses and an invalid marker.
 _NOWHERE = {"A": address_rdata("192.0.2.255"), "AAAA": address_rdata("2001:db8::ffff")}
 _NO_MARKER = text_rdata("dnslb asks whether it may write here")
 
@@ -34,10 +35,10 @@ _NO_MARKER = text_rdata("dnslb asks whether it may write here")
 async def denied_rrsets(
     link: ServerLink, zone: str, keys: Sequence[RRsetKey], *, marked: bool
 ) -> dict[RRsetKey, Blocker]:
-    """Return those of ``keys`` that the server would refuse to change.
+    """Return a blocker for each of ``keys`` that the server would refuse to change.
 
-    Needs one probe for each `RRSETS_MAX` if all are allowed. Raises `ProviderError` if the server
-    gives no usable response.
+    If all are allowed, this takes one probe per `RRSETS_MAX` keys. Raises `ProviderError` if the
+    server gives no usable response.
     """
     batches = [keys[at : at + RRSETS_MAX] for at in range(0, len(keys), RRSETS_MAX)]
     denied = [batch for batch in batches if await _is_denied(link, zone, batch)]
@@ -89,7 +90,7 @@ async def _refusal(
     try:
         error = await _ask(link, zone, update, (), marked=marked)
     except KeyRefused:
-        # Knot reports what its ACL denies as an unknown key; this key has just read the zone.
+        # Knot reports an ACL denial as an unknown key, but this key has just read the zone.
         return ProviderRefusal(
             f"The server {link.server} refuses updates of {zone} for {link.server.key_words}: "
             "allow them in the acl of the zone."
@@ -102,13 +103,15 @@ async def _refusal(
 async def check_permission(
     link: ServerLink, zone: str, names: Sequence[str], *, marked: bool
 ) -> None:
-    """Whether the server would take our updates of ``zone``, without changing anything. Raises
-    `ProviderError` for the first name that may not be written, or for the marker.
+    """Check that the server would accept our updates to ``zone``, without changing anything.
+
+    Raises `ProviderError` for the first name that may not be written. With ``marked``, the
+    ownership marker is checked too.
     """
     if marked and (error := await _ask_marker(link, zone, [marker_name(zone)])) is not None:
         try:
             await check_permission(link, zone, names, marked=False)
-        except ProviderRefusal:  # then it is not about the marker alone
+        except ProviderRefusal:  # the denial is not limited to the marker
             error = await _ask_marker(link, zone, []) or error
         raise error
     for at in range(0, len(names), NAMES_MAX):

@@ -1,8 +1,8 @@
-"""Zones of BIND, or of any primary that takes dynamic updates (RFC 2136), as a provider.
+"""The provider for BIND and other primary servers that accept dynamic updates (RFC 2136).
 
-Every update has the old RRsets and the marker with the plan's exact token as its prerequisites, so
-it changes the zone that was planned for, or nothing. Before it is sent, the connection is known to
-be alive. An outcome that is not known is `OutcomeUnknown`.
+Every update has the old RRsets and the ownership marker with our exact token as prerequisites, so
+it either changes the zone as it was read or changes nothing. Updates are sent only on connections
+known to be alive. If the result cannot be determined, `OutcomeUnknown` is raised.
 """
 
 from __future__ import annotations
@@ -64,23 +64,31 @@ from dnslb.providers.readiness import at_names
 
 BATCH_MAX = 200
 REFUSED_S_MAX = 10.0
-"""No answer tells that a zone was thawed or its `update-policy` corrected, so updates are tried."""
+"""The longest wait before a refused update is retried.
+
+Only a retry shows that the zone was thawed or its `update-policy` fixed.
+"""
 TTL_PAUSES_S = (0.0, 0.02, 0.1, 0.3)
-"""Before each attempt to read a raised TTL back."""
+"""The delay before each attempt to read back a changed TTL."""
 TRANSFER_NAMES_MIN = 16
 TRANSFER_BYTES_A_NAME = 8_192
-"""Stepping over so much costs what it costs to ask for one name: 0.8 ms."""
+"""The amount of zone transfer data that takes as long to scan as one name takes to query (0.8 ms).
+"""
 TRANSFER_AGAIN_S = 3_600.0
-"""After a transfer that was refused, or was not worth it."""
+"""How long to avoid zone transfers after one was refused or was too large."""
 log = logging.getLogger(__name__)
 
 
 class Rfc2136Provider:
-    """``server``: host and port of the primary. ``key``: None where it lets our address write.
-    ``ownership``: keep the marker of each zone, and compare it with every write. ``read_key``: as
-    `ServerLink` has it.
+    """The DNS provider that writes to a primary server with RFC 2136 dynamic updates.
 
-    Raises `InvalidValue` for an owner id that does not fit into a marker.
+    - ``server``: the host and port of the primary.
+    - ``key``: the TSIG key, or None if the server authorizes updates by address.
+    - ``ownership``: whether to maintain an ownership marker in each zone and check it with every
+      write.
+    - ``read_key``: see `ServerLink`.
+
+    Raises `InvalidValue` if the owner id is too long for a marker.
     """
 
     def __init__(
@@ -115,17 +123,17 @@ class Rfc2136Provider:
             refused_s_max=REFUSED_S_MAX,
             probes_rrsets=True,
         )
-        # Which names another zone has taken, and why, until they are read again.
+        # By zone: the names that belonged to another zone at their last read, with the reason.
         self._elsewhere: dict[str, dict[str, str]] = {}
         self._no_transfer: dict[str, float] = {}
         self._denied: dict[str, dict[RRsetKey, Blocker]] = {}
 
     def move(self, server: tuple[str, int], key: TsigKey | None) -> None:
-        """From now on the zones are there. Nothing happens where that is so already."""
+        """Switch to another primary server or key; do nothing if both are unchanged."""
         self._link.move(Server(*server, key))
 
     def _forget(self) -> None:
-        """What is known of the server that was replaced."""
+        """Discard everything that was cached about the previous server."""
         self._elsewhere.clear()
         self._no_transfer.clear()
         self._denied.clear()
@@ -138,12 +146,15 @@ class Rfc2136Provider:
 
     @property
     def fence(self) -> Fence | None:
-        """None without ownership: no marker is kept then."""
+        """The fence that manages ownership markers, or None if they are disabled."""
         return self._fence
 
     async def find_zone(self, name: str) -> str | None:
-        """The zone whose SOA the server names. Raises `ProviderRefusal` for a name that this
-        zone delegates away, and where queries are refused for a zone that is here."""
+        """Return the zone on this server that contains ``name``, or None if there is none.
+
+        Raises `ProviderRefusal` if the name is delegated to another server, or if the server has
+        the zone but refuses queries for it.
+        """
         async with self._link.at_one_server():
             return await self._reader.find_zone(name)
 
@@ -155,8 +166,10 @@ class Rfc2136Provider:
         scan: bool = False,
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
-        """Few names by direct queries, many by one transfer where that is permitted. What costs
-        the server least is also the fastest, so that ``scan`` makes no difference."""
+        """Read the records at ``names``: by queries if they are few, else by a zone transfer.
+
+        ``scan`` is ignored, because the fastest method is also the cheapest for the server.
+        """
         async with self._link.at_one_server():
             observed = self._watch.pop_kept(zone, names) or await self._observe(zone, names)
             rrsets, cnames, elsewhere = {}, {}, {}
@@ -193,12 +206,12 @@ class Rfc2136Provider:
         )
 
     async def _denied_of(self, zone: str, keys: Collection[RRsetKey]) -> dict[RRsetKey, Blocker]:
-        """Return those of ``keys`` that may not be changed; as last known if the probe fails."""
+        """Return the ``keys`` that we may not change; the last known result if probing fails."""
         marked = self._fence is not None
         try:
             self._denied[zone] = await denied_rrsets(self._link, zone, sorted(keys), marked=marked)
         except ProviderError as error:
-            # The records were read, and a failover may be waiting for them.
+            # Do not fail the read: a failover may be waiting for these records.
             log.warning("the readiness check of %s is incomplete: %s", zone, error)
         return {key: one for key, one in self._denied.get(zone, {}).items() if key in keys}
 
@@ -212,7 +225,7 @@ class Rfc2136Provider:
         return observed
 
     async def _transferred(self, zone: str, rtypes: Rtypes) -> Observed | None:
-        """None where a transfer gives nothing: the names are asked for one by one then."""
+        """Read the names by zone transfer; return None if they should be queried individually."""
         now_mono, count = self._clock.now().mono, len(rtypes)
         if count < TRANSFER_NAMES_MIN or now_mono < self._no_transfer.get(zone, now_mono):
             return None
@@ -233,8 +246,10 @@ class Rfc2136Provider:
         return observed
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedUpdate:
-        """Connects, signs, and waits for one of the places of updates under way. The caller
-        has to call `PreparedUpdate.aclose`."""
+        """Wait for a free update slot, connect, and sign the update for ``plan``.
+
+        The caller must call `PreparedUpdate.aclose`.
+        """
         plan.check({change.key.name for change in plan.changes})
         if len(plan.changes) > BATCH_MAX:
             raise ProviderRefusal(
@@ -244,15 +259,17 @@ class Rfc2136Provider:
         elsewhere = self._elsewhere.get(plan.zone, {})
         for change in plan.changes:
             if why := elsewhere.get(change.key.name):
-                # BIND would take it, and then answer from elsewhere.
+                # BIND would accept the update, but keep answering from the other zone.
                 raise ProviderRefusal(why)
         write = PreparedUpdate(self._link, self._fence, plan, token)
         await write.prepare()
         return write
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
-        """Has the server judge updates of ``names`` that change nothing; a sentence. Raises
-        `ProviderError` where it would refuse."""
+        """Check the permission to update ``names`` with no-op updates, and return a summary.
+
+        Raises `ProviderError` if the server would refuse.
+        """
         marked = self._fence is not None
         async with self._link.at_one_server():
             await check_permission(self._link, zone, sorted(names), marked=marked)
@@ -267,39 +284,40 @@ class Rfc2136Provider:
         return await signing_caveat(self._link, zone, marked=self._fence is not None)
 
     async def watch(self, news: ZoneNews) -> None:
-        """Notices what others change at the server, until cancelled."""
+        """Poll for external zone changes and report them to ``news``, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._markers.run, news)
             await self._watch.run(news)
 
     @property
     def signer(self) -> Signer | None:
-        """The key, for questions to the same server: it may choose the view."""
+        """The TSIG signer, for other queries to this server: the key may select the view."""
         return self._link.signer
 
     @property
     def server(self) -> tuple[str, int]:
-        """Host and port of the primary."""
+        """The host and port of the primary server."""
         return self._link.server.host, self._link.server.port
 
     @property
     def clock_skew_s(self) -> float | None:
-        """How far the server's clock was ahead of ours at its last signed answer."""
+        """How far the server's clock was ahead of ours at its last signed response."""
         return self._link.clock_skew_s
 
     async def aclose(self) -> None:
-        """Closes the connections that are kept."""
+        """Close the pooled connections."""
         await self._link.aclose()
 
 
 class PreparedUpdate:
-    """An update that is signed, on a connection that is alive. Several messages only where one
-    cannot hold it.
+    """A signed dynamic update, ready to be sent on a connection that is known to be alive.
 
-    Where the connection may be dead, or there are several messages, they are rehearsed: the server
-    judges the prerequisites alone. A single message on a connection on which an answer has just
-    come goes without: it carries the same prerequisites, so that the server judges them all the
-    same, and a refusal is looked into afterwards.
+    The update is split into several messages only if it does not fit into one.
+
+    If the connection may be dead, or there are several messages, each is first dry-run: its
+    prerequisites are sent without the changes. A single message on a recently used connection skips
+    the dry run. The server still checks the same prerequisites, and a refusal is diagnosed
+    afterwards.
     """
 
     def __init__(
@@ -315,7 +333,10 @@ class PreparedUpdate:
         self._has_place = False
 
     async def prepare(self) -> None:
-        """For the provider alone."""
+        """Acquire an update slot and a connection, and sign the messages.
+
+        Called by the provider.
+        """
         updates = self._updates(self._plan.changes)
         try:
             async with self._link.at_one_server():
@@ -349,8 +370,8 @@ class PreparedUpdate:
             try:
                 answer = await self._checkout.send(request)
                 if self._unrehearsed is not None and answer.rcode != dns.rcode.NOERROR:
-                    # Nothing was changed; whether that is about the zone or about the records
-                    # makes another error.
+                    # Nothing was changed. A dry run shows whether the whole zone or only these
+                    # records were refused.
                     await self._rehearse(self._checkout, self._unrehearsed)
                 await self._raise_unless_done(answer.rcode, rehearsed=True)
             except FenceLost:
@@ -371,9 +392,12 @@ class PreparedUpdate:
         return Receipt(rrsets, notices=notices + ttl_notices)
 
     async def _check_kept(self, checkout: Checkout) -> tuple[str, ...]:
-        """BIND drops the records that a policy such as A(1) has no room for, without a word. Asked
-        by prerequisites, which a signed copy that lags behind does not answer. Only where there
-        are more addresses than before, so that no failover waits. Returns notices."""
+        """Verify that the server stored all addresses of the RRsets that grew; return any notices.
+
+        BIND silently drops records beyond an update-policy limit such as A(1). The check uses
+        prerequisites, because queries may be answered from a lagging signed copy of the zone. It is
+        skipped unless an RRset grew, so it never delays a failover.
+        """
         grown = [c.after for c in self._plan.changes if c.after and _has_grown(c)]
         if not grown:
             return ()
@@ -395,16 +419,16 @@ class PreparedUpdate:
         return ()
 
     def _holding(self, rrsets: Sequence[RRset]) -> Update:
-        """Changes nothing, and is refused unless all of these stand."""
+        """Build a no-op update that succeeds only if the zone contains exactly these RRsets."""
         update = Update(self._plan.zone)
         update.require(*(Prerequisite(*rrset.key, _rdatas(rrset)) for rrset in rrsets))
         return update
 
     async def _ttl_limit(self, checkout: Checkout) -> tuple[int | None, tuple[str, ...]]:
-        """Return the TTL to which the server has silently reduced higher ones, and notices.
+        """Return the limit to which the server silently lowered our TTLs, if any, and notices.
 
-        The highest new TTL is read back. An unchanged one may come from a signed copy that lags
-        behind, so it counts only if it stays.
+        The RRset with the highest new TTL is read back. An unchanged TTL may come from a lagging
+        signed copy of the zone, so it is trusted only if it persists.
         """
         changes = [c for c in self._plan.changes if c.after and _ttl_before(c) != c.after.ttl]
         if not changes:
@@ -435,7 +459,7 @@ class PreparedUpdate:
         return found.ttl, (notice,)
 
     async def aclose(self) -> None:
-        """Gives place and connection back; safe to repeat."""
+        """Release the update slot and the connection. Safe to call more than once."""
         if self._has_place:
             self._has_place = False
             self._link.updates.release_on_behalf_of(self)
@@ -444,7 +468,7 @@ class PreparedUpdate:
             await checkout.aclose()
 
     def _updates(self, changes: tuple[Change, ...]) -> list[Update]:
-        """One, or, where that would be too large, as many as it takes."""
+        """Build one update for ``changes``, or several if one message would be too large."""
         update = Update(self._plan.zone)
         if self._fence is not None:
             update.require(self._fence.prerequisite(self._plan.zone, self._token))
@@ -479,7 +503,10 @@ class PreparedUpdate:
         raise update_error(server, zone, rcode, marked=marked, rehearsed=rehearsed, names=names)
 
     async def _raise_if_no_host(self, names: Collection[str]) -> None:
-        """BIND says REFUSED also where the key has the right, and the name is none for a host."""
+        """Raise a specific error if REFUSED was caused by an underscore in a name.
+
+        BIND refuses addresses at invalid host names even if the key has permission to change them.
+        """
         odd = min(
             (c.key.name for c in self._plan.changes if c.after and "_" in c.key.name), default=""
         )
@@ -488,11 +515,11 @@ class PreparedUpdate:
         try:
             await check_permission(self._link, self._plan.zone, sorted(names), marked=False)
         except ProviderError:
-            return  # it is about the right to one of them
+            return  # the key lacks permission for one of the names
         raise no_host(self._link.server, self._plan.zone, odd)
 
     async def _raise_conflict(self, rcode: dns.rcode.Rcode) -> NoReturn:
-        """Which of the two is not as it was: the marker, and then we resign, or an RRset."""
+        """Raise the error for a failed prerequisite: a lost marker, or else a changed RRset."""
         zone, changes = self._plan.zone, self._plan.changes
         if self._fence is not None:
             await self._fence.check(zone, self._token)
@@ -504,7 +531,7 @@ class PreparedUpdate:
 
 
 def _has_grown(change: Change) -> bool:
-    """To two addresses or more."""
+    """Return whether the change increases the number of addresses to two or more."""
     before = len(change.before.values) if change.before else 0
     return change.after is not None and len(change.after.values) > max(1, before)
 
@@ -514,8 +541,11 @@ def _ttl_before(change: Change) -> int | None:
 
 
 def _prerequisites(change: Change) -> list[Prerequisite]:
-    """What the zone holds if the change was planned for it. BIND accepts addresses beside a
-    CNAME without a word, and drops them: so that none is there is claimed as well."""
+    """Return the prerequisites that the RRset is still as the plan expects.
+
+    A new RRset also requires that the name has no CNAME, because BIND silently drops addresses next
+    to one.
+    """
     name, rtype = change.key
     if change.before is None:
         return [Prerequisite(name, rtype), Prerequisite(name, "CNAME")]

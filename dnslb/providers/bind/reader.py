@@ -1,8 +1,8 @@
-"""Reads a zone from its primary, by queries or a transfer, and has the primary confirm the result.
+"""Reads a zone from its primary server by queries or a transfer, and confirms the result.
 
-Answers are not yet the zone: a wildcard answers for names that do not exist, and an inline-signed
-zone answers from a copy that lags behind the one that updates are compared with. What cannot be
-understood is an error, never "nothing there".
+Query responses can differ from the zone's contents: a wildcard answers for names that do not exist,
+and an inline-signed zone answers from a copy that lags behind the one being updated. A response
+that cannot be interpreted is an error, never an empty result.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ _ROOT = b"\0"
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """An RRset as it is on the wire; no rdatas: it is positively absent."""
+    """An RRset in wire format. Without ``rdatas``, the RRset is known not to exist."""
 
     ttl: int = 0
     rdatas: tuple[bytes, ...] = ()
@@ -72,38 +72,44 @@ class Records:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What an answer says. ``alias``: the CNAME at the name, ``target`` as text. ``renamed``: the
-    alias was made up from a DNAME above, and stands nowhere itself. ``elsewhere``: the sentence
-    that says that this one name belongs to another zone, so nothing in this one counts there."""
+    """The result of querying one name and record type."""
 
     records: Records = Records()
     alias: Records = Records()
+    """The CNAME record at the name, if there is one."""
     target: str = ""
+    """The CNAME's target, as text."""
     renamed: bool = False
+    """Whether the CNAME was synthesized from a DNAME, and so is not stored in the zone."""
     elsewhere: str = ""
+    """If the name belongs to another zone, the message that explains it; otherwise empty."""
 
 
 @dataclass(frozen=True, slots=True)
 class Zone:
+    """An SOA lookup result: the server is authoritative for the name, in the zone ``name``."""
+
     name: str
 
 
 @dataclass(frozen=True, slots=True)
 class Elsewhere:
-    """Not authoritative; ``cut``: the name that is delegated, if the server knows."""
+    """An SOA lookup result: the server is not authoritative for the name."""
 
     cut: str | None
+    """The name at which it is delegated, if the server knows that."""
 
 
 class Alias:
-    """At the name there is a CNAME or a DNAME, so that it is no zone itself."""
+    """An SOA lookup result: the name has a CNAME or is below a DNAME, so it is not an apex."""
 
 
 def found_at(server: Server, zone: str, name: str, rtype: str, answer: Response) -> Found:
-    """What stands at ``name``. Raises `ProviderError` when the answer does not say.
+    """Interpret the response to a query for ``name``; raise `ProviderError` if it is unusable.
 
-    Data counts only with the AA bit, an absence only with the zone's SOA beside it (RFC 2308 2).
-    What concerns this name alone is a value and no error, so that the others can still be read.
+    Records are accepted only with the AA bit, and an empty response only with the zone's SOA (RFC
+    2308 2). A problem that affects only this name is returned rather than raised, so that other
+    names can still be read.
     """
     rcode = answer.rcode
     if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
@@ -136,7 +142,10 @@ def found_at(server: Server, zone: str, name: str, rtype: str, answer: Response)
 
 
 def zone_in(server: Server, name: str, answer: Response) -> Zone | Elsewhere | Alias:
-    """What the answer to a query for the SOA of ``name`` says of its zone. Not for REFUSED."""
+    """Determine the zone of ``name`` from the response to an SOA query.
+
+    The caller must handle REFUSED itself.
+    """
     rcode = answer.rcode
     if rcode not in (dns.rcode.NOERROR, dns.rcode.NXDOMAIN):
         raise query_error(server, name, rcode)
@@ -156,8 +165,10 @@ def zone_in(server: Server, name: str, answer: Response) -> Zone | Elsewhere | A
 
 
 def moved(name: str, zone: str, actual: str | None) -> str:
-    """The sentence for a name that is in ``actual`` now. Raises `ProviderRefusal` when that is
-    no part of ``zone``: then the whole zone is gone."""
+    """Return the message for a name that has moved from ``zone`` to its subzone ``actual``.
+
+    Raises `ProviderRefusal` if ``actual`` is not a subzone, which means that ``zone`` is gone.
+    """
     where = f"in the zone {actual}" if actual else "elsewhere"
     sentence = (
         f"{name} is no longer in {zone} but {where}: nothing was written there, and its zone is "
@@ -169,7 +180,7 @@ def moved(name: str, zone: str, actual: str | None) -> str:
 
 
 def _cut(answer: Response, owner: bytes) -> str | None:
-    """The name at or above ``owner`` that a referral says is delegated."""
+    """Return the delegation point at or above ``owner`` in a referral, or None."""
     cuts = (
         rrset.owner
         for rrset in answer.authority
@@ -195,35 +206,39 @@ def _target(rdata: bytes) -> str:
 
 
 def _is_in(name: bytes, above: bytes) -> bool:
-    """Whether ``name`` is ``above`` or below it, label by label."""
+    """Return whether the wire-format ``name`` equals ``above`` or is a subdomain of it."""
     while len(name) > len(above):
         name = name[name[0] + 1 :]
     return name == above
 
 
 NAMES_AT_ONCE = 150
-"""Whose prerequisites go into one message: more would hold the event loop and `named` too long."""
+"""The number of names confirmed per message; more would block the event loop and `named` too long.
+"""
 ITEMS_A_TURN = 500
-"""Of what takes some microseconds each."""
+"""The number of cheap items (microseconds each) to process before yielding to the event loop."""
 PAUSES_S = (0.0, 0.02, 0.1, 0.5, 1.0)
-"""Before each new look at what was not confirmed. An inline-signed zone lags by milliseconds."""
+"""The delay before each retry for unconfirmed records.
+
+An inline-signed zone lags by milliseconds.
+"""
 T = TypeVar("T")
 _SILENT = (dns.rcode.REFUSED, dns.rcode.NOTIMP, dns.rcode.NOTAUTH)
 
 
 Rtypes = Mapping[str, tuple[str, ...]]
-"""The types that are asked for at each name."""
+"""The record types to query, by name."""
 
 
 @dataclass(slots=True)
 class Observed:
-    """What stands at the names asked for; types without records are absent."""
+    """The results of querying a set of names in one zone, by name and record type."""
 
     rtypes: Rtypes
     found: dict[tuple[str, str], Found] = field(default_factory=dict)
 
     def elsewhere(self, name: str) -> str:
-        """Why nothing counts that stands at ``name`` in this zone; empty when it does."""
+        """Return the message if ``name`` belongs to another zone, or "" if it is in this one."""
         for rtype in self.rtypes[name]:
             if why := self.found[name, rtype].elsewhere:
                 return why
@@ -234,7 +249,7 @@ class Observed:
         return Records() if hidden else self.found[name, rtype].records
 
     def alias(self, name: str) -> Found | None:
-        """The CNAME that stands at ``name``, if one does."""
+        """Return the query result with the CNAME at ``name``, or None if it has no CNAME."""
         if self.elsewhere(name):
             return None
         for rtype in self.rtypes[name]:
@@ -243,7 +258,7 @@ class Observed:
         return None
 
     def prerequisites(self, names: Iterable[str]) -> list[Prerequisite]:
-        """What the zone holds if all this is true."""
+        """Return update prerequisites that hold only if the zone matches these results."""
         return [
             c for name in names if not self.elsewhere(name) for c in self._prerequisites_of(name)
         ]
@@ -254,30 +269,30 @@ class Observed:
             all_rdatas = {rtype: self.records(name, rtype).rdatas for rtype in self.rtypes[name]}
             for rtype, rdatas in all_rdatas.items():
                 yield Prerequisite(name, rtype, rdatas)
-            if not any(all_rdatas.values()):  # beside records there can be no CNAME
+            if not any(all_rdatas.values()):  # a name with records cannot also have a CNAME
                 yield Prerequisite(name, "CNAME")
         elif not alias.renamed:
             yield Prerequisite(name, "CNAME", alias.alias.rdatas)
 
     def put(self, name: str, rtype: str, found: Found) -> None:
-        """Corrects what was answered, for all types where it was about a CNAME."""
+        """Replace the result for one record type of ``name``, or for all types if it is CNAME."""
         for key in [(name, t) for t in self.rtypes[name] if rtype in (t, "CNAME")]:
             self.found[key] = found
 
 
 class ZoneReader:
-    """Asks the one server of ``link``, without recursion.
+    """Reads records from the primary server with non-recursive queries.
 
-    All that was read is sent back to the primary as the prerequisites of an update that changes
-    nothing. Where they do not hold, the name is read again. So an absence is confirmed, unless the
-    server refuses to confirm anything to us; then it will not let us write either.
+    All results are sent back to the primary as the prerequisites of a no-op update, and names whose
+    prerequisites fail are read again. This confirms absent records too. A server that refuses such
+    updates confirms nothing, but it will not let us write either.
     """
 
     def __init__(self, link: ServerLink) -> None:
         self._link = link
 
     async def find_zone(self, name: str) -> str | None:
-        """The zone that ``name`` lies in, by asking for its SOA; None when none is here."""
+        """Return the zone that contains ``name`` by querying its SOA; None if it is not served."""
         server, at = self._link.server, name
         while at:
             answer = await self._link.ask(partial(query, at, "SOA"))
@@ -295,15 +310,17 @@ class ZoneReader:
         return None
 
     async def observe(self, zone: str, rtypes: Rtypes) -> Observed:
-        """What stands at each name, of the types asked for, and CNAMEs."""
+        """Query and confirm the given record types, and any CNAME, at each name."""
         observed = Observed(rtypes)
         await self._ask_all(zone, observed, rtypes)
         await self.confirm(zone, observed)
         return observed
 
     async def confirm(self, zone: str, observed: Observed) -> None:
-        """Corrects what the zone that updates go to does not confirm. Raises `ProviderTemporary`
-        when that does not come to an end."""
+        """Check ``observed`` against the zone that updates apply to, and correct it in place.
+
+        Raises `ProviderTemporary` if the two still differ after several attempts.
+        """
         suspects: Collection[str] = observed.rtypes
         for pause_s in PAUSES_S:
             false = await self._all_unmet(zone, observed, suspects)
@@ -322,8 +339,10 @@ class ZoneReader:
         )
 
     async def holds(self, zone: str, prerequisites: list[Prerequisite]) -> bool | None:
-        """Whether all of them are true of the zone that updates go to; None when the server
-        does not tell. Changes nothing. Raises `MessageTooLarge` too."""
+        """Return whether all ``prerequisites`` hold, by sending them in a no-op update.
+
+        Returns None if the server refuses to evaluate them. May raise `MessageTooLarge`.
+        """
         update = Update(zone)
         update.require(*prerequisites)
         answer = await self._link.ask(update.to_rehearsal)
@@ -373,7 +392,7 @@ class ZoneReader:
         return false
 
     async def _unmet(self, zone: str, prerequisites: list[Prerequisite]) -> list[Prerequisite]:
-        """Those that the server does not confirm, found by halving."""
+        """Return the prerequisites that fail, found by bisection."""
         try:
             if not prerequisites or await self.holds(zone, prerequisites) is not False:
                 return []
@@ -388,8 +407,7 @@ class ZoneReader:
     async def _drop_if_made_up(
         self, zone: str, prerequisite: Prerequisite, observed: Observed
     ) -> bool:
-        """Whether what was answered stands nowhere in the zone: a wildcard's or another zone's
-        doing. Then it is dropped."""
+        """Drop a result that came from a wildcard or another zone; return True if dropped."""
         if not prerequisite.rdatas or not await self.holds(
             zone, [Prerequisite(prerequisite.name, prerequisite.rtype)]
         ):
@@ -402,8 +420,11 @@ class ZoneReader:
         return True
 
     async def _refuse_if_served(self, name: str) -> None:
-        """A refused query says "no such zone here" and "not for you" alike; an update tells the
-        two apart, even one that is refused in its turn."""
+        """Raise `ProviderRefusal` if the server has a zone for ``name`` but refuses our queries.
+
+        A query gets REFUSED both for an unknown zone and for a denied client. An update tells them
+        apart, because only an unknown zone gets NOTAUTH.
+        """
         zone = name
         while zone:
             answer = await self._link.ask(Update(zone).to_rehearsal)
@@ -412,14 +433,14 @@ class ZoneReader:
             zone = _parent(zone)
 
     async def _refuse_if_cut(self, name: str, cut: str | None) -> None:
-        """A name that a zone here delegates away is no name without a zone."""
+        """Raise `ProviderRefusal` if one of this server's zones delegates ``name`` elsewhere."""
         above = _parent(cut) if cut else ""
         if cut and above and (zone := await self.find_zone(above)) is not None:
             raise delegated(self._link.server, name, cut, zone)
 
 
 async def with_checkpoints(items: Iterable[T]) -> AsyncIterator[T]:
-    """``items``, with a turn of the event loop now and then."""
+    """Iterate over ``items``, yielding to the event loop periodically."""
     for count, item in enumerate(items):
         if count % ITEMS_A_TURN == 0:
             await trio.lowlevel.checkpoint()
@@ -432,28 +453,31 @@ def _parent(name: str) -> str:
 
 TRANSFER_BYTES_MAX = 1 << 30
 TRANSFER_S_MAX = 20.0
-"""For the whole; less than what a reading may take, so that there is time to ask instead."""
+"""The timeout for a whole zone transfer. It leaves time to fall back to queries within one read."""
 STEP_RECORDS = 500
-"""Records between two turns of the event loop: one or two milliseconds."""
+"""The number of records to parse before yielding to the event loop (one or two milliseconds)."""
 _ADDRESSES = {A: "A", AAAA: "AAAA"}
 
 
 @dataclass(slots=True)
 class _Kept:
-    """What stood at the names asked for, by name and type: TTL and rdatas. ``cuts``: names below
-    the apex with NS or DNAME."""
+    """The records of interest that were collected from a zone transfer."""
 
     addresses: dict[tuple[str, str], tuple[int, list[bytes]]] = field(default_factory=dict)
+    """The TTL and rdatas of the requested addresses, by name and type."""
     aliases: dict[str, Found] = field(default_factory=dict)
     cuts: dict[bytes, int] = field(default_factory=dict)
+    """The wire-format names below the apex that have an NS or DNAME record, with that type."""
 
 
 class TransferReader:
-    """Takes in the messages of one transfer. Pure.
+    """Parses the messages of one zone transfer. No I/O.
 
-    A transfer counts only when it began and ended with the same SOA, each part was signed where
-    there is a key, and nothing came after; anything else is an error, never a part of the zone.
-    ``wanted``: the names asked for, by their wire form. ``request``: what the messages answer.
+    A transfer is valid only if it begins and ends with the same SOA, is properly signed if there is
+    a key, and has no trailing data. Anything else is an error, never a partial result.
+
+    ``wanted`` maps the wire format of each requested name to its text. ``request`` is the AXFR
+    query.
     """
 
     def __init__(self, zone: str, wanted: Mapping[bytes, str], request: Request) -> None:
@@ -468,8 +492,11 @@ class TransferReader:
         self.done = False
 
     def feed(self, wire: bytes) -> Iterator[None]:
-        """Takes one message in, pausing now and then; to be exhausted. Raises `BadMessage`; sets
-        `rcode`, and `done` at the end."""
+        """Parse one message, as a generator that yields periodically and must be exhausted.
+
+        Sets `rcode`, and sets `done` after the final SOA. Raises `BadMessage` if the message is
+        invalid.
+        """
         if self.done:
             raise BadMessage("something came after its end")
         message = Reader(wire)
@@ -513,11 +540,11 @@ class TransferReader:
             raise BadMessage("the zone changed meanwhile")
 
     def cut_above(self, name: str) -> str | None:
-        """The delegated or renamed name that makes ``name`` another zone's."""
+        """Return the name of the NS or DNAME record that hides ``name``, or None."""
         wire = own = name_wire(name)
         while len(wire) > len(self._apex):
             rtype = self.kept.cuts.get(wire)
-            # A DNAME renames what is below it, not its own name (RFC 6672 2.3).
+            # A DNAME redirects the names below it, not its own name (RFC 6672 2.3).
             if rtype == NS or (rtype == DNAME and wire != own):
                 return name_text(wire)
             wire = wire[wire[0] + 1 :]
@@ -525,15 +552,17 @@ class TransferReader:
 
 
 class TooLarge(Exception):
-    """The zone has more bytes than the transfer was allowed; nothing was concluded."""
+    """A zone transfer was abandoned because it exceeded its size limit."""
 
 
 async def transfer(
     link: ServerLink, zone: str, rtypes: Rtypes, bytes_max: int = TRANSFER_BYTES_MAX
 ) -> Observed:
-    """What stands at each name, of types A and AAAA, by AXFR (RFC 5936); not yet confirmed. For
-    many names at once. Raises `ProviderError`, and `TooLarge` as soon as more than ``bytes_max``
-    came."""
+    """Read the A and AAAA records of many names with one zone transfer (AXFR, RFC 5936).
+
+    The result still has to be confirmed by `ZoneReader.confirm`. Raises `TooLarge` as soon as more
+    than ``bytes_max`` have arrived, and `ProviderError` on other failures.
+    """
     wanted = {name_wire(name): name async for name in with_checkpoints(rtypes)}
     request = link.sign(partial(query, zone, "AXFR"))
     reader = TransferReader(zone, wanted, request)

@@ -1,7 +1,8 @@
-"""The name server that is asked, its TSIG key, and what it refuses as errors with a sentence.
+"""The primary server's address and TSIG key, and the error messages for its responses.
 
-Each sentence names the server or the zone and what a person has to change. An error that leaves
-open whether a write took place is never called harmless. No message and no repr shows the secret.
+Each message names the server or zone, and what the operator has to change. An error that leaves the
+outcome of a write unknown is never presented as harmless. No message or repr contains the key's
+secret.
 """
 
 from __future__ import annotations
@@ -41,13 +42,14 @@ _NAME = re.compile(r"[a-z0-9_]([a-z0-9_.-]{0,251}[a-z0-9_])?")
 
 @dataclass(frozen=True, slots=True)
 class TsigKey:
-    """``name``: lower case, without the final dot. ``origin``: its file, and when that was last
-    changed. Raises `ConfigError` for a key that cannot sign."""
+    """A TSIG key. The constructor raises `ConfigError` if the key cannot be used for signing."""
 
     name: str
+    """The key's name, in lower case and without a trailing dot."""
     algorithm: str
     secret: bytes = field(repr=False)
     origin: str = field(default="", compare=False)
+    """The key file's path and modification time, for error messages."""
 
     def __post_init__(self) -> None:
         labels = self.name.split(".")
@@ -67,8 +69,10 @@ class TsigKey:
 
 
 def load_key(path: Path) -> TsigKey:
-    """The key in a file as ``tsig-keygen`` writes it and `named` includes it, or as Knot has it.
-    Blocks; raises `ConfigError` with a sentence that names the file."""
+    """Load a TSIG key from a file in BIND's (``tsig-keygen``) or Knot's format.
+
+    This blocks. Raises `ConfigError` with a message that names the file.
+    """
     try:
         data = read_file(path, FILE_BYTES_MAX)
     except OSError as e:
@@ -78,7 +82,7 @@ def load_key(path: Path) -> TsigKey:
     try:
         text = to_text(data)
     except UnicodeDecodeError:
-        # `named` takes comments in any encoding; all else is ASCII.
+        # `named` accepts comments in any encoding; everything else in the file is ASCII.
         text = data.decode("latin-1")
     read = _parse_knot_key if _KNOT_KEYS.search(text) else parse_key
     try:
@@ -88,8 +92,11 @@ def load_key(path: Path) -> TsigKey:
 
 
 def parse_key(text: str) -> TsigKey:
-    """The one ``key`` statement in ``text``. There may be others beside it, as ``ddns-confgen``
-    writes them. Raises `ConfigError`, which never quotes what may be secret."""
+    """Parse the single ``key`` statement in BIND configuration ``text``.
+
+    Other statements, such as those that ``ddns-confgen`` writes, are ignored. Raises `ConfigError`,
+    whose message never quotes a possible secret.
+    """
     tokens = _tokens(_COMMENT.sub(lambda found: found[1] or " ", text))
     keys = [statement for statement in _statements(tokens) if statement[0] == "key"]
     if len(keys) > 1:
@@ -116,8 +123,10 @@ def parse_key(text: str) -> TsigKey:
 
 
 def _parse_knot_key(text: str) -> TsigKey:
-    """The one key in the sections ``key:`` of a configuration of Knot (knot.conf(5)). Raises
-    `ConfigError`."""
+    """Parse the single key in the ``key:`` sections of a Knot configuration (knot.conf(5)).
+
+    Raises `ConfigError` unless there is exactly one complete key.
+    """
     fields = [one for keys in _KNOT_KEYS.findall(text + "\n") for one in _KNOT_FIELD.findall(keys)]
     given = dict(fields)
     if len(fields) != 3 or len(given) != 3:
@@ -131,7 +140,7 @@ def _to_key(name: str, algorithm: str, secret: str) -> TsigKey:
     try:
         decoded = base64.b64decode(secret, validate=True)
     except (binascii.Error, ValueError):
-        # Without its cause, which would quote the secret in a traceback.
+        # Do not chain the original exception: its traceback would quote the secret.
         raise ConfigError(f"the secret of the key is not base64; {_ADVICE}") from None
     return TsigKey(name.lower().removesuffix("."), algorithm.lower().removesuffix("."), decoded)
 
@@ -149,7 +158,7 @@ def _tokens(text: str) -> list[str]:
 
 
 def _statements(tokens: list[str]) -> list[list[str]]:
-    """Each up to its own semicolon."""
+    """Split BIND configuration tokens into top-level statements, each with its semicolon."""
     statements, start, depth = [], 0, 0
     for at, token in enumerate(tokens, 1):
         depth += (token == "{") - (token == "}")
@@ -161,12 +170,12 @@ def _statements(tokens: list[str]) -> list[list[str]]:
 
 NO_UPDATES = "where the server takes none at all, as NSD, use -provider file"
 UNMET = frozenset({dns.rcode.NXRRSET, dns.rcode.YXRRSET, dns.rcode.NXDOMAIN, dns.rcode.YXDOMAIN})
-"""A prerequisite of an update does not hold; nothing was changed."""
+"""The rcodes that mean that an update's prerequisite failed, so nothing was changed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Server:
-    """Who is asked, and with which key."""
+    """The address of a primary DNS server, and the TSIG key to use with it."""
 
     host: str
     port: int
@@ -178,11 +187,12 @@ class Server:
 
     @property
     def key_words(self) -> str:
+        """A description of the key, for error messages."""
         return f"the key {self.key.name!r}" if self.key else "no key"
 
 
 def query_error(server: Server, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
-    """For an answer to a query that is neither data nor a positive absence."""
+    """Return the error for a query response whose rcode is neither NOERROR nor NXDOMAIN."""
     if rcode == dns.rcode.REFUSED:
         return ProviderRefusal(
             f"The server {server} refuses queries for {zone}: it does not serve that zone, or not "
@@ -208,9 +218,11 @@ def update_error(
     rehearsed: bool = False,
     names: Collection[str] = (),
 ) -> ProviderError:
-    """For an update that was not carried out, failed prerequisites apart. ``marked``: a marker
-    is kept. ``rehearsed``: the same prerequisites were accepted just before, so the zone as such
-    takes updates from us. ``names``: what it was about, where the key may have a right to others.
+    """Return the error for an update that was rejected, other than for a failed prerequisite.
+
+    - ``marked``: ownership markers are enabled.
+    - ``rehearsed``: a dry run was just accepted, so the zone does accept updates from us.
+    - ``names``: the names that the update changed, in case the key may change only others.
     """
     if rcode == dns.rcode.REFUSED:
         policy = _policy(server, zone, names, marked=marked)
@@ -233,7 +245,7 @@ def update_error(
             "is not loaded."
         )
     if rcode == dns.rcode.SERVFAIL:
-        # It may be about the records of one name: the others of the zone must not wait for it.
+        # A refusal, because one name may be the cause and the zone's other names must not wait.
         return ProviderRefusal(
             f"The server {server} could not carry out an update of {zone} (SERVFAIL). Its log "
             "names the cause: a signed zone whose private keys named cannot read ('no active "
@@ -257,11 +269,11 @@ def transfer_error(server: Server, zone: str, rcode: dns.rcode.Rcode) -> Provide
 
 
 class KeyRefused(ProviderRefusal):
-    """The server does not know the key, has another secret for it, or gives it no right."""
+    """The server does not know our TSIG key, has another secret for it, or denies it access."""
 
 
 def key_refused(server: Server, error: Exception) -> ProviderError | None:
-    """For an answer that says that the server refuses the signature; None for anything else."""
+    """Return the error for a TSIG failure that the server reported, or None for other errors."""
     code = error.code if isinstance(error, PeerRefusal) else ""
     key = server.key
     name = f"{key.name!r} ({key.algorithm})" if key else "that we did not use"
@@ -301,7 +313,7 @@ def unsigned_notauth(server: Server) -> KeyRefused:
 
 
 def no_trust(server: Server, why: str) -> ProviderTemporary:
-    """For an answer that may be anybody's."""
+    """Return the error for a response that is malformed or cannot be authenticated."""
     return ProviderTemporary(
         f"An answer in the name of the server {server} was dropped: {why}; look for a proxy or "
         "another server on that address."
@@ -317,7 +329,7 @@ def unreachable(server: Server, why: str) -> ProviderTemporary:
 
 
 def cut_off(server: Server, why: str) -> ProviderTemporary:
-    """For a query without an answer; asking again is harmless."""
+    """Return the error for a query that got no response; retrying it is harmless."""
     return ServerSilent(
         f"The {legacy_text.unresponsive_server(server)}: {why}; look into its log, and for a "
         "firewall between.",
@@ -326,6 +338,7 @@ def cut_off(server: Server, why: str) -> ProviderTemporary:
 
 
 def no_host(server: Server, zone: str, name: str) -> ProviderRefusal:
+    """Return the error for an address that BIND refuses because its name has an underscore."""
     return ProviderRefusal(
         f"The server {server} lets {server.key_words} change {name}, and refuses an address there: "
         "for it a name with an underscore is no host. Choose another name, or write 'check-names "
@@ -342,7 +355,7 @@ def delegated(server: Server, name: str, cut: str, zone: str) -> ProviderRefusal
 
 
 def _policy(server: Server, zone: str, names: Collection[str], *, marked: bool) -> str:
-    """What is missing in the zone's update-policy, and no more: a key may be for a few names."""
+    """Return the update-policy grants to suggest: per name if there are few, else zone-wide."""
     marker = f"name {marker_name(zone)}. TXT"
     if not 0 < len(names) <= NAMES_TOLD:
         rights = ["zonesub A AAAA", *([marker] if marked else [])]

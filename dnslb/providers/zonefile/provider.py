@@ -1,8 +1,8 @@
-"""Zone files as a provider: reads, changes, replaces and reloads them.
+"""The zone file provider: reads, edits, atomically replaces and reloads zone files.
 
-A zone file is complete at every instant. The new text is written and synced beside the old file,
-and compared with what was intended. It is renamed over the old file only while that is, byte for
-byte, the one that was read. All disk access runs in worker threads.
+A zone file is complete at all times. The new text is written and synced to a temporary file, and
+checked against the intended changes. It is renamed over the old file only if that is still byte for
+byte what was read. All disk access runs in worker threads.
 """
 
 from __future__ import annotations
@@ -74,10 +74,13 @@ from dnslb.providers.zonefile.wildcards import wildcards_of
 from dnslb.providers.zonefile.zone_lookup import ZoneSearch
 
 FULL_CHECK_BYTES_MAX = 256 * 1024
-"""Up to this size the new text is parsed whole again, which takes 10 ms. Beyond it the new lines
-alone are: the rest is cut from a parsed text at the borders of its entries."""
+"""The largest edited file that is fully parsed again as a safety check (10 ms).
+
+In larger files only the new lines are parsed; the rest consists of unchanged, already parsed
+entries.
+"""
 QUIET_S = 1.0
-"""A file that others changed is read only after this time: they may still be writing it."""
+"""How long to wait before reading an externally modified file, which may still be being written."""
 RELOAD_S_MAX = 12.0
 """How long a write waits for the reload command, which may be busy with many other zones."""
 CLOSE_S_MAX = 2.0
@@ -86,7 +89,7 @@ T = TypeVar("T")
 
 
 class _Included(NamedTuple):
-    """A file that a zone file takes in, as it was read."""
+    """A file included by a zone file through $INCLUDE, as it was when last read."""
 
     path: Path
     signature: tuple[int, ...]
@@ -95,14 +98,15 @@ class _Included(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _KnownFile:
-    """A file's content as last read or written. ``directory``: where the relative names of
-    ``included`` lead from. ``derived``: from our own write, not parsed."""
+    """The cached content of a zone file, as last read or written."""
 
     snapshot: disk.Snapshot
     text: ZoneText
     directory: Path
+    """The base directory for the relative names of included files."""
     included: tuple[_Included, ...] = ()
     derived: bool = False
+    """Whether ``text`` was produced by our own edit rather than by parsing the file."""
 
     def is_of(self, snapshot: disk.Snapshot) -> bool:
         return self.snapshot.digest == snapshot.digest and all(
@@ -111,13 +115,13 @@ class _KnownFile:
 
     @property
     def digest(self) -> str:
-        """Of the whole content of the zone."""
+        """A hash of the zone's whole content, including its included files."""
         digests = (self.snapshot.digest, *(file.digest for file in self.included))
         return hashlib.blake2b(b"".join(digests), digest_size=16).hexdigest()
 
 
 class _Tried(NamedTuple):
-    """The blockers in the text of a zone with this ``digest``, at ``names``."""
+    """A cached readiness result: the blockers at ``names`` in the text with this ``digest``."""
 
     digest: str
     names: frozenset[str]
@@ -176,22 +180,23 @@ class ZoneFileProvider:
         self._refusals = RefusalRows(self._clock)
         self._broken = BrokenFiles(self._zones, self._look, ask, self._clock)
         self._ignored = IgnoredFiles(self._zones, self._serial_in_the_way, self._path, self._clock)
-        # The versions that were accepted since others last changed the file.
+        # By zone: the risky changes that servers have loaded since the last external edit.
         self._proven: dict[str, frozenset[RiskyChange]] = {}
         self._to_review: dict[str, PreparedZoneFile] = {}
         self._swept: set[Path] = set()
         self._replacing: set[str] = set()
         self._unreadable: set[str] = set()
-        # Zones whose changed file only a lookup has loaded, so that the watch must still report it.
+        # Zones whose modified file was loaded only by a zone lookup; the watch must still report
+        # them.
         self._unread: set[str] = set()
-        # Reading needs the processor, and few threads leave the event loop its share. Writing
-        # waits for the disk, which syncs many files at once as quickly as one; but with hundreds
-        # of threads the event loop would wait too long for its turn.
+        # Reading is CPU-bound, so few threads are used, leaving time for the event loop. Writing
+        # waits for the disk, which syncs many files as fast as one; but hundreds of threads would
+        # starve the event loop.
         self._readers = trio.CapacityLimiter(2)
         self._revising = threading.Semaphore(2)
         self._writers = trio.CapacityLimiter(32)
         self._syncs = DirectorySync()
-        # Not behind the readings, which wait for it.
+        # Zone lookups get their own thread, so that they do not queue behind reads.
         self._search = ZoneSearch(partial(trio.to_thread.run_sync, limiter=trio.CapacityLimiter(1)))
 
     def _watch_loading(self, ask: Ask) -> LoadedWatch:
@@ -206,15 +211,17 @@ class ZoneFileProvider:
         return self._capabilities
 
     def use_reload_command(self, text: str | None) -> None:
-        """From now on. Raises `ConfigError` for an invalid one."""
+        """Switch to another reload command. Raises `ConfigError` if it is invalid."""
         if text != (self._probe.command and self._probe.command.text):
             command = _command_of(text)
             self._reloads.use(None if self._dry_run else command)
             self._probe.use(command)
 
     async def find_zone(self, name: str) -> str | None:
-        """The longest zone, label by label, that has a file here. Raises `ProviderRefusal` for
-        a name that this zone delegates away."""
+        """Return the most specific zone that contains ``name`` and has a file, or None.
+
+        Raises `ProviderRefusal` if that zone delegates the name.
+        """
         wall = self._clock.now().wall
         return await self._search.find(name, lambda name: self._find_zone(name, wall))
 
@@ -230,7 +237,7 @@ class ZoneFileProvider:
         return await self._in_thread(lambda: self._read(zone, names, wall))
 
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
-        """Return what a reading without blockers has shown, for ``dnslb check provider``."""
+        """Return the success message for ``dnslb check provider``; `read` has done the checks."""
         await trio.lowlevel.checkpoint()
         return f"{self._path(zone)} can be replaced by a new version"
 
@@ -239,12 +246,14 @@ class ZoneFileProvider:
         return await self._probe.caveat(zone)
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedZoneFile:
-        """Makes the new version of the file, and writes it beside the old one, synced. A file
-        cannot compare tokens, so only the lock of the state directory and the lease gate protect
-        it."""
+        """Write the new version of the zone file to a synced temporary file, and validate it.
+
+        ``token`` is unused: files have no fencing, so only the state directory's lock and the write
+        gate protect them.
+        """
         self._broken.make_way()
         wall = self._clock.now().wall
-        # Both in one thread: a change of threads costs as much as either.
+        # Edit and write in one thread, since a thread switch costs as much as either step.
         prepared = await trio.to_thread.run_sync(
             self._lay_beside, plan, wall, limiter=self._writers
         )
@@ -287,9 +296,11 @@ class ZoneFileProvider:
         return ProbedFile(self._path(zone), marker_in(known.text), self._versions.serials(zone))
 
     async def _judge(self, write: PreparedZoneFile) -> None:
-        """Raises `ProviderRefusal` for a change for which servers would refuse the whole zone.
-        Failovers do not wait for this check, because new addresses in an existing RRset cannot
-        cause that."""
+        """Raise `ProviderRefusal` if the change would make name servers reject the whole zone.
+
+        Failovers skip this check, because changing the addresses of an existing RRset cannot cause
+        that.
+        """
         zone = write.plan.zone
         write.risky = risky_changes(write.plan) - self._proven.get(zone, frozenset())
         if not write.risky:
@@ -311,8 +322,7 @@ class ZoneFileProvider:
             write.judges = await self._served.judges(zone, serial)
 
     async def review(self, plan: Plan) -> TakeBack | None:
-        """Whether a server has loaded ``plan``, which was just written. If none does, returns what
-        has to be taken back."""
+        """Verify that a name server loaded ``plan`` after its write; if not, return a rollback."""
         zone = plan.zone
         write = self._to_review.pop(zone, None)
         if write is None:
@@ -333,7 +343,7 @@ class ZoneFileProvider:
         return None
 
     async def run(self, alerts: Alerts) -> None:
-        """Repeats reload commands that failed, and shows what is wrong, until cancelled."""
+        """Retry failed reload commands and maintain the zone file alerts, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._refusals.run, alerts)
             nursery.start_soon(self._broken.run, alerts)
@@ -345,7 +355,7 @@ class ZoneFileProvider:
                 nursery.start_soon(self._loaded.run, alerts)
 
     async def watch(self, news: ZoneNews) -> None:
-        """Notices changes of the files by others, until cancelled."""
+        """Report external changes to the zone files to ``news``, until cancelled."""
         self._news = news
         self._probe.follow(news)
         async with trio.open_nursery() as nursery:
@@ -356,12 +366,14 @@ class ZoneFileProvider:
                 await self._reloads.catch_up(news.zones())
 
     async def name_servers(self, zone: str) -> tuple[str, ...]:
-        """The hosts in the NS records of the zone. Raises `ProviderError`."""
+        """Return the host names in the zone's NS records. Raises `ProviderError`."""
         return await self._in_thread(lambda: self._read_apart(zone, frozenset()).servers)
 
     async def addresses(self, host: str) -> tuple[str, ...] | None:
-        """Those that a zone file here has for ``host``; None if it is in none of the zones. Raises
-        `ProviderError`."""
+        """Return the addresses of ``host`` from the zone files; None if no zone here contains it.
+
+        Raises `ProviderError` if the file cannot be read.
+        """
 
         def look() -> tuple[str, ...] | None:
             zone, names = self._files.zone_of(host), frozenset({host})
@@ -374,7 +386,7 @@ class ZoneFileProvider:
         return await self._in_thread(look)
 
     def serials(self, zone: str) -> tuple[int, int] | None:
-        """The first serial that the zone file is known to have had, and the newest."""
+        """Return the first and the newest serial seen in the zone's file, or None if unknown."""
         return self._versions.serials(zone)
 
     async def aclose(self) -> None:
@@ -383,7 +395,7 @@ class ZoneFileProvider:
         await self._versions.save()
 
     def _zones(self) -> Collection[str]:
-        """Those that this instance keeps now."""
+        """Return the zones that this instance currently manages."""
         return () if self._news is None else self._news.zones()
 
     async def _in_thread(self, work: Callable[[], T]) -> T:
@@ -404,7 +416,7 @@ class ZoneFileProvider:
         if known is None or not known.snapshot.looks_the_same():
             if known is not None:
                 self._unread.add(zone)
-            # With this name, since most zones are read for one only, and next.
+            # Parse for this name now: most zones have only one, and are read right afterwards.
             known = self._load(zone, frozenset({name}), wall)
         if cut := cut_above(known.text, name):
             raise ProviderRefusal(
@@ -416,8 +428,10 @@ class ZoneFileProvider:
     def _load(
         self, zone: str, names: frozenset[str], wall: float, *, parsed: bool = False
     ) -> _KnownFile:
-        """The present file, read for ``names`` at least. ``parsed``: all of it must have been
-        parsed, not derived from our own edits."""
+        """Return the zone's current file, parsed for at least ``names``, from the cache if valid.
+
+        With ``parsed``, a cached text that was derived from our own edit is parsed again.
+        """
         path = self._files.find(zone)
         try:
             snapshot, data = disk.read_zone_file(path)
@@ -454,7 +468,7 @@ class ZoneFileProvider:
         return known
 
     def _read_apart(self, zone: str, names: frozenset[str]) -> ZoneText:
-        """The present file, without a trace in what is known for writes."""
+        """Read and parse the zone's file without updating the cache that writes rely on."""
         snapshot, data = disk.read_zone_file(self._files.find(zone))
         return self._parse(snapshot, data.decode("latin-1"), zone, names).text
 
@@ -491,7 +505,7 @@ class ZoneFileProvider:
         self._versions.note(known.text.zone, serial, known.digest)
 
     def _serial_in_the_way(self, zone: str) -> int | None:
-        """The serial because of which secondaries ignore the present file, or None."""
+        """Return the serial that makes secondaries ignore the current file, or None."""
         known = self._known.get(zone)
         serial = None if known is None else serial_of(known.text)
         if known is None or serial is None:
@@ -500,7 +514,7 @@ class ZoneFileProvider:
         return self._versions.newest_serial(zone) if ignored else None
 
     def _file_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
-        """Of the zone file and the files that it includes, now and when they were read."""
+        """Return the current and the last read signatures of a zone's file and its includes."""
         if zone in self._replacing:
             return (), ()
         known = self._known.get(zone)
@@ -511,7 +525,7 @@ class ZoneFileProvider:
         return (disk.signature_of(self._path(zone)), *included), then
 
     def _watched_signatures(self, zone: str) -> tuple[Signatures, Signatures | None]:
-        """Return the signatures for the watch, to which a file is changed until it is read."""
+        """Return the signatures for `FileWatch`; a file counts as changed until it is read."""
         now, then = self._file_signatures(zone)
         return now, None if now and zone in self._unread else then
 
@@ -523,7 +537,7 @@ class ZoneFileProvider:
         return await self._in_thread(look)
 
     def _version(self, zone: str) -> FileVersion | None:
-        """None while the file is being replaced."""
+        """Return the current state of the zone's file, or None while it is being replaced."""
         known, path = self._known.get(zone), self._path(zone)
         now, then = self._file_signatures(zone)
         if not now:
@@ -556,7 +570,7 @@ class ZoneFileProvider:
     def _blockers(
         self, known: _KnownFile, editor: Editor, names: frozenset[str]
     ) -> Mapping[RRsetKey, Blocker]:
-        """Run the readiness check. The text is tried again only if it or ``names`` changed."""
+        """Run the readiness check. Its text part is cached until the file or ``names`` change."""
         zone, digest = known.text.zone, known.digest
         tried = self._tried.get(zone)
         if tried is None or (tried.digest, tried.names) != (digest, names):
@@ -568,7 +582,7 @@ class ZoneFileProvider:
         return tried.blockers
 
     def _revise(self, plan: Plan, wall: float) -> _KnownFile:
-        """The text with the changes of the plan, and the snapshot of the file that it replaces."""
+        """Return the zone text with ``plan`` applied, with the snapshot of the file it replaces."""
         path = str(self._path(plan.zone))
         known = self._load(plan.zone, frozenset(c.key.name for c in plan.changes), wall)
         revised = revise(known.text, plan, path, self._versions.newest_serial(plan.zone))
@@ -599,7 +613,7 @@ class ZoneFileProvider:
         return disk.put_in_place(write.beside, write.known.snapshot, write.data)
 
     async def _make_durable(self, snapshot: disk.Snapshot) -> None:
-        """Raises `OutcomeUnknown`."""
+        """Sync the directory of a replaced zone file; raise `OutcomeUnknown` if that fails."""
         try:
             await self._syncs.sync(snapshot.target.parent)
         except OSError as e:
@@ -609,7 +623,7 @@ class ZoneFileProvider:
             ) from e
 
     async def replace(self, write: PreparedZoneFile) -> Receipt:
-        """Carries out a prepared write. Only for `PreparedZoneFile`."""
+        """Install a prepared zone file and reload the zone. Called by `PreparedZoneFile.send`."""
         zone = write.plan.zone
         self._broken.make_way()
         self._replacing.add(zone)
@@ -641,18 +655,20 @@ class ZoneFileProvider:
 
 
 class PreparedZoneFile:
-    """The new version of a zone file, synced beside the old one; `send` renames it. ``known``: the
-    new text, with the snapshot of the old file."""
+    """The new version of a zone file, in a synced temporary file that `send` renames into place."""
 
     def __init__(
         self, provider: ZoneFileProvider, plan: Plan, known: _KnownFile, data: bytes, beside: Path
     ) -> None:
         self._provider = provider
         self.plan = plan
+        # The new text, together with the snapshot of the old file.
         self.known = known
         self.data = data
+        # The temporary file; None once it has been renamed.
         self.beside: Path | None = beside
         self.risky: frozenset[RiskyChange] = frozenset()
+        # The local servers that had loaded the old version, with their serials.
         self.judges: Serials = {}
         self.marker: ReloadMarker | None = None
 

@@ -1,4 +1,4 @@
-"""The command that lets a name server load a zone file again. Its failure is never fatal."""
+"""Runs the command that makes a name server reload a zone file. A failure is never fatal."""
 
 from __future__ import annotations
 
@@ -23,8 +23,11 @@ CANCEL_GRACE_S = 2.0
 
 
 class ReloadCommand:
-    """``text``: as configured, split into arguments without a shell. ``{zone}`` and ``{file}``
-    stand for the zone and its file. Raises `ConfigError` if it cannot be split."""
+    """The configured reload command, split into arguments and run without a shell.
+
+    ``{zone}`` and ``{file}`` in ``text`` are replaced by the zone and its file. Raises
+    `ConfigError` if ``text`` is empty or cannot be split.
+    """
 
     def __init__(self, text: str, timeout_s: float | None = None) -> None:
         try:
@@ -39,13 +42,13 @@ class ReloadCommand:
 
     @property
     def serves_all(self) -> bool:
-        """Whether one run is for all zones, because the command names none."""
+        """Whether one run reloads all zones, because the command has no {zone} or {file}."""
         return not any("{zone}" in text or "{file}" in text for text in self._arguments)
 
     async def run(self, zone: str, file: Path) -> str | None:
-        """None if it succeeded, else a sentence about the error.
+        """Run the command, and return None on success or else an error message.
 
-        When cancelled, it still gets two seconds, since the new file is already in place.
+        If cancelled, the command gets two more seconds, since the new file is already in place.
         """
         arguments = [
             argument.replace("{zone}", zone).replace("{file}", str(file))
@@ -66,16 +69,16 @@ class ReloadCommand:
 
 
 AT_ONCE_MAX = 8
-"""Runs of a command that names its zone."""
+"""The maximum number of concurrent runs of a per-zone reload command."""
 FAILURES_MAX = 3
-"""In one round of trying again: what fails for one zone mostly fails for thousands."""
+"""The number of failures that ends a retry round: what fails for one zone usually fails for all."""
 KIND = "reload-failed"
 _AGAIN = Backoff(first_s=1.0, max_s=30.0, jitter=0.2)
 
 
 @dataclass(eq=False, slots=True)
 class _Batch:
-    """Zones that one run serves."""
+    """The zones that share one run of the reload command, and its result."""
 
     command: ReloadCommand
     zones: list[str] = field(default_factory=list)
@@ -85,12 +88,14 @@ class _Batch:
 
 
 class ReloadQueue:
-    """Runs the command after each write, for as many zones at once as possible.
+    """Runs the reload command after each write, batching zones where possible.
 
-    A command without ``{zone}`` and ``{file}`` serves all zones that were written before it began,
-    so zones that are written together share a run. Failures are shown, and tried again until they
-    succeed. ``file_of``: zone → its file. ``digest_of``: zone → a digest of its present content, or
-    None if that is not known. ``versions`` remembers what was loaded.
+    A command without ``{zone}`` or ``{file}`` reloads all zones written before it started, so zones
+    that are written together share a run. A failure raises an alert and is retried until it
+    succeeds.
+
+    ``file_of`` returns a zone's file. ``digest_of`` returns a hash of its current content, or None
+    if that is unknown. ``versions`` records which content has been reloaded.
     """
 
     def __init__(
@@ -104,7 +109,7 @@ class ReloadQueue:
         self._digest_of = digest_of
         self._versions = versions
         self._open: dict[str, _Batch] = {}
-        # Zones whose last file may not be loaded: the batch that is to see to it.
+        # Zones whose latest file may not be loaded yet, each with the batch that should reload it.
         self._due: dict[str, _Batch] = {}
         self._failed: dict[str, str] = {}
         self._left: dict[str, None] = {}
@@ -113,7 +118,7 @@ class ReloadQueue:
         self.use(command)
 
     def use(self, command: ReloadCommand | None) -> None:
-        """From now on; `catch_up` runs it for files that another one has loaded."""
+        """Switch to ``command``. `catch_up` then runs it for zones that the old one loaded."""
         self.command = command
         self._turns = trio.Semaphore(1 if command is None or command.serves_all else AT_ONCE_MAX)
         self._open.clear()
@@ -124,8 +129,10 @@ class ReloadQueue:
             self._news.set()
 
     async def reload(self, zone: str) -> str | None:
-        """Returns when a run has ended that began after this call: None, or what went wrong. When
-        cancelled it leaves the zone to `run`."""
+        """Wait for a reload that starts after this call; return its error message or None.
+
+        If the caller is cancelled, `run` performs the reload later.
+        """
         if self.command is None:
             self._failed.pop(zone, None)
             return None
@@ -135,7 +142,7 @@ class ReloadQueue:
         self._due[zone] = batch
         try:
             async with self._turns:
-                # The first of the waiting tasks runs it; if that is cancelled, the next one does.
+                # The first waiting task runs the command; if it is cancelled, the next one does.
                 if not batch.has_ended:
                     if self._open.get(key) is batch:
                         del self._open[key]
@@ -164,16 +171,18 @@ class ReloadQueue:
         self._news.set()
 
     def _proof(self, command: ReloadCommand, zone: str) -> str | None:
-        """Stands for the present content of the file and the command; None if that is not known."""
+        """Return a hash of the zone's content and the command; None if the content is unknown."""
         digest = self._digest_of(zone)
         if digest is None:
             return None
         return hashlib.blake2b(f"{digest} {command.text}".encode(), digest_size=16).hexdigest()
 
     async def catch_up(self, zones: Collection[str]) -> None:
-        """Runs the command once for each of ``zones`` whose file it may not have loaded: this
-        process or another one was stopped before that, or had another command. ``zones``: those
-        that this instance keeps now."""
+        """Reload those of the managed ``zones`` whose current file may not have been loaded.
+
+        That happens if a dnslb process stopped between the write and the reload, or used another
+        command.
+        """
         self._caught_up.intersection_update(zones)
         if self.command is None:
             return
@@ -188,17 +197,16 @@ class ReloadQueue:
                 for zone in due:
                     nursery.start_soon(self.reload, zone)
         else:
-            # One by one: no failover may wait for thousands of them.
+            # Reload one at a time, so that a failover never queues behind thousands of reloads.
             for zone in due:
                 await self.reload(zone)
 
     def is_due(self, zone: str) -> bool:
-        """Whether the last file of ``zone`` is still to be loaded."""
+        """Return whether the latest file of ``zone`` still has to be reloaded."""
         return zone in self._due
 
     async def run(self, alerts: Alerts) -> None:
-        """Does what `reload` left when it was cancelled, and repeats what failed, until
-        cancelled."""
+        """Finish cancelled reloads, retry failed ones and maintain the alert, until cancelled."""
         attempt = 0
         while True:
             await self._make_up()
@@ -222,8 +230,10 @@ class ReloadQueue:
                 nursery.start_soon(self.reload, zone)
 
     async def _still_there(self) -> dict[str, str]:
-        """Zones that wait for a reload, and why. Nobody can load a file that somebody removed; it
-        may return."""
+        """Return the zones whose reload failed, with the errors, except those without a file.
+
+        A deleted file cannot be reloaded, but is tried again if it reappears.
+        """
         failed = dict(self._failed)
 
         def find() -> dict[str, str]:
@@ -248,7 +258,7 @@ class ReloadQueue:
         alerts.put("critical", KIND, "file-reload-command", sentence, step)
 
     async def aclose(self) -> None:
-        """Before the process ends, runs the command for zones that still wait."""
+        """Run any reloads that have not started yet, before the process exits."""
         for zone, batch in list(self._due.items()):
             if not batch.has_begun:
                 await self.reload(zone)
@@ -260,7 +270,7 @@ def _is_gone(file: Path) -> bool:
     except FileNotFoundError:
         return True
     except OSError:
-        pass  # The command itself may reach it.
+        pass  # The reload command may have access that we lack.
     return False
 
 
