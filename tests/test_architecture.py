@@ -349,7 +349,6 @@ def assert_none(offenders: Iterable[str]) -> None:
 # `dnslbctl` is another process and sees of dnslb only the API: its time-outs need a clock.
 CLOCKS = {
     "dnslbctl/client.py": frozenset({"time.monotonic"}),
-    "dnslbctl/commands.py": frozenset({"time.monotonic"}),
     "dnslbctl/console/pane_layout.py": frozenset({"time.monotonic"}),
     "dnslbctl/raftadmin.py": frozenset({"time.strftime"}),
     "dnslbctl/session.py": frozenset({"time.monotonic"}),
