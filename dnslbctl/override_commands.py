@@ -100,9 +100,8 @@ def _send_each(session: Session, kind: str, subjects: list[str]) -> None:
 
     With --wait, all are applied before waiting for any, so that their TTLs elapse together.
     """
-    waits = session.call.has("--wait")
     sentences: list[str] = []
-    for wait in (False, True) if waits else (False,):
+    for wait in (False, True) if session.call.has("--wait") else (False,):
         for index, subject in enumerate(subjects):
             try:
                 reply = send_command(session, kind, [subject], wait=wait)
@@ -114,9 +113,10 @@ def _send_each(session: Session, kind: str, subjects: list[str]) -> None:
                 progress += [f"not attempted: {', '.join(skipped)}"] if skipped else []
                 error.args = (f"{subject}: {error}\n{'; '.join(progress)}",)
                 raise
-            if wait == waits:
-                sentences += reply["sentences"]
-                if not session.json:
-                    show_reply(session, reply)
+            if wait:  # its first sentence only acknowledges that the command was repeated
+                del reply["sentences"][:1]
+            sentences += reply["sentences"]
+            if not session.json:
+                show_reply(session, reply)
     if session.json:
         show_reply(session, {"ok": True, "sentences": sentences})

@@ -148,7 +148,7 @@ def test_a_terminal_that_can_nothing_is_refused(daemon: Daemon) -> None:
     terminal = Terminal(daemon, TERM="dumb")
     assert terminal.finish() == 1
     assert b"\x1b" not in terminal.output
-    assert b"needs a terminal" in terminal.output
+    assert b"requires a terminal" in terminal.output
     assert b"dnslbctl status" in terminal.output
 
 

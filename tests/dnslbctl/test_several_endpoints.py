@@ -38,9 +38,10 @@ def test_each_endpoint_is_sent_once(daemon: Daemon, words: list[str], capsys: Ou
 
 
 def test_all_are_drained_before_waiting_for_any(daemon: Daemon, capsys: Output) -> None:
+    daemon.shown.answer = CommandReply(True, ("accepted", "effect"))
     assert main(["drain", A, B, "--reason", "r", "--wait"]) == 0
     assert sent(daemon) == [(A, False), (B, False), (A, True), (B, True)]
-    assert capsys.readouterr().out == "done\ndone\n"
+    assert capsys.readouterr().out.split() == [*["accepted", "effect"] * 2, "effect", "effect"]
 
 
 @pytest.mark.parametrize(
