@@ -127,7 +127,7 @@ class SlotFile:
     def write(self, value: bytes) -> None:
         """Store a new value durably. After an OSError, the previous value remains current."""
         if len(value) > VALUE_BYTES_MAX:
-            raise OSError(f"more than {VALUE_BYTES_MAX} bytes are never read back")
+            raise OSError(f"the state exceeds the limit of {VALUE_BYTES_MAX} bytes")
         slot = Slot(self._now.sequence + 1, 1 - self._now.place, value)
         fits = _HEADER_BYTES + len(value) <= self._capacity
         descriptor = self._open_ours() if fits else None
@@ -406,8 +406,8 @@ class StateFileStore:
             self._file.write(data)
         except OSError as e:
             raise StoreError(
-                f"The state file {self._path} cannot be written: {e.strerror or e}; what was asked "
-                "for is not in force."
+                f"The state file {self._path} cannot be written: {e.strerror or e}; the change "
+                "was not applied."
             ) from e
 
 

@@ -48,7 +48,7 @@ FORMAT = 2
 
 A state without `_Additions` is written in format 1, which older releases can read.
 """
-FILE_WAY_OUT = "put a copy from before in its place, or move the file away to begin anew"
+FILE_WAY_OUT = "restore it from a backup, or move the file away to start with an empty state"
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +155,7 @@ def to_bytes(saved: Saved, *, was_stored: bool = False) -> bytes:
         # Skip the owned records: `_to_row` verified each one when it was first encoded.
         owned = saved.state.checkpoint.owned
         if not was_stored and _from_content(_contents.decode(content), owned) != saved:
-            raise StoreError("The state cannot be written: it would not be read back the same.")
+            raise StoreError("The state cannot be written: it would not decode to the same value.")
     except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as e:
         raise StoreError(f"The state cannot be written as JSON: {e}.") from e
     number = 1 if stored.additions is msgspec.UNSET else FORMAT
@@ -170,19 +170,19 @@ def from_bytes(data: bytes, place: str, way_out: str = FILE_WAY_OUT) -> Saved:
     gives the recovery step ``way_out``.
     """
     advice = (
-        "dnslb does not start over by itself, since it would forget overrides, pauses and held "
-        f"changes; {way_out}"
+        "dnslb never resets its state automatically, because that would lose overrides, "
+        f"pauses and held changes; {way_out}"
     )
     try:
         number = _formats.decode(data).format
         if not 1 <= number <= FORMAT:
             raise StoreError(
-                f"{place} has format {number}, this dnslb reads up to {FORMAT}: it was written by "
-                f"another version; start that one. {advice}."
+                f"{place} has format {number}, but this dnslb reads only up to {FORMAT}: run "
+                f"the newer release that wrote it. {advice}."
             )
         envelope = _envelopes.decode(data)
         if _digest(bytes(envelope.content)) != envelope.digest:
-            raise StoreError(f"{place} is damaged: its digest does not fit its content. {advice}.")
+            raise StoreError(f"{place} is damaged: checksum mismatch. {advice}.")
         content = _contents.decode(envelope.content)
         rows = _owned_rows.decode(content.owned)
         return _from_content(content, {RRsetKey(name, rtype): one for name, rtype, one in rows})
@@ -272,7 +272,7 @@ def _to_content(saved: Saved) -> _Content:
 def _to_row(key: RRsetKey, owned: Owned) -> bytes:
     row = _encoder.encode((*key, owned))
     if _owned_row.decode(row) != (*key, owned):
-        raise StoreError(f"The state cannot be written: {key} would not be read back the same.")
+        raise StoreError(f"The state cannot be written: {key} would not decode to the same value.")
     return row
 
 

@@ -91,7 +91,7 @@ def _make(directory: Path, mode: int) -> None:
 def _unusable(path: Path, error: OSError) -> LocalError:
     return LocalError(
         f"The state directory {path} cannot be used: {error.strerror}; choose another with "
-        "-state-dir (with raft: -raft-dir), or give this one to the user that runs dnslb."
+        "--state-dir (with Raft: --raft-dir), or make the user that runs dnslb its owner."
     )
 
 
@@ -155,7 +155,7 @@ class StateDirectory:
             return
         before = self._mount_point
         if before != Path(before.root) and not os.path.ismount(before):
-            raise LocalError(f"The file system at {before} is not mounted any more.")
+            raise LocalError(f"The file system at {before} is no longer mounted.")
         try:
             descriptor = self._open_and_lock()
         except OSError as e:

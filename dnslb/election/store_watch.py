@@ -85,7 +85,7 @@ class StoreWatch:
         """Raise `CommandRefused` unless the next stored change would survive a restart."""
         await self.check()
         if self._problem is not None:
-            raise CommandRefused(f"not done, nothing was changed: {self._problem}")
+            raise CommandRefused(f"command rejected, nothing was changed: {self._problem}")
 
     async def check(self) -> None:
         """Check the directory now, and repair it if necessary."""
@@ -110,10 +110,10 @@ class StoreWatch:
         self._set_taken(False)
         text = (
             f"files in the state directory {path} were removed or replaced while dnslb was "
-            "running; it holds the lock and the current state again"
+            "running; dnslb has restored its lock and the current state"
         )
         if kept is not None:
-            text += f". The file that was found there is kept as {kept}"
+            text += f". The file that it found there was saved as {kept}"
         self._note("state-store", text)
 
     def _set_taken(self, is_taken: bool) -> None:
@@ -124,13 +124,13 @@ class StoreWatch:
     def _report(self, error: LocalError) -> None:
         path = self._directory.path
         if self.is_taken:
-            what = "and another process took it, so this instance has stopped writing to DNS"
-            step = "stop one of the two"
+            what = "and another process has locked it, so this instance has stopped writing to DNS"
+            step = "stop one of the two processes"
         else:
             what = "and the state cannot be written there, so a restart would lose it"
             step = f"make {path} available and writable again; dnslb then rewrites the state"
         if self._is_given_up:
-            step += "; this one writes again only after a restart"
+            step += "; this instance resumes writing only after a restart"
         self._problem = f"the state directory {path} was removed or replaced {what}. {error}"
         step += f". If you stop this instance before that, {self._restart_advice}"
         self._alerts.put("critical", STATE_DIRECTORY, str(path), self._problem, step)

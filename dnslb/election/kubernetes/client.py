@@ -130,7 +130,7 @@ class KubernetesClient:
         try:
             return await self._connected()
         except ConfigError as error:
-            raise KubernetesRefusal(f"Nothing was sent for the {call}: {error}") from error
+            raise KubernetesRefusal(f"The {call} was not sent: {error}") from error
 
     async def _connected(self) -> Connection:
         async with self._loading:
@@ -258,7 +258,7 @@ class WatchStream:
 def _written(call: Call, answer: Answer) -> KubernetesObject:
     written = from_answer(call, answer)
     if written is None:
-        raise KubernetesUnknown(f"The answer to the {call} says nothing of it.")
+        raise KubernetesUnknown(f"The response to the {call} does not contain the object.")
     return written
 
 
@@ -275,8 +275,9 @@ def connector(kubeconfig: Path | None) -> Callable[[], Connection]:
     """
     if not is_installed():
         raise ConfigError(
-            "k8s needs the Python package kubernetes. If dnslb is a Debian package, install the "
-            "package dnslb-kubernetes beside it; otherwise: pip install kubernetes"
+            "Kubernetes election needs the Python package kubernetes. If you installed dnslb "
+            "from a Debian package, also install dnslb-kubernetes; otherwise run: pip install "
+            "kubernetes"
         )
 
     def connect() -> Connection:

@@ -49,13 +49,13 @@ class KubernetesCluster:
         await trio.lowlevel.checkpoint()
         identity = self._identity
         sentence = (
-            f"{command.name} needs -election raft; this instance runs with -election k8s, where "
-            f"the Lease {identity.subject} says who may write and there are no members to "
-            "administer"
+            f"{command.name} needs --election raft; this instance runs with --election k8s, "
+            f"where the Lease {identity.subject} determines the leader and there are no "
+            "members to manage"
         )
         if command.name in _MOVING:
             sentence += (
-                "; its holder gives it to another instance when it ends: kubectl delete pod "
+                "; to move the leadership, stop the leader: kubectl delete pod "
                 f"{self.leader_name() or 'POD'} -n {identity.namespace}"
             )
         raise CommandRefused(sentence)

@@ -249,7 +249,7 @@ def from_answer(call: Call, answer: Answer) -> KubernetesObject | None:
             return from_document(call, _document(answer.body))
         except KubernetesNonsense as error:
             if call.writes:
-                raise KubernetesUnknown(f"{error} It may be in force.") from error
+                raise KubernetesUnknown(f"{error} The write may have been applied.") from error
             raise
     if answer.status != 404 or call.verb != "get" or not _is_not_found(call, answer.body):
         raise_failure(call, answer)
@@ -263,10 +263,10 @@ def from_listing(call: Call, answer: Answer) -> tuple[KubernetesObject | None, s
     document = _document(answer.body)
     items, version = document.get("items"), _text(document.get("metadata"), "resourceVersion")
     if document.get("kind") != f"{call.kind.value}List" or version is None:
-        raise _nonsense(call, "it is no list")
+        raise _nonsense(call, "it is not a list")
     # Go encodes an empty (nil) slice as null, so null is valid but a missing key is not.
     if "items" not in document or not isinstance(items, list | None):
-        raise _nonsense(call, "it lists nothing that can be read")
+        raise _nonsense(call, "its items are missing or malformed")
     # List items carry neither kind nor apiVersion, so add them before decoding.
     resource = _RESOURCES[call.kind]
     heading = {"apiVersion": resource.api_version, "kind": call.kind.value}
@@ -275,7 +275,7 @@ def from_listing(call: Call, answer: Answer) -> tuple[KubernetesObject | None, s
         for item in items or ()
     ]
     if len(found) > 1 or None in found:
-        raise _nonsense(call, "it lists something else than was asked for")
+        raise _nonsense(call, "it lists objects that were not requested")
     return (found[0] if found else None), version
 
 
@@ -298,7 +298,7 @@ def from_watch_line(call: Call, line: bytes) -> WatchEvent:
     event = _document(line)
     what, document = event.get("type"), event.get("object")
     if not isinstance(document, dict):
-        raise _nonsense(call, "an event has no object")
+        raise _nonsense(call, "a watch event has no object")
     if what == "ERROR":
         code = document.get("code")
         if code == 410 or document.get("reason") in ("Expired", "Gone"):
@@ -308,14 +308,14 @@ def from_watch_line(call: Call, line: bytes) -> WatchEvent:
     if what == "BOOKMARK":
         version = _text(document.get("metadata"), "resourceVersion")
         if version is None:
-            raise _nonsense(call, "a bookmark has no version")
+            raise _nonsense(call, "a bookmark has no resourceVersion")
         return WatchEvent(False, None, version)
     present = from_document(call, document)
     if what == "DELETED":
         return WatchEvent(True, None, present.resource_version)
     if what in ("ADDED", "MODIFIED"):
         return WatchEvent(True, present, present.resource_version)
-    raise _nonsense(call, "an event is of a type that is not known")
+    raise _nonsense(call, "a watch event has an unknown type")
 
 
 def from_document(call: Call, document: Mapping[str, Any]) -> KubernetesObject:
@@ -325,27 +325,27 @@ def from_document(call: Call, document: Mapping[str, Any]) -> KubernetesObject:
         call.kind.value,
         resource.api_version,
     ):
-        raise _nonsense(call, f"it is no {call.kind.value} of {resource.api_version}")
+        raise _nonsense(call, f"it is not a {call.kind.value} of {resource.api_version}")
     metadata = document.get("metadata")
     uid, version = _text(metadata, "uid"), _text(metadata, "resourceVersion")
     if uid is None or version is None:
-        raise _nonsense(call, "it has no uid or no version")
+        raise _nonsense(call, "it has no uid or no resourceVersion")
     if (_text(metadata, "namespace"), _text(metadata, "name")) != (call.namespace, call.name):
-        raise _nonsense(call, "it is another object than was asked for")
+        raise _nonsense(call, "it is not the requested object")
     payload: dict[str, JsonValue] | None = document.get(resource.payload_key, {})
     if not isinstance(payload, dict | None):
-        raise _nonsense(call, f"its {resource.payload_key} is no mapping")
+        raise _nonsense(call, f"its {resource.payload_key} is not a mapping")
     if call.kind is Kind.CONFIG_MAP and not all(
         isinstance(value, str) for value in (payload or {}).values()
     ):
-        raise _nonsense(call, "its data is no text")
+        raise _nonsense(call, "its data contains a value that is not a string")
     return KubernetesObject(call.kind, call.name, uid, version, payload or {}, document)
 
 
 def raise_failure(call: Call, answer: Answer) -> NoReturn:
     """Raise the `KubernetesError` subclass that matches an unsuccessful response."""
     status, said = answer.status, _said(answer.body)
-    what = f"The API server answered {status} to the {call}: {said}"
+    what = f"The API server returned {status} for the {call}: {said}"
     if status == 409 or (status == 404 and call.verb == "update"):
         raise KubernetesConflict(what)
     if status == 429:
@@ -358,7 +358,7 @@ def raise_failure(call: Call, answer: Answer) -> NoReturn:
     if 400 <= status < 500:
         raise KubernetesRefusal(f"{what} {_advice(call, status)}".rstrip(), status)
     if call.writes:
-        raise KubernetesUnknown(f"{what} It may be in force.")
+        raise KubernetesUnknown(f"{what} The write may have been applied.")
     raise KubernetesNonsense(what)
 
 
@@ -384,7 +384,9 @@ def _is_denied_by_rbac(call: Call, body: bytes) -> bool:
 def _advice(call: Call, status: int) -> str:
     resource = _RESOURCES[call.kind]
     if status == 401:
-        return "It does not accept our token or certificate; dnslb loads them again each time."
+        return (
+            "It rejects dnslb's token or client certificate; dnslb reloads them for each attempt."
+        )
     if status == 403:
         group = resource.api_version.rpartition("/")[0]
         what = f"{resource.plural}.{group}" if group else resource.plural
@@ -392,14 +394,15 @@ def _advice(call: Call, status: int) -> str:
             # The Role grants this verb for one name only, so `can-i` must include the name.
             what += f"/{call.name}"
         return (
-            f"The Role of dnslb in namespace {call.namespace} has to allow {call.verb} of "
-            f"{resource.plural} (API group {group!r}); `kubectl auth can-i {call.verb} {what} "
-            f"-n {call.namespace} --as system:serviceaccount:NAMESPACE:NAME` tells."
+            f"dnslb's Role in namespace {call.namespace} must allow {call.verb} on "
+            f"{resource.plural} (API group {group!r}); check with `kubectl auth can-i "
+            f"{call.verb} {what} -n {call.namespace} --as "
+            "system:serviceaccount:NAMESPACE:NAME`."
         )
     if status == 404 and call.verb == "create":
-        return f"There is no namespace {call.namespace} there; -k8s-lock-namespace names it."
+        return f"Namespace {call.namespace} does not exist; check --k8s-lock-namespace."
     if status == 413:
-        return "It is too large."
+        return "The object is too large."
     return ""
 
 
@@ -420,11 +423,11 @@ def _is_not_found(call: Call, body: bytes) -> bool:
 
 def _document(body: bytes) -> dict[str, Any]:
     if len(body) > BYTES_MAX:
-        raise KubernetesNonsense(f"The answer of the API server is larger than {BYTES_MAX} bytes.")
+        raise KubernetesNonsense(f"The API server's response is larger than {BYTES_MAX} bytes.")
     try:
         return _decoder.decode(body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as e:
-        raise KubernetesNonsense(f"The answer of the API server is not JSON as it says: {e}") from e
+        raise KubernetesNonsense(f"The API server's response is not a JSON object: {e}") from e
 
 
 def _text(mapping: object, key: str) -> str | None:
@@ -463,4 +466,4 @@ def _seconds(text: str) -> float | None:
 
 
 def _nonsense(call: Call, why: str) -> KubernetesNonsense:
-    return KubernetesNonsense(f"The answer of the API server to the {call} is of no use: {why}.")
+    return KubernetesNonsense(f"Invalid response from the API server to the {call}: {why}.")

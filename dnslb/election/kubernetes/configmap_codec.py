@@ -105,9 +105,9 @@ def to_data(kept: ClaimedState, where: str) -> Payload:
         data[CLAIM] = f"{claim.lease_uid} {claim.term} {claim.nonce}"
     if (size := _size(data)) > STATE_BYTES_MAX:
         raise StoreError(
-            f"{where} would be {size} bytes, and a ConfigMap holds {STATE_BYTES_MAX}: nothing was "
-            "changed. Ending some of what `dnslbctl overrides` shows makes room, and so do fewer "
-            "load balancers per installation, or -election raft."
+            f"{where} would be {size} bytes, over the ConfigMap limit of {STATE_BYTES_MAX}; "
+            "nothing was changed. Clear some overrides (see `dnslbctl overrides`), run fewer "
+            "load balancers per installation, or use --election raft."
         )
     return data
 
@@ -123,8 +123,8 @@ def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedS
     """Decode the ConfigMap. Raises `StoreError` if it is corrupt or has a newer format."""
     target = f"-n {namespace} configmap {found.name}"
     way_out = (
-        f"`kubectl get {target} -o yaml` shows it; restore it from a backup, or stop "
-        f"all instances and `kubectl delete {target}` to start with an empty state"
+        f"inspect it with `kubectl get {target} -o yaml`, then restore it from a backup, or "
+        f"stop all instances and run `kubectl delete {target}` to start with an empty state"
     )
     state, claim = _payload_text(found.payload, STATE), _payload_text(found.payload, CLAIM)
     packed = _payload_text(found.payload, PACKED)
@@ -132,7 +132,9 @@ def from_object(found: KubernetesObject, where: str, namespace: str) -> ClaimedS
         saved = from_bytes(_unpacked(packed, where, way_out), where, way_out)
         return ClaimedState(saved, _claim(claim, where, way_out))
     if state is None:
-        raise StoreError(f"{where} has no {STATE}. dnslb does not start over by itself; {way_out}.")
+        raise StoreError(
+            f"{where} has no {STATE}. dnslb never resets its state automatically; {way_out}."
+        )
     saved = from_bytes(state.encode(), where, way_out)
     additions = _payload_text(found.payload, ADDITIONS)
     if additions is not None:
@@ -173,7 +175,7 @@ def _unpacked(text: str, where: str, way_out: str) -> bytes:
     except (binascii.Error, ValueError, lzma.LZMAError) as e:
         raise StoreError(f"{PACKED} in {where} is damaged: {e}; {way_out}.") from e
     if not stream.eof:
-        raise StoreError(f"{PACKED} in {where} is cut off, or far too large; {way_out}.")
+        raise StoreError(f"{PACKED} in {where} is truncated or too large; {way_out}.")
     return data
 
 
@@ -184,7 +186,7 @@ def _claim(text: str | None, where: str, way_out: str) -> Claim | None:
         case [uid, term, nonce] if uid and nonce and term.isascii() and term.isdigit():
             return Claim(uid, int(term), nonce)
         case _:
-            raise StoreError(f"The claim in {where} cannot be read; {way_out}.")
+            raise StoreError(f"The claim in {where} is malformed; {way_out}.")
 
 
 def _payload_text(payload: Mapping[str, object], key: str) -> str | None:

@@ -138,7 +138,7 @@ class Connection:
             # The server would treat us as anonymous, and its 403 would misleadingly blame the Role.
             # Plain http is exempt: it is only used with a proxy that adds its own credentials.
             raise ConfigError(
-                f"{self._where} gave no credentials. {credentials_advice(kubeconfig, words)}"
+                f"{self._where} provided no credentials. {credentials_advice(kubeconfig, words)}"
             )
         self._warn(words)
 
@@ -189,12 +189,12 @@ class Connection:
             headers = self._headers()
         except Exception as e:
             # Refreshing a credential runs the same code as loading it, so it can raise anything.
-            raise KubernetesRefusal(f"Nothing was sent for the {call}: {self._unusable(e)}") from e
+            raise KubernetesRefusal(f"The {call} was not sent: {self._unusable(e)}") from e
         if body is not None:
             headers["Content-Type"] = "application/json"
         remaining = cancellable.remaining_s
         if remaining <= 0:
-            raise KubernetesTemporary(f"There was no time left for the {call}.")
+            raise KubernetesTemporary(f"The {call} timed out before it was sent.")
         return self._pool.request(
             _METHODS[call.verb],
             self.server + target,
@@ -233,7 +233,7 @@ class Connection:
         if self._kubeconfig and words and (why := plugin_failure(words)) != self._trouble:
             self._trouble = why
             log.warning(
-                "%s gave no new credentials; those that it has are tried. %s",
+                "%s could not refresh its credentials; trying the existing ones. %s",
                 self._where,
                 credentials_advice(self._kubeconfig, words),
             )
@@ -241,9 +241,10 @@ class Connection:
     def _unusable(self, error: Exception) -> str:
         if self._kubeconfig and is_about_plugin(said := str(error)):
             return (
-                f"{self._where} gave no credentials. {credentials_advice(self._kubeconfig, [said])}"
+                f"{self._where} provided no credentials. "
+                f"{credentials_advice(self._kubeconfig, [said])}"
             )
-        hint = "" if self._kubeconfig else " Outside a pod -k8s-kubeconfig is needed."
+        hint = "" if self._kubeconfig else " Outside a pod, set --k8s-kubeconfig."
         return f"{self._where} cannot be used: {_why(error)}{hint}"
 
 
@@ -328,7 +329,7 @@ class WatchLines:
         while chunk := self._response.read1(_CHUNK_BYTES, decode_content=False):
             *lines, self._rest = (self._rest + chunk).split(b"\n")
             if len(self._rest) > BYTES_MAX:
-                raise KubernetesNonsense(f"The {self._call} sent a line without end.")
+                raise KubernetesNonsense(f"The {self._call} returned an oversized line.")
             if found := [line for line in lines if line.strip()]:
                 return found
         return None
@@ -360,10 +361,10 @@ def _why(error: Exception) -> str:
     """
     mark = getattr(error, "problem_mark", None)
     if mark is not None:
-        return f"it is no YAML, at line {mark.line + 1}, column {mark.column + 1}."
+        return f"invalid YAML at line {mark.line + 1}, column {mark.column + 1}."
     if isinstance(error, ConfigException | ConfigError | OSError):
         return one_line(str(error))
-    return f"it does not hold together ({type(error).__name__})."
+    return f"its content is invalid ({type(error).__name__})."
 
 
 def _whole(call: Call, response: urllib3.BaseHTTPResponse, cancellable: CancellableCall) -> Answer:
@@ -374,10 +375,10 @@ def _whole(call: Call, response: urllib3.BaseHTTPResponse, cancellable: Cancella
         parts.append(part)
         size += len(part)
         if size > BYTES_MAX:
-            sentence = f"The answer to the {call} is larger than {BYTES_MAX} bytes."
+            sentence = f"The response to the {call} is larger than {BYTES_MAX} bytes."
             raise KubernetesUnknown(sentence) if call.writes else KubernetesNonsense(sentence)
         if boot_s() >= cancellable.ends_at:
-            raise LateError("the answer does not end")
+            raise LateError("timed out reading the response")
     return Answer(response.status, b"".join(parts), response.headers.get("Retry-After", ""))
 
 
@@ -393,7 +394,7 @@ def _translated(call: Call) -> Iterator[None]:
     except Exception as e:
         # `http.client` raises undocumented errors (AttributeError, TypeError) for some malformed
         # responses, and if another thread closes the connection. No response may crash the daemon.
-        log.warning("the answer to the %s could not be read", call, exc_info=e)
+        log.warning("cannot read the response to the %s", call, exc_info=e)
         _raise_unreachable(call, e)
 
 
@@ -401,16 +402,16 @@ def _raise_unreachable(call: Call, error: Exception) -> NoReturn:
     # urllib3 also classifies a refused connection or a failed DNS lookup as a timeout.
     was_sent = not isinstance(error, NewConnectionError | ConnectTimeoutError)
     is_late = isinstance(error, LateError) and not isinstance(error, NewConnectionError)
-    what = f"No answer to the {call} in time" if is_late else f"No answer to the {call}"
+    what = f"The {call} timed out" if is_late else f"No response to the {call}"
     if _is_certificate(error):
         raise KubernetesTemporary(
-            f"The API server shows a certificate that is not good for the {call}: "
-            f"{one_line(str(error))} The certificate authority in the kubeconfig, or of the "
-            "service account, has to be the one that signed it."
+            f"The API server's certificate failed verification for the {call}: "
+            f"{one_line(str(error))} It must be signed by the CA in the kubeconfig or service "
+            "account."
         ) from error
     sentence = f"{what}: {one_line(str(error)) or type(error).__name__}"
     if call.writes and was_sent:
-        raise KubernetesUnknown(f"{sentence} It may be in force.") from error
+        raise KubernetesUnknown(f"{sentence} The write may have been applied.") from error
     raise KubernetesTemporary(sentence) from error
 
 

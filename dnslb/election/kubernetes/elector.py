@@ -172,7 +172,7 @@ class KubernetesElector:
         if trouble is None:
             self._context.alerts.clear(STUCK)
             return
-        sentence = f"nobody can take the Lease {where}: {trouble}"
+        sentence = f"no instance can acquire the Lease {where}: {trouble}"
         step = f"kubectl delete lease {self._identity.name} -n {self._identity.namespace}"
         self._context.alerts.put("critical", STUCK, where, sentence, step)
 
@@ -229,7 +229,7 @@ class KubernetesElector:
             deadline = self._clock.now().mono + self._contest.timing.deadline_s
             while not await self._claim_once(holding):
                 if self._clock.now().mono > deadline:
-                    await self.step_aside("the state beside the Lease cannot be claimed")
+                    await self.step_aside("this instance cannot claim the state ConfigMap")
                     break
                 await trio.sleep(self._contest.timing.retry_s / 2)
             self._publish_lease()
@@ -243,12 +243,12 @@ class KubernetesElector:
                     holding.uid, holding.term, self._identity.nonce
                 )
             if scope.cancelled_caught:
-                raise KubernetesUnknown(f"The ConfigMap was not claimed within {within_s:g} s.")
+                raise KubernetesUnknown(f"Claiming the ConfigMap timed out after {within_s:g} s.")
         except (StoreError, KubernetesUnknown) as error:
             if not self._still(holding):
                 return True
-            sentence = f"this instance took the Lease, but cannot write: {error}"
-            step = f"{next_step(error, self._identity.namespace)}; DNS stays as it is meanwhile"
+            sentence = f"this instance acquired the Lease, but cannot update DNS: {error}"
+            step = f"{next_step(error, self._identity.namespace)}; DNS is not updated until then"
             self._context.alerts.put("critical", STATE, self._identity.subject, sentence, step)
             return False
         self._context.alerts.clear(STATE)
@@ -271,7 +271,7 @@ class KubernetesElector:
                 await self._send(next_call)
                 self._answered()
                 return
-            self._failed(KubernetesUnknown(f"no answer within {next_call.within_s:.1f} s"))
+            self._failed(KubernetesUnknown(f"no response within {next_call.within_s:.1f} s"))
         except KubernetesConflict:
             contest.conflict(self._now())
         except InvalidValue as error:
@@ -332,7 +332,9 @@ class KubernetesElector:
             except KubernetesError as error:
                 self._context.on_error()
                 if isinstance(error, KubernetesRefusal):
-                    sentence = f"the Lease cannot be watched, so take-over is slower: {error}"
+                    sentence = (
+                        f"the Lease cannot be watched, so a leader change takes longer: {error}"
+                    )
                     step = next_step(error, self._identity.namespace)
                     self._context.alerts.put(
                         "warning", WATCH, self._identity.subject, sentence, step
@@ -359,7 +361,7 @@ class KubernetesElector:
             return
         if holder:
             self._context.alerts.clear(STATE)
-        who = f"{holder} holds" if holder else "nobody holds"
+        who = f"{holder} holds" if holder else "no instance holds"
         self._context.note("lease", f"{who} the Lease {self._identity.subject}")
 
     # ---------------------------------------------------------------------------- giving it up
@@ -443,11 +445,12 @@ class KubernetesElector:
 
 
 _WITHOUT_LEASE = (
-    "this instance writes nothing without the Lease: unless another one has it, DNS stays as it is"
+    "without the Lease, this instance cannot update DNS, so there is no failover unless "
+    "another instance holds it"
 )
 _DONE = {
-    "create": "the Lease {where} was missing and is made, for nobody yet",
-    "acquire": "the Lease {where} is taken",
-    "renew": "the Lease {where} is still ours",
-    "release": "the Lease {where} is released",
+    "create": "created the missing Lease {where}, without a holder yet",
+    "acquire": "acquired the Lease {where}",
+    "renew": "renewed the Lease {where} after a gap; this instance is still the leader",
+    "release": "released the Lease {where}",
 }

@@ -26,13 +26,12 @@ from dnslb.errors import (
     StoreImmutable,
 )
 
-_CREDENTIALS = "check the credentials in the kubeconfig or of the service account"
+_CREDENTIALS = "check the credentials in the kubeconfig or service account"
 _ROLE = (
-    "compare the Role of dnslb with docs/kubernetes.md: kubectl describe role,rolebinding -n "
-    "{namespace}"
+    "compare dnslb's Role with docs/kubernetes.md: kubectl describe role,rolebinding -n {namespace}"
 )
 _REFUSED = {None: _CREDENTIALS, 401: _CREDENTIALS, 403: _ROLE}
-_OTHERWISE_REFUSED = "check the namespace {namespace}, and what the API server says"
+_OTHERWISE_REFUSED = "check the namespace {namespace} and the API server's error message"
 
 
 def next_step(error: DnslbError, namespace: str) -> str:
@@ -40,35 +39,35 @@ def next_step(error: DnslbError, namespace: str) -> str:
     match error:
         case KubernetesAdmissionRefusal():
             return (
-                "lift the limit that the API server names, such as a quota (kubectl describe "
-                f"resourcequota -n {namespace}) or an admission policy"
+                "remove the restriction that the API server reports, such as a quota (kubectl "
+                f"describe resourcequota -n {namespace}) or an admission policy"
             )
         case StoreImmutable(name=name):
             return (
                 f"run kubectl delete configmap {name} -n {namespace} while this instance is "
-                "running, which recreates it with the same state"
+                "running; it recreates the ConfigMap with the same state"
             )
         case KubernetesRefusal(status=status):
             return _REFUSED.get(status, _OTHERWISE_REFUSED).format(namespace=namespace)
         case KubernetesThrottled():
-            return "check the load of the API server"
+            return "check the load on the API server"
         case KubernetesTemporary():
-            return "check the API server, and the network and TLS on the way there"
+            return "check the API server, the network path to it, and TLS"
         case KubernetesNonsense():
-            return "check what answers at the URL of the API server: a proxy may stand before it"
+            return "check the API server's URL: a proxy may be responding instead"
         case StoreError(__cause__=KubernetesError() as cause):
             return next_step(cause, namespace)
         case StoreError():
             return (
-                f"do what the sentence says; kubectl get configmap -n {namespace} -o yaml "
-                "--show-managed-fields shows who changed it last"
+                f"follow the advice in the error; kubectl get configmap -n {namespace} -o yaml "
+                "--show-managed-fields shows who changed the ConfigMap last"
             )
     return "check the API server"
 
 
 _ENDED = re.compile(r"(?:exec|cmd-path): process returned (-?\d+)")
 _NOT_STARTED = re.compile(r"\[Errno \d+\] ([A-Za-z ]+)")
-_BY_HAND = "Run it by hand, as the user and with the arguments and environment of dnslb"
+_BY_HAND = "Run it manually, with the same user, arguments and environment as dnslb"
 
 
 class _RootLogCapture(threading.local):
@@ -106,10 +105,10 @@ def plugin_failure(words: list[str]) -> str:
         return ""
     text = words[-1]
     if ended := _ENDED.match(text):
-        return f"it ended with {ended[1]}"
+        return f"it exited with {ended[1]}"
     if not_started := _NOT_STARTED.match(text):
         return f"it could not be started ({not_started[1].strip()})"
-    return "it answered nothing that can be used"
+    return "its output is invalid"
 
 
 def is_about_plugin(text: str) -> bool:
@@ -123,18 +122,18 @@ def credentials_advice(kubeconfig: Path, words: list[str]) -> str:
     why = plugin_failure(words)
     if command := _command(user):
         became = f": {why}" if why else ""
-        return f"Its plug-in {command} gave none{became}. {_BY_HAND}, and see what it says."
+        return f"Its credential plugin {command} failed{became}. {_BY_HAND}, and check its output."
     if "exec" in user:
-        return "Its exec names no command to run."
+        return "Its exec section has no command."
     if "auth-provider" in user:
         name = one_line(str(_mapping(user["auth-provider"]).get("name", ""))).rstrip(".")
         return (
-            f"Its auth-provider {name} gave none; `kubectl --kubeconfig {kubeconfig} get lease` "
-            "run by hand shows whether it still works; an exec plug-in takes its place."
+            f"Its auth-provider {name} failed; test it with `kubectl --kubeconfig {kubeconfig} "
+            "get lease`, or replace it with an exec plugin."
         )
     return (
-        "The user of its current context needs a token, a client certificate (for https), a name "
-        "and a password, or a plug-in."
+        "The user of its current context needs a token, a client certificate (for https), a "
+        "username and password, or a credential plugin."
     )
 
 

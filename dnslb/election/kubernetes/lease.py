@@ -76,7 +76,7 @@ def from_spec(spec: Payload) -> LeaseRecord:
         transitions=_number(spec, "leaseTransitions"),
     )
     if record.duration_s < 0 or not 0 <= record.transitions <= TRANSITIONS_MAX:
-        raise InvalidValue("the Lease has a negative duration or an impossible leaseTransitions")
+        raise InvalidValue("the Lease has a negative duration or an out-of-range leaseTransitions")
     return record
 
 
@@ -102,7 +102,7 @@ def _spec_text(spec: Payload, key: str) -> str:
     if value is None:
         return ""
     if not isinstance(value, str):
-        raise InvalidValue(f"{key} of the Lease is no text")
+        raise InvalidValue(f"{key} of the Lease is not a string")
     return value
 
 
@@ -111,7 +111,7 @@ def _number(spec: Payload, key: str) -> int:
     if value is None:
         return 0
     if not isinstance(value, int) or isinstance(value, bool):
-        raise InvalidValue(f"{key} of the Lease is no whole number")
+        raise InvalidValue(f"{key} of the Lease is not an integer")
     return value
 
 
@@ -379,7 +379,7 @@ class LeaseContest:
         if at < self._free_at:
             return Wait(self._free_at)
         if record.transitions >= TRANSITIONS_MAX:
-            self.trouble = "its leaseTransitions can grow no more"
+            self.trouble = "its leaseTransitions counter has reached the maximum"
             return Wait(math.inf)
         return self._write("acquire", now, replace(record, transitions=record.transitions + 1))
 

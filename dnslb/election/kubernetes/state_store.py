@@ -78,7 +78,7 @@ HAND_OVER_AFTER_S = 10.0
 LOST_ALERT_S = 3600.0
 """How long the lost-state alert stays active; dnslb cannot detect when it has been handled."""
 NOTICE, LOST = "kubernetes-state", "kubernetes-state-lost"
-_STAYS = "DNS stays as it is"
+_STAYS = "DNS is not updated"
 _AGAIN = Backoff(first_s=0.5, max_s=30.0)
 
 _Loss = Literal["deleted", "emptied", "damaged", "replaced"]
@@ -187,7 +187,7 @@ class KubernetesStateStore:
             except KubernetesError as error:
                 failures += 1
                 sentence = f"{self._where} cannot be read: {error}"
-                step = self._step(error, f"unless another instance writes, {_STAYS}")
+                step = self._step(error, f"{_STAYS} unless another instance is the leader")
                 self._set_alert(("critical", sentence, step))
             await trio.sleep(_AGAIN.delay_s(failures, random.random()))
 
@@ -209,7 +209,7 @@ class KubernetesStateStore:
             except KubernetesError as error:
                 failures += 1
                 sentence = f"{self._where} cannot be watched: {error}"
-                step = self._step(error, f"it is polled every {RETRY_S:g} s meanwhile")
+                step = self._step(error, f"dnslb polls it every {RETRY_S:g} s until then")
                 self._watch_alert = ("warning", sentence, step)
                 self._set_alert(self._alert)
                 self._check_soon()
@@ -279,7 +279,7 @@ class KubernetesStateStore:
                     continue
                 return seen.loss is not None
             raise StoreError("Another client keeps changing it.")
-        raise KubernetesTemporary(f"No answer from the API server within {CHECK_S_MAX:g} s.")
+        raise KubernetesTemporary(f"No response from the API server within {CHECK_S_MAX:g} s.")
 
     async def _probe(self, seen: _LastSeen) -> None:
         """Send a no-op update, to detect a missing permission before a failover depends on it.
@@ -309,13 +309,15 @@ class KubernetesStateStore:
             return
         if self._claim is None:
             if isinstance(error, StoreError):
-                self._set_alert(("critical", str(error), self._step(error, f"{_STAYS} meanwhile")))
+                self._set_alert(("critical", str(error), self._step(error, f"{_STAYS} until then")))
             else:
-                step = self._step(error, "it is read again when this instance takes over")
+                step = self._step(
+                    error, "dnslb reads it again when this instance becomes the leader"
+                )
                 self._set_alert(("warning", f"{self._where} cannot be read: {error}", step))
             return
         problem = f"was {loss} and cannot be rewritten" if loss else "cannot be updated"
-        sentence = f"{self._where} {problem}, so overrides are refused and {_STAYS}: {error}"
+        sentence = f"{self._where} {problem}, so overrides are rejected and {_STAYS}: {error}"
         meanwhile = "dnslb keeps retrying"
         if loss:
             meanwhile += "; do not restart this instance, which has the state in memory"
@@ -380,7 +382,7 @@ class KubernetesStateStore:
         ):
             raise _Superseded(
                 f"{self._where} is unchanged: this instance no longer holds the Lease; "
-                "`dnslbctl status` names who does."
+                "`dnslbctl status` shows the leader."
             )
 
     # ---------------------------------------------------------------------------- taking it over
@@ -389,7 +391,7 @@ class KubernetesStateStore:
         await self._loaded.wait()
         claim, newest = Claim(lease_uid, term, nonce), None
         async with self._turn:
-            with self._translated("is not claimed"):
+            with self._translated("cannot be claimed"):
                 for _ in range(CONFLICTS_MAX):
                     seen = await self._read()
                     saved, before = seen.kept
@@ -413,7 +415,7 @@ class KubernetesStateStore:
                     self._set_alert(None)
                     self._publish_if_changed()
                     return saved.epoch
-        raise StoreError(f"{self._where} is not claimed: others change it all the time.")
+        raise StoreError(f"{self._where} cannot be claimed: another client keeps changing it.")
 
     def end_term(self) -> None:
         self._claim, self._probe_at = None, math.inf
@@ -443,11 +445,11 @@ class KubernetesStateStore:
                     self._failing_since = None
                     self._set_alert(None)
                     return saved.state
-                raise StoreError(f"{self._where} is unchanged: others change it all the time.")
+                raise StoreError(f"{self._where} is unchanged: another client keeps changing it.")
             self._probe_soon()
             raise StoreUncertain(
-                f"{self._where} may be changed or not: the lease ended before the API server "
-                "answered."
+                f"{self._where} may or may not have been updated: the lease expired before the "
+                "API server responded."
             )
 
     def _held(self) -> tuple[Claim, float]:
@@ -458,8 +460,8 @@ class KubernetesStateStore:
         is_held = lease is not None and claim is not None and lease.term == claim.term
         if claim is None or lease is None or not is_held or not lease.holds(now.boot):
             raise StoreError(
-                "This instance does not hold the Lease, so nothing was changed; "
-                "`dnslbctl status` names who does."
+                "This instance does not hold the Lease, so nothing was changed; `dnslbctl "
+                "status` shows the leader."
             )
         return claim, lease.good_until_boot - now.boot
 
@@ -506,7 +508,7 @@ class KubernetesStateStore:
 
     async def _seen_after(self, data: object, error: KubernetesUnknown) -> KubernetesObject:
         """Return the ConfigMap if an unconfirmed write was applied, or raise `StoreUncertain`."""
-        sentence = f"{self._where} may be changed or not: {error}"
+        sentence = f"{self._where} may or may not have been updated: {error}"
         with trio.move_on_after(LOOK_S_MAX):
             try:
                 found = await self._objects.read(Kind.CONFIG_MAP, self._name)
@@ -531,12 +533,13 @@ class KubernetesStateStore:
         """
         await self._began_without_state.wait()
         sentence = (
-            f"{self._where} was missing or empty at takeover, but this owner id has written DNS "
-            "before: any earlier drains, forces and pauses are lost"
+            f"{self._where} was missing or empty when this instance became the leader, but "
+            "this owner id has written DNS before: any earlier drains, forces and pauses are "
+            "lost"
         )
         step = (
-            "check dnslbctl overrides and dnslbctl changes, and repeat the overrides that are "
-            "missing; this alert clears after an hour"
+            "check dnslbctl overrides and dnslbctl changes, and reapply the missing "
+            "overrides; this alert clears after an hour"
         )
         self._alerts.put("warning", LOST, f"{self._namespace}/{self._name}", sentence, step)
         await trio.sleep(LOST_ALERT_S)

@@ -35,9 +35,9 @@ def why_not_electable(voters: Collection[str], living: Collection[str]) -> str |
     if len(there) >= needed:
         return None
     return (
-        f"{len(voters)} voters would be left, {needed} of them decide, and {len(there)} "
-        f"can be reached now ({', '.join(there) or 'none'}): start the others first, or remove "
-        "those first that are gone for good."
+        f"the cluster would have {len(voters)} voters with a quorum of {needed}, but only "
+        f"{len(there)} can be reached ({', '.join(there) or 'none'}): start the others, or "
+        "remove the permanently lost ones first."
     )
 
 
@@ -76,7 +76,9 @@ class MembershipChanges:
             await self._begin(previous_index)
             before = self._configuration.find(member_id)
             if before is not None and before.suffrage == "voter" and suffrage == "nonvoter":
-                raise CommandRefused(f"{member_id} is a voter: demote_voter takes its vote.")
+                raise CommandRefused(
+                    f"{member_id} is a voter: use demote_voter to make it a non-voter."
+                )
             try:
                 wanted = await self._probed(member_id, address, suffrage)
             except CommandRefused:
@@ -89,12 +91,13 @@ class MembershipChanges:
             if before is not None and before.incarnation != wanted.incarnation:
                 if address != before.address and member_id in self._living():
                     raise CommandRefused(
-                        f"{member_id} runs at {before.address}, and another instance at {address} "
-                        "has the same name: give that one another instance-identifier."
+                        f"{member_id} is running at {before.address}, and the instance at "
+                        f"{address} has the same id: give that one a different "
+                        "instance-identifier."
                     )
                 raise CommandRefused(
-                    f"{member_id} has another directory than the member of that name: "
-                    f"remove_server {member_id} first, then add it."
+                    f"{member_id} has a different state directory than the existing member "
+                    f"with that id: run remove_server {member_id} first, then add it."
                 )
             if suffrage == "nonvoter" or (before is not None and before.suffrage == "voter"):
                 return await self._change(self._configuration.with_member(wanted))
@@ -108,23 +111,23 @@ class MembershipChanges:
             if own is not None and self._configuration.voters == {us.id} and suffrage == "voter":
                 return _member(member_id, address, suffrage, own.incarnation)
             if own is None or (own.address, own.suffrage) != (address, suffrage):
-                raise CommandRefused(f"{member_id} leads: transfer the leadership first.")
+                raise CommandRefused(f"{member_id} is the leader: transfer the leadership first.")
             return own
         taken = [one.id for one in self._configuration.members if one.address == address]
         if taken and taken != [member_id]:
-            gone = "" if taken[0] in self._living() else f": remove_server {taken[0]} first"
+            gone = "" if taken[0] in self._living() else f": run remove_server {taken[0]} first"
             raise CommandRefused(f"{address} is the address of {taken[0]}{gone}.")
         _member(member_id, address, suffrage, "0")  # validate the id and address before connecting
         hello = await self._node.transport.probe(member_id, address)
         if hello.command_version < us.command_version:
             raise CommandRefused(
-                f"{member_id} is of an older version than this cluster speaks: update it first."
+                f"{member_id} runs an older dnslb release than the leader: upgrade it first."
             )
         if hello.cluster_id not in ("", us.cluster_id):
             raise CommandRefused(
-                f"{member_id} belongs to cluster {hello.cluster_id}, this is {us.cluster_id}: "
-                "if it is to belong here, stop it, move its directory away, and start it without "
-                "-raft-bootstrap first."
+                f"{member_id} belongs to cluster {hello.cluster_id}, not to {us.cluster_id}: "
+                "to add it here, first stop it, move its state directory away, and start it "
+                "without --raft-bootstrap."
             )
         return _member(member_id, address, suffrage, hello.incarnation)
 
@@ -143,7 +146,7 @@ class MembershipChanges:
         finally:
             self.staged -= {voter.id}
         await self._roll_back(before, voter.id, failure)
-        raise CommandRefused(f"{failure} The members are as before.")
+        raise CommandRefused(f"{failure} The membership is unchanged.")
 
     async def _roll_back(self, before: Member | None, member_id: str, failure: str) -> None:
         """Undo a failed promotion. Raises `CommandRefused` if that is not committed in time."""
@@ -154,7 +157,7 @@ class MembershipChanges:
                 await self._change(undone)
             return
         raise CommandRefused(
-            f"{failure} Taking {member_id} out again is not committed yet: see get_configuration."
+            f"{failure} The rollback for {member_id} is not committed yet: check get_configuration."
         )
 
     def _caught_up(self, member_id: str) -> bool:
@@ -209,7 +212,9 @@ class MembershipChanges:
         """
         if not voters:
             only = ", ".join(self._configuration.voters)
-            raise CommandRefused(f"{only} is the only voter (1 - 1 = 0): nobody could elect.")
+            raise CommandRefused(
+                f"{only} is the only voter: without it, no leader could be elected."
+            )
         with trio.move_on_after(self._node.member.settings.timings.election_s_max):
             await self._until(lambda: why_not_electable(voters, self._living()) is None)
         refusal = why_not_electable(voters, self._living())
@@ -231,8 +236,8 @@ class MembershipChanges:
     def _refuse_unless_leading(self) -> None:
         member = self._node.member
         if member.role != "leader":
-            where = f"; {member.leader} does" if member.leader else ""
-            raise CommandRefused(f"{member.id} does not lead{where}.")
+            where = f"; the leader is {member.leader}" if member.leader else ""
+            raise CommandRefused(f"{member.id} is not the leader{where}.")
 
     async def _begin(self, previous_index: int) -> None:
         """Check the preconditions of a membership change, and raise `CommandRefused` if one fails.
@@ -247,7 +252,8 @@ class MembershipChanges:
         now = self._node.member.journal.configuration_index
         if previous_index not in (0, now):
             raise CommandRefused(
-                f"The configuration is that of index {now}, not {previous_index}: look again."
+                f"The configuration is at index {now}, not {previous_index}: check "
+                "get_configuration and try again."
             )
 
     def _living(self) -> frozenset[str]:
@@ -262,7 +268,7 @@ class MembershipChanges:
         finished = await await_outcome(self._node, lambda: self._node.change(new))
         if finished is None or finished.outcome != "applied":
             raise CommandRefused(
-                "The leadership was lost meanwhile; see get_configuration for what came of it."
+                "Leadership was lost during the change; check get_configuration for the result."
             )
         return finished.index
 
@@ -316,7 +322,9 @@ class AsyncOperations:
         """
         self._prune()
         if self._nursery is None or len(self._kept) >= KEPT_MAX:
-            raise CommandRefused(f"{KEPT_MAX} commands are under way or not forgotten; try later.")
+            raise CommandRefused(
+                f"{KEPT_MAX} commands are running or awaiting `forget`; try again later."
+            )
         token = secrets.token_hex(8)
         one = self._kept[token] = _Operation(what, mono_s())
         self._nursery.start_soon(self._run_operation, one, work)
@@ -341,12 +349,12 @@ class AsyncOperations:
         one = self._kept.get(token)
         if one is None:
             raise CommandRefused(
-                f"no command with the token {token[:40]!r} is known here: a token is valid on the "
-                "member that gave it as the leader, for an hour or until it is forgotten"
+                f"unknown operation token {token[:40]!r}: a token is valid only on the member "
+                "that issued it, for an hour or until `forget`"
             )
         await one.over.wait()
         if one.end is None:
-            raise CommandRefused(f"{one.what} was cut off; look at what is in force")
+            raise CommandRefused(f"{one.what} was interrupted; check whether it took effect")
         if isinstance(one.end, CommandRefused):
             raise one.end
         return one.end
@@ -358,9 +366,9 @@ class AsyncOperations:
         """
         one = self._kept.get(token)
         if one is None:
-            raise CommandRefused(f"no command with the token {token[:40]!r} is known here")
+            raise CommandRefused(f"unknown operation token {token[:40]!r}")
         if not one.over.is_set():
-            raise CommandRefused(f"{one.what} is still under way; await {token} first")
+            raise CommandRefused(f"{one.what} is still running; await {token} first")
         del self._kept[token]
 
     def _prune(self) -> None:
@@ -457,7 +465,7 @@ class RaftCommands:
     def _check(self, command: ClusterCommand) -> None:
         name, given = command.name, len(command.arguments)
         if name not in ARGUMENTS:
-            raise CommandRefused(f"there is no raft command {name[:40]!r}")
+            raise CommandRefused(f"unknown raft command {name[:40]!r}")
         if given != ARGUMENTS[name]:
             raise CommandRefused(f"{name} takes {ARGUMENTS[name]} arguments, not {given}")
         if command.background and name not in CHANGING:
@@ -507,7 +515,7 @@ class RaftCommands:
             member_id, address, suffrage, previous_index=previous_index
         )
         if index != before:
-            text = f"{member_id} at {address} is a {suffrage} since index {index}"
+            text = f"{member_id} at {address} became a {suffrage} at index {index}"
             self.note("membership", f"{text}, by {command.by}", by=command.by, index=index)
         return _index(index)
 
@@ -526,8 +534,8 @@ class RaftCommands:
             return _index(index, *[gone] * removes)
         if removes:
             self.removals.announce(member_id, command.by, index)
-        what = "is no member any more" if removes else "does not vote any more"
-        text = f"{member_id} {what} since index {index}, by {command.by}"
+        what = "was removed from the cluster" if removes else "was demoted to a nonvoter"
+        text = f"{member_id} {what} at index {index}, by {command.by}"
         self.note("membership", text, by=command.by, index=index)
         return _index(index)
 
@@ -548,7 +556,7 @@ class RaftCommands:
                 raise CommandRefused(f"apply_log takes at most {OPAQUE_BYTES_MAX} bytes")
         finished = await await_outcome(self.node, lambda: self.node.propose_opaque(data))
         if finished is None or finished.outcome != "applied":
-            raise CommandRefused("the leadership was lost before the cluster agreed")
+            raise CommandRefused("leadership was lost before the entry was committed")
         return _index(finished.index)
 
     async def _transfer(self, command: ClusterCommand) -> ClusterReply:
@@ -557,15 +565,17 @@ class RaftCommands:
             target, address = command.arguments
             known = member.configuration.find(target)
             if known is None:
-                raise CommandRefused(f"{target} is not a member; get_configuration lists them.")
+                raise CommandRefused(
+                    f"{target} is not a member; get_configuration lists the members."
+                )
             if known.address != address:
                 raise CommandRefused(f"the address of {target} is {known.address}, not {address}")
             if known.suffrage != "voter":
-                raise CommandRefused(f"{target} does not vote, so it cannot lead.")
+                raise CommandRefused(f"{target} is not a voter, so it cannot become the leader.")
         if target == member.id:
             return self._leads(member.id, member.term)
         successor, term = await self.elector.hand_over(target)
-        text = f"the leadership went over to {successor} (term {term}), by {command.by}"
+        text = f"leadership transferred to {successor} (term {term}), by {command.by}"
         self.note("transfer", text, by=command.by, term=term)
         return self._leads(successor, term)
 
@@ -576,7 +586,7 @@ class RaftCommands:
         return ClusterReply(lines, {"id": leader, "address": address, "term": term})
 
     async def _shutdown(self, command: ClusterCommand) -> ClusterReply:
-        self.note("shutdown", f"shutdown was asked for by {command.by}", by=command.by)
+        self.note("shutdown", f"shutdown requested by {command.by}", by=command.by)
         self._stopping = True
 
         async def stop() -> ClusterReply:
@@ -593,16 +603,16 @@ class RaftCommands:
         leader = await self.forwarding.find_leader()
         known = self.node.member.configuration.find(leader)
         if known is None:
-            raise NoLeader(f"{leader} leads, and this member does not know its address yet")
+            raise NoLeader(f"the leader is {leader}, but this member does not know its address yet")
         lines = (f'id: "{known.id}"', f'address: "{known.address}"')
         return ClusterReply(lines, {"id": known.id, "address": known.address})
 
     async def _verify(self) -> ClusterReply:
         member = self.node.member
         if member.role != "leader":
-            raise CommandRefused(f"{member.id} does not lead any more")
+            raise CommandRefused(f"{member.id} is no longer the leader")
         if not await self.node.verify(member.settings.timings.election_s_max):
-            raise CommandRefused(f"no majority takes {member.id} for its leader now")
+            raise CommandRefused(f"no quorum confirmed {member.id} as the leader")
         return OK
 
     def _configuration(self) -> ClusterReply:
@@ -635,7 +645,7 @@ class RaftCommands:
     def _last_contact(self) -> ClusterReply:
         age_s = self._contact_age_s()
         if age_s is None:
-            raise CommandRefused("no leader was heard since this member started")
+            raise CommandRefused("no contact with a leader since this member started")
         nano = int((self.clock.now().wall - age_s) * 1e9)
         return ClusterReply((f"unix_nano: {nano}",), {"unix_nano": nano})
 
@@ -680,7 +690,7 @@ def _index(index: int, *comments: str) -> ClusterReply:
 
 def _number(text: str, name: str) -> int:
     if not (text.isascii() and text.isdecimal()) or len(text) > 18:
-        raise CommandRefused(f"{name}: a whole number was expected, not {text[:40]!r}")
+        raise CommandRefused(f"{name}: expected a whole number, not {text[:40]!r}")
     return int(text)
 
 

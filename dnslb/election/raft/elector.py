@@ -172,7 +172,7 @@ class RaftElector:
                 return None
         except CommandRefused as refused:
             return f"not sent: {refused}"
-        return f"not sent: no majority takes {member.id} for its leader now"
+        return f"not sent: no quorum confirmed {member.id} as the leader"
 
     # ------------------------------------------------------------------------------ handing over
 
@@ -188,9 +188,9 @@ class RaftElector:
     async def _hand_over(self, target: str | None) -> tuple[str, int]:
         member, timings = self._member, self._member.settings.timings
         if member.role != "leader":
-            raise CommandRefused(f"{member.id} does not lead any more.")
+            raise CommandRefused(f"{member.id} is no longer the leader.")
         if member.configuration.voters == {member.id}:
-            raise CommandRefused(f"{member.id} is the only voter: there is nobody to take over.")
+            raise CommandRefused(f"{member.id} is the only voter, so no member can take over.")
         term, lease = member.term, self._published
         try:
             if lease is not None:
@@ -208,7 +208,10 @@ class RaftElector:
             leader = member.leader
             assert leader is not None
             return leader, member.term
-        raise NoLeader(f"{successor} was asked to lead, and nobody has taken over yet; ask again.")
+        raise NoLeader(
+            f"The leadership transfer to {successor} started, but no new leader is elected yet; "
+            "try again."
+        )
 
     async def _ask_successor(self, target: str | None, term: int) -> str:
         """Freeze proposals until the successor has the whole log, then send it `TimeoutNow`.
@@ -220,8 +223,8 @@ class RaftElector:
         deadline = self._clock.now().mono + CATCH_UP_S
         while True:
             if not self._leads(term):
-                raise CommandRefused("The leadership was lost in between.")
-            member.freeze("The leadership is being handed over; try again.")
+                raise CommandRefused("Leadership was lost during the transfer.")
+            member.freeze("A leadership transfer is in progress; try again.")
             try:
                 return self._node.transfer(target)
             except CommandRefused:
@@ -242,10 +245,14 @@ class RaftElector:
                 try:
                     successor, term = await self.hand_over(None)
                     self._note(
-                        "transfer", f"{successor} leads now (term {term}): this one is stopping"
+                        "transfer",
+                        f"leadership transferred to {successor} (term {term}): this member is "
+                        "shutting down",
                     )
                     return
                 except CommandRefused as refused:
-                    self._note("transfer", f"stopping without handing over: {refused}")
+                    self._note(
+                        "transfer", f"shutting down without a leadership transfer: {refused}"
+                    )
         if member.role == "leader":
             self._node.step_down()

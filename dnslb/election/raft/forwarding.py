@@ -101,7 +101,7 @@ class LeaderForwarding:
                 await trio.lowlevel.checkpoint()
                 if member.role == "waiting":
                     raise NoLeader(
-                        f"{member.id} waits to be added to a cluster; nobody here leads it"
+                        f"{member.id} is waiting to be added to a cluster, so it has no leader"
                     )
                 if member.role == "leader" and member.ready:
                     return member.id
@@ -110,10 +110,10 @@ class LeaderForwarding:
                     return member.leader
                 await self._node.wait_event()
         if (words := self._node.removed_members.get(member.id)) is not None:
-            raise NoLeader(f"{member.id} was taken out of its cluster {words}; ask a member of it")
-        raise NoLeader(
-            f"no leader is known to {member.id} (term {member.term}); nothing was changed"
-        )
+            raise NoLeader(
+                f"{member.id} was removed from its cluster {words}; use a current member"
+            )
+        raise NoLeader(f"{member.id} knows of no leader (term {member.term}); nothing was changed")
 
     # ------------------------------------------------------------------------------- requests
 
@@ -175,7 +175,9 @@ class LeaderForwarding:
         if leader not in self._node.transport.peers:
             known = self._node.member.configuration.find(leader)
             if known is None:
-                raise NoLeader(f"{leader} leads, and this member does not know its address yet")
+                raise NoLeader(
+                    f"the leader is {leader}, but this member does not know its address yet"
+                )
             raise NotLeader(leader, known.address)
         ticket = next(self._tickets)
         question = ask(ticket)
@@ -190,14 +192,14 @@ class LeaderForwarding:
             del self._waiting[ticket]
         answer = request.answer
         if answer is None and request.own:
-            raise CommandRefused(f"no answer within {timeout_s:g} s, or the connection broke")
+            raise CommandRefused(f"no response within {timeout_s:g} s, or the connection was lost")
         if answer is None and request.reads:
-            raise CommandRefused(f"{leader}, which leads or led, gives no answer")
+            raise CommandRefused(f"no response from {leader}, the last known leader")
         if answer is None:
             may_repeat = isinstance(question, OperatorCommandRequest) and question.command.wait
             raise (NoLeader if may_repeat else CommandRefused)(
-                f"{leader}, which led then, gave no answer: it may or may not have been done; "
-                "look before you try again"
+                f"no response from {leader}, the last known leader: the command may or may not "
+                "have been applied; check before you retry"
             )
         if answer.refusal is not None:
             raise (NoLeader if answer.leaderless else CommandRefused)(answer.refusal)
@@ -216,8 +218,8 @@ class LeaderForwarding:
             self._too_long.add(type(message))
             tag = message.__struct_config__.tag
             text = (
-                f"what members tell each other as {tag} has {len(data)} bytes; "
-                f"more than {PEER_PAYLOAD_BYTES_MAX} are not handed on"
+                f"dropped a {tag} message to another member: {len(data)} bytes exceeds the "
+                f"limit of {PEER_PAYLOAD_BYTES_MAX}"
             )
             self._note("notice", text)
 
@@ -232,7 +234,7 @@ class LeaderForwarding:
                     request.event.set()
             case RaftCommandRequest() | OperatorCommandRequest() | ReadRequest():
                 if self._nursery is None or self._under_way >= UNDER_WAY_MAX:
-                    busy = f"{UNDER_WAY_MAX} commands are under way already; try again"
+                    busy = f"{UNDER_WAY_MAX} commands are already in progress; try again"
                     self.send(peer, LeaderReply(message.ticket, refusal=busy))
                     return
                 self._under_way += 1
@@ -247,7 +249,7 @@ class LeaderForwarding:
     async def _answer(self, ask: LeaderRequest) -> LeaderReply:
         member = self._node.member
         if member.role != "leader" and not _asks_for_own(ask):
-            sentence = f"{member.id} does not lead any more; nothing was changed"
+            sentence = f"{member.id} is no longer the leader; nothing was changed"
             return LeaderReply(ask.ticket, refusal=sentence, leaderless=True)
         try:
             if isinstance(ask, RaftCommandRequest):
@@ -255,7 +257,9 @@ class LeaderForwarding:
             if isinstance(ask, ReadRequest):
                 data = await self._leader.read_here(ask.path, ask.parameters)
                 if len(data) > READ_BYTES_MAX:
-                    raise CommandRefused(f"that is too much to hand on: ask {member.id} itself")
+                    raise CommandRefused(
+                        f"the response is too large to forward: query {member.id} directly"
+                    )
                 return LeaderReply(ask.ticket, read=data)
             reply = await self._leader.perform_here(ask.command, ask.timeout_s)
             return LeaderReply(ask.ticket, command=reply)
@@ -287,7 +291,7 @@ Answer = TypeVar("Answer")
 def _fitting(leader: str, answer: Answer | None) -> Answer:
     """Return ``answer``, or raise `CommandRefused` if the reply was of the wrong type (None)."""
     if answer is None:
-        raise CommandRefused(f"{leader} gave no answer that fits.")
+        raise CommandRefused(f"{leader} sent a response of the wrong type.")
     return answer
 
 

@@ -129,12 +129,12 @@ def greeting_frame(greeting: Greeting | RunCheck) -> bytes:
 
 def greeting_from_bytes(data: bytes) -> Greeting:
     """Decode a `Hello` or `Refusal`. Raises `InvalidValue` for anything else."""
-    return decode(_greetings, data, "this is no greeting of a member")
+    return decode(_greetings, data, "invalid Raft handshake")
 
 
 def run_check_from_bytes(data: bytes) -> RunCheck:
     """Decode an `Introduction`, `Verdict` or `Begin`. Raises `InvalidValue` for anything else."""
-    return decode(_run_checks, data, "this is not what follows a greeting")
+    return decode(_run_checks, data, "invalid Raft handshake message")
 
 
 class FrameReader:
@@ -162,7 +162,7 @@ class FrameReader:
             return None
         [length] = _LENGTH.unpack_from(buffer)
         if not 0 < length <= self.bytes_max:
-            raise InvalidValue(f"a frame of {length} bytes, at most {self.bytes_max} are taken")
+            raise InvalidValue(f"invalid frame length {length} (limit: {self.bytes_max} bytes)")
         end = _LENGTH.size + length
         if len(buffer) < end:
             return None
@@ -292,7 +292,7 @@ async def read_some(stream: trio.abc.Stream) -> bytes | bytearray:
     """
     data = await stream.receive_some(READ_BYTES)
     if not data:
-        raise trio.BrokenResourceError("the other end closed the stream")
+        raise trio.BrokenResourceError("the peer closed the connection")
     return data
 
 
@@ -472,9 +472,11 @@ class CopyDetector:
             has_run = not theirs.accepted or directory.has_run(theirs.accepted)
             verdict = Verdict(has_run)
             if not is_alone or directory.introduction(peer).accepted != ours.accepted:
-                verdict = Verdict(has_run, "another process starts under its name", passing=True)
+                verdict = Verdict(
+                    has_run, "another process is starting with the same id", passing=True
+                )
             elif await self._is_connected_elsewhere(peer, theirs.run):
-                verdict = Verdict(has_run, f"{peer} itself is connected, and answers")
+                verdict = Verdict(has_run, f"the original {peer} is still connected and responding")
             said = await _exchange(stream, reader, verdict)
             if not said.has_run or verdict.objection:
                 # The peer is a clone, so ignore its verdict on us.
@@ -483,11 +485,15 @@ class CopyDetector:
                 return None
             if not has_run:
                 us = directory.identity().id
-                said = Verdict(True, f"it knows a later run of {us}, which this directory lacks")
+                said = Verdict(
+                    True, f"this state directory lacks a later run of {us} that it has seen"
+                )
             if said.passing:
                 self._contested(peer)
                 return None
-            self._record_answer(peer, f"{peer} says: {said.objection}" if said.objection else None)
+            self._record_answer(
+                peer, f"{peer} reports: {said.objection}" if said.objection else None
+            )
             if said.objection:
                 return None
             return await self._begin(stream, reader, peer, theirs.run)
@@ -513,10 +519,10 @@ class CopyDetector:
     ) -> None:
         why = verdict.objection
         if not said.has_run:
-            why = f"its directory lacks the last run of {peer} that is known here"
+            why = f"its state directory lacks the last known run of {peer}"
         elif verdict.passing:
             return
-        sentence = f"a copy of {peer} runs at {theirs.address} and is refused: {why}"
+        sentence = f"rejected a clone of {peer} running at {theirs.address}: {why}"
         self._directory.refused(peer, ConnectionFailure(sentence, copy=True))
 
     @contextmanager
@@ -577,5 +583,5 @@ async def _exchange(stream: trio.abc.Stream, reader: FrameReader, ours: Said) ->
     await stream.send_all(greeting_frame(ours))
     theirs = run_check_from_bytes(await read_frame(stream, reader))
     if not isinstance(theirs, type(ours)):
-        raise InvalidValue(f"{type(theirs).__name__} came where {type(ours).__name__} was due")
+        raise InvalidValue(f"expected {type(ours).__name__}, received {type(theirs).__name__}")
     return theirs

@@ -57,23 +57,24 @@ class Timings:
                 raise InvalidValue(f"{field.name} must be a number of seconds above 0, not {value}")
         if self.lease_s > LEASE_S_MAX:
             raise InvalidValue(
-                f"lease_s = {self.lease_s:g} is more than the {LEASE_S_MAX:g} s that members "
-                "promise at most"
+                f"lease_s = {self.lease_s:g} exceeds the maximum of {LEASE_S_MAX:g} s"
             )
         if self.lease_s < 3 * self.heartbeat_s:
             raise InvalidValue(
                 f"lease_s = {self.lease_s:g} must be at least three heartbeats of "
-                f"{self.heartbeat_s:g} s, or one late answer would end a lease"
+                f"{self.heartbeat_s:g} s, or one late response would let the lease expire"
             )
         if self.election_s_min <= 3 * self.heartbeat_s:
             raise InvalidValue(
-                f"election_s_min = {self.election_s_min:g} must be more than three heartbeats of "
-                f"{self.heartbeat_s:g} s, or members would stand against a living leader"
+                f"election_s_min = {self.election_s_min:g} must be more than three heartbeats "
+                f"of {self.heartbeat_s:g} s, or followers would start elections against a "
+                "healthy leader"
             )
         if self.election_s_max < 1.5 * self.election_s_min:
             raise InvalidValue(
                 f"election_s_max = {self.election_s_max:g} must be at least 1.5 times "
-                f"election_s_min = {self.election_s_min:g}, or members would stand all at once"
+                f"election_s_min = {self.election_s_min:g}, or elections would end in split "
+                "votes"
             )
         if promise_s(self.lease_s) > 2 * self.election_s_max:
             raise InvalidValue(
@@ -206,7 +207,10 @@ class LeaseBook(Struct, frozen=True):
         within the event in which it arrived.
         """
         if term <= self.term:
-            raise InvalidValue(f"{self.member} stood in term {self.term}, not again in {term}")
+            raise InvalidValue(
+                f"{self.member} was a candidate in term {self.term}, so it cannot be one in term "
+                f"{term}"
+            )
         inherits = release is not None and release.term == term - 1
         waits_until = self.promised_until
         if release is not None and inherits:
@@ -224,7 +228,7 @@ class LeaseBook(Struct, frozen=True):
         if not self.standing or term != self.term:
             return self
         if not (0 <= left_s <= PROMISE_S_MAX):
-            raise InvalidValue(f"a vote cannot owe {left_s} s")
+            raise InvalidValue(f"a vote carries an invalid lease promise of {left_s} s")
         if self.inherits:
             return self
         return replace(self, waits_until=max(self.waits_until, at + left_s))
@@ -232,7 +236,7 @@ class LeaseBook(Struct, frozen=True):
     def lead(self) -> Self:
         """Become the leader. Every vote that counted must have been passed to `vote` first."""
         if not self.standing:
-            raise InvalidValue(f"{self.member} cannot lead a term in which it does not stand")
+            raise InvalidValue(f"{self.member} cannot become the leader without being a candidate")
         return replace(self, standing=False, leading=True)
 
     # ------------------------------------------------------------------------------- leader
@@ -243,7 +247,7 @@ class LeaseBook(Struct, frozen=True):
         The leader makes the same promise that it asks of its followers.
         """
         if not self.leading:
-            raise InvalidValue(f"{self.member} does not lead")
+            raise InvalidValue(f"{self.member} is not the leader")
         sent = Round(self.newest_round + 1, at, self.lease_s)
         kept = tuple(one for one in self.rounds if one.sent_at + one.lease_s > at)
         return replace(
@@ -292,7 +296,7 @@ class LeaseBook(Struct, frozen=True):
         No DNS write may be in flight when this is called.
         """
         if not self.leading:
-            raise InvalidValue(f"{self.member} does not lead and has nothing to release")
+            raise InvalidValue(f"{self.member} is not the leader and has no lease to release")
         release = Release(self.term, max(0.0, self.waits_until - at))
         return replace(self, released=True), release
 
@@ -306,5 +310,7 @@ class LeaseBook(Struct, frozen=True):
 
 def _lease_s(value: float) -> float:
     if not (0 < value <= LEASE_S_MAX):
-        raise InvalidValue(f"a lease lasts more than 0 and at most {LEASE_S_MAX:g} s, not {value}")
+        raise InvalidValue(
+            f"a lease must last more than 0 and at most {LEASE_S_MAX:g} s, not {value}"
+        )
     return value

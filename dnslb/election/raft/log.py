@@ -41,14 +41,14 @@ class Member:
     def __post_init__(self) -> None:
         if not _ID.fullmatch(self.id):
             raise InvalidValue(
-                f"a member's id is 1 to 128 letters, digits, '.', '_' or '-', not {self.id!r}"
+                f"a member id must be 1 to 128 letters, digits, '.', '_' or '-', not {self.id!r}"
             )
         host, _, port = self.address.rpartition(":")
         plausible = host and port.isascii() and port.isdigit() and 0 < int(port) < 65536
         if not plausible or len(self.address) > ADDRESS_LENGTH_MAX:
-            raise InvalidValue(f"a member's address is host:port, not {self.address!r}")
+            raise InvalidValue(f"a member address must be host:port, not {self.address!r}")
         if not _TOKEN.fullmatch(self.incarnation):
-            raise InvalidValue(f"an incarnation is hexadecimal, not {self.incarnation!r}")
+            raise InvalidValue(f"an incarnation must be hexadecimal, not {self.incarnation!r}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,21 +70,21 @@ class Configuration:
         if not self.members and not self.cluster_id:
             return
         if not _TOKEN.fullmatch(self.cluster_id):
-            raise InvalidValue(f"a cluster id is hexadecimal, not {self.cluster_id!r}")
+            raise InvalidValue(f"a cluster id must be hexadecimal, not {self.cluster_id!r}")
         if not 0 < self.epoch < 2**63:
-            raise InvalidValue(f"an epoch is a number above 0, not {self.epoch}")
+            raise InvalidValue(f"an epoch must be a number above 0, not {self.epoch}")
         if len(self.members) > MEMBERS_MAX:
-            raise InvalidValue(f"a cluster has at most {MEMBERS_MAX} members")
+            raise InvalidValue(f"a cluster can have at most {MEMBERS_MAX} members")
         if list(self.members) != sorted(self.members):
-            raise InvalidValue("members are sorted by id")
+            raise InvalidValue("members must be sorted by id")
         for what, values in (
             ("id", {member.id for member in self.members}),
             ("address", {member.address for member in self.members}),
         ):
             if len(values) != len(self.members):
-                raise InvalidValue(f"two members with one {what}")
+                raise InvalidValue(f"two members have the same {what}")
         if not self.voters:
-            raise InvalidValue("a cluster without a voter could decide nothing")
+            raise InvalidValue("a cluster needs at least one voter")
 
     @property
     def voters(self) -> frozenset[str]:
@@ -127,21 +127,21 @@ def why_change_refused(change: ConfigurationChange, *, leader: str) -> str | Non
     """
     old, new = change.old, change.new
     if new == old:
-        return "The configuration is that already."
+        return "The configuration would not change."
     if new.cluster_id != old.cluster_id:
-        return "The cluster id of a cluster never changes."
+        return "The cluster id cannot be changed."
     if new.epoch < old.epoch:
-        return f"The epoch only rises, from {old.epoch}."
+        return f"The epoch cannot go below {old.epoch}."
     if len(old.voters ^ new.voters) > 1:
-        return "One voter at a time can come or go."
+        return "Only one voter can be added or removed at a time."
     if leader not in new.voters:
-        return f"{leader} leads: transfer the leadership first."
+        return f"{leader} is the leader: transfer the leadership first."
     for member in new.members:
         before = old.find(member.id)
         if before is not None and before.incarnation != member.incarnation:
             return (
-                f"{member.id} has another directory than the member of that name: remove it "
-                "first, then add it."
+                f"{member.id} has a different state directory than the existing member with "
+                "that id: remove it first, then add it."
             )
     return None
 
@@ -167,7 +167,7 @@ def to_bytes(change: ConfigurationChange) -> bytes:
 
 def from_bytes(data: bytes) -> ConfigurationChange:
     """Decode a configuration change. Raises `InvalidValue` if the data is malformed."""
-    return decode(_changes, data, "this is no change of a configuration")
+    return decode(_changes, data, "invalid configuration change")
 
 
 UNDATED = 1
@@ -418,7 +418,9 @@ class Journal:
             if entry.position != self.last + 1:
                 raise BrokenLog(f"entry {entry.position} cannot follow entry {self.last}")
             if entry.term < self.last_term:
-                raise BrokenLog(f"an entry of term {entry.term} after one of {self.last_term}")
+                raise BrokenLog(
+                    f"an entry of term {entry.term} cannot follow one of term {self.last_term}"
+                )
             self._entries.append(entry)
         self._read_changes(entries)
 
@@ -426,7 +428,7 @@ class Journal:
         """Remove the entry at ``index`` and all later ones."""
         if index <= max(self.hard_state.commit, self.first):
             raise BrokenLog(
-                f"entry {index} is to be taken back, {self.hard_state.commit} is committed"
+                f"cannot remove entry {index}: the commit index is {self.hard_state.commit}"
             )
         del self._entries[index - self.first :]
         self._changes = [one for one in self._changes if one[0] < index]
@@ -442,8 +444,8 @@ class Journal:
     def _adopt_cluster(self, cluster_id: str) -> None:
         if self.hard_state.cluster_id not in ("", cluster_id):
             raise BrokenLog(
-                f"this directory belongs to cluster {self.hard_state.cluster_id}, the log to "
-                f"{cluster_id}"
+                f"this directory belongs to cluster {self.hard_state.cluster_id}, but the log "
+                f"belongs to {cluster_id}"
             )
         self.hard_state = replace(self.hard_state, cluster_id=cluster_id)
 
@@ -452,9 +454,9 @@ class Journal:
     def set_term(self, term: int, voted: str) -> None:
         hard_state = self.hard_state
         if term < hard_state.term:
-            raise BrokenLog(f"term {term} after term {hard_state.term}")
+            raise BrokenLog(f"the term cannot decrease from {hard_state.term} to {term}")
         if term == hard_state.term and hard_state.voted not in ("", voted):
-            raise BrokenLog(f"voted for {hard_state.voted} and {voted} in term {term}")
+            raise BrokenLog(f"voted for both {hard_state.voted} and {voted} in term {term}")
         self.hard_state = replace(hard_state, term=term, voted=voted)
 
     def set_commit(self, index: int) -> None:
@@ -464,7 +466,7 @@ class Journal:
         """
         if not self.hard_state.commit <= index <= self.last:
             raise BrokenLog(
-                f"commit index {index} after {self.hard_state.commit}, with a log up to {self.last}"
+                f"commit index {index} is outside the range {self.hard_state.commit} to {self.last}"
             )
         self.hard_state = replace(self.hard_state, commit=index)
 
@@ -513,7 +515,7 @@ class Journal:
         followers.
         """
         if self.term_at(snapshot.index) != snapshot.term or snapshot.index > self.hard_state.commit:
-            raise BrokenLog(f"a snapshot of entry {snapshot.index}, which is not committed here")
+            raise BrokenLog(f"cannot snapshot entry {snapshot.index}, which is not committed")
         self._new_snapshot = self.snapshot = snapshot
         place = snapshot.index - self.first
         begin = max(0, place - keep)
@@ -530,7 +532,7 @@ class Journal:
         lost.
         """
         if snapshot.index <= self.hard_state.commit:
-            raise BrokenLog(f"an old snapshot of entry {snapshot.index}")
+            raise BrokenLog(f"cannot install the outdated snapshot at index {snapshot.index}")
         self._adopt_cluster(snapshot.configuration.cluster_id)
         self._new_snapshot = self.snapshot = snapshot
         if self.term_at(snapshot.index) == snapshot.term:

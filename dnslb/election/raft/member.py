@@ -157,9 +157,9 @@ class RaftElection:
         )
         if done:
             cluster = self._journal.configuration.cluster_id
-            self._around.note("membership", f"{options.me.id} founded the cluster {cluster}")
+            self._around.note("membership", f"{options.me.id} bootstrapped the cluster {cluster}")
         else:
-            text = f"-raft-bootstrap is ignored: {options.directory} belongs to a cluster already"
+            text = f"--raft-bootstrap is ignored: {options.directory} already belongs to a cluster"
             self._around.note("notice", text)
 
     def _build(
@@ -374,8 +374,10 @@ class RaftElection:
                 successor, term = await self.elector.hand_over(others[0])
             except CommandRefused:
                 continue
-            why = f"the configuration of {member.id} has a mistake"
-            self._around.note("transfer", f"{successor} leads now (term {term}): {why}")
+            why = f"the configuration of {member.id} has an error"
+            self._around.note(
+                "transfer", f"leadership transferred to {successor} (term {term}): {why}"
+            )
             return
 
     # ----------------------------------------------------------------------- commands and reads
@@ -385,7 +387,7 @@ class RaftElection:
             await trio.lowlevel.checkpoint()
             us = self.node.member.id
             raise CommandRefused(
-                f"{us} is a dry run: it takes no part in its cluster; ask a member that does"
+                f"{us} is a dry run and does not participate in its cluster; use another member"
             )
         return await self._commands.execute(command)
 
@@ -420,7 +422,7 @@ class RaftElection:
             await trio.lowlevel.checkpoint()
             return None
         if member.leader is None:
-            raise NoLeader(f"no leader is known to {member.id}")
+            raise NoLeader(f"{member.id} knows of no leader")
         return await self._forwarding.ask_read(member.leader, path, parameters)
 
     async def snapshot(self) -> Backup:
@@ -438,7 +440,7 @@ class RaftElection:
             return await self.perform_here(command, timeout_s)
         reply = await self._forwarding.ask_command(leader, command, timeout_s)
         if command.wait and reply.ok and not reply.waited:
-            why = f"{leader}, which leads, is of an older release and did not wait for DNS"
+            why = f"the leader {leader} runs an older release and did not wait for DNS"
             return CommandReply(False, (*reply.sentences, why))
         return reply
 
@@ -479,13 +481,14 @@ class RaftElection:
         wanted = next_epoch(self._clock.now().wall, epoch)
         if wanted > EPOCH_MAX:
             raise StoreError(
-                f"none is above {epoch}; 'dnslb fence reset {zone} -cfg FILE' removes the marker"
+                f"the marker's epoch {epoch} is too high to exceed; remove the marker with "
+                f"'dnslb fence reset {zone} --config FILE'"
             )
         try:
             await self._membership.raise_epoch(wanted)
             await self.note_marker(zone)
         except CommandRefused as refused:
             raise StoreError(str(refused)) from refused
-        text = f"the epoch of this cluster is {wanted} from now on, above the marker of {zone}"
+        text = f"raised the cluster's epoch to {wanted}, above the ownership marker of {zone}"
         self._around.note("fence", text, epoch=wanted)
         self.node.step_down()

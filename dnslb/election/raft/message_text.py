@@ -15,8 +15,9 @@ from dnslb.model.status import NO_FACTS, AlertFacts, Severity
 LISTED_MAX = 4
 RAFT = "dnslbctl raft"
 OTHER_CLUSTER = (
-    "stop the one that is in the wrong cluster, move its directory away, and start it without "
-    "-raft-bootstrap; dnslbctl status then shows how to add it to the other one"
+    "stop the member that is in the wrong cluster, move its state directory away, and start "
+    "it without --raft-bootstrap; dnslbctl status then shows how to add it to the right "
+    "cluster"
 )
 
 
@@ -41,14 +42,14 @@ def replace(old: str, new: str, address: str = ADDRESS_PLACEHOLDER) -> str:
 
 def certificate(member_id: str) -> str:
     """Return the next step for a member whose certificate has the wrong name or role."""
-    return f"dnslb pki issue {member_id} -role member -host HOST makes a certificate for it"
+    return f"issue a certificate for it with dnslb pki issue {member_id} --role member --host HOST"
 
 
 def valid_certificates(member_id: str) -> str:
     """Return the next step after a failed TLS handshake."""
     return (
-        f"see that {member_id} and this member have valid certificates of the same CA (raft-ca, "
-        "raft-crt, raft-key), and that their clocks are right (docs/tls.md)"
+        f"check that {member_id} and this member have valid certificates from the same CA "
+        "(raft-ca, raft-crt, raft-key), and that their clocks are correct (docs/tls.md)"
     )
 
 
@@ -60,14 +61,14 @@ def with_tls(member_id: str) -> str:
 def without_tls(member_id: str, address: str) -> str:
     """Return the next step when a peer responds to our TLS connection in plaintext."""
     return (
-        f"see what listens at {address}; if it is {member_id}, it needs raft-ca, raft-crt and "
-        "raft-key, as this member has them"
+        f"check what is listening at {address}; if it is {member_id}, it needs raft-ca, "
+        "raft-crt and raft-key, because this member uses TLS"
     )
 
 
 def look_at(member_id: str) -> str:
     """Return the next step for an unreachable member."""
-    return f"see whether {member_id} runs, and whether the network lets the members reach it"
+    return f"check that {member_id} is running, and that the other members can reach its Raft port"
 
 
 def silent(
@@ -86,22 +87,25 @@ def silent(
     connection failure seen at its address, if any.
     """
     step = (
-        f"start {member_id}, or repair the network between it and {leader}; only if it is gone for "
-        f"good: {RAFT} remove_server {member_id}"
+        f"start {member_id}, or fix the network between it and {leader}; only if it is "
+        f"permanently lost, run {RAFT} remove_server {member_id}"
     )
     if known_step:
         # A connection that is accepted and then closed may only be a proxy whose backend is down.
-        step = f"{known_step}; else {step}"
+        step = f"{known_step}; otherwise {step}"
     if heard_by:
         step = (
-            f"repair the network between {member_id} and {leader}: {member_id} runs, and is "
+            f"fix the network between {member_id} and {leader}: {member_id} is running, and is "
             f"connected to {_first(heard_by, ', ')}"
         )
     if copy_runs:
         step = (
-            f"start {member_id} where its own directory is: the copy that runs is not {member_id}"
+            f"start {member_id} on its original state directory: the running process is only a "
+            f"clone of {member_id}"
         )
-    return Advice("warning", f"{member_id} at {address} does not answer the leader: {why}", step)
+    return Advice(
+        "warning", f"{member_id} at {address} is not responding to the leader: {why}", step
+    )
 
 
 def no_leader(
@@ -122,28 +126,30 @@ def no_leader(
     member uses the "wan" timing profile.
     """
     sentence = (
-        f"{me} finds no leader and writes nothing: unless another member leads, DNS stays as it "
-        f"is. It reaches {reached} of {voters} voters, and {needed} are needed"
+        f"{me} has no leader, so DNS is not updated unless one exists elsewhere. {reached} of "
+        f"{voters} voters reachable (quorum {needed})"
     )
     if missing:
         sentence += f". {_first(list(missing.values()), '; ')}"
     if reached < needed:
         able = [one for one in missing if one not in replaced]
         few = needed - reached
-        step = f"start {_some(able, few)} again, or repair the network between them and {me}"
+        step = f"restart {_some(able, few)}, or fix the network between them and {me}"
         if len(able) < few:
-            own = "the directory that it had" if few == 1 else "the directories that they had"
+            own = "its original state directory" if few == 1 else "their original state directories"
             step = f"start {_some(list(missing), few)} with {own}"
         too_many = voters - needed + 1
         step += (
-            f". Only if {too_many} voter{'s' * (too_many > 1)} can never run again: dnslb raft "
-            "recover -cfg FILE -dry-run"
+            f". Only if {too_many} voter{'s are' if too_many > 1 else ' is'} permanently lost, "
+            "run dnslb raft recover --config FILE --dry-run"
         )
     elif missing:
-        step = f"repair the network between {me} and {_some(list(missing), 1)}, which may lead"
+        step = (
+            f"fix the network between {me} and {_some(list(missing), 1)}, which may be the leader"
+        )
     else:
         step = (
-            "nothing, if this ends soon; else the disks or the network are too slow: "
+            "wait for the election; if this persists, the disks or the network are too slow: "
             f"{_slower(is_wan)}"
         )
     return Advice("critical", sentence, step)
@@ -153,9 +159,9 @@ def no_steady_lease(me: str, lease_s: float, *, is_wan: bool) -> Advice:
     """Return the alert for a leader whose lease renewals keep arriving too late."""
     return Advice(
         "critical",
-        f"{me} leads, but may write DNS only now and then, or never: for that, a majority of the "
-        f"voters has to answer within {lease_s:g} s all the time",
-        f"the network between the members is too slow, or a machine: {_slower(is_wan)}",
+        f"the leader {me} cannot keep its lease, so DNS updates are delayed or blocked: a "
+        f"quorum must acknowledge each heartbeat within {lease_s:g} s",
+        f"a member or the network between the members is too slow: {_slower(is_wan)}",
     )
 
 
@@ -163,15 +169,15 @@ def no_steady_leader(elections: int, within_s: float, *, is_wan: bool) -> Advice
     """Return the alert for a cluster that keeps electing new leaders."""
     return Advice(
         "critical",
-        f"the members held {elections} elections within {within_s:g} s, so DNS is written now and "
-        "then, or never",
-        f"the network between the members is too slow, or a machine: {_slower(is_wan)}",
+        f"{elections} leader elections within {within_s:g} s, so DNS updates are delayed or "
+        "blocked",
+        f"a member or the network between the members is too slow: {_slower(is_wan)}",
     )
 
 
 def _slower(is_wan: bool) -> str:
     if is_wan:
-        return "find what slows them down, or let members run nearer to each other"
+        return "find the cause of the latency, or move the members closer together"
     return 'set raft-profile = "wan" on all members, and restart them'
 
 
@@ -185,10 +191,11 @@ def no_reserve(
     """
     return Advice(
         "warning",
-        f"without {' or '.join(needed)} nobody could lead, and DNS would stay as it is: no other "
-        f"voter reaches {majority} of {voters}. Not connected: {_first(unreached, ', ')}",
-        "start the members that are down, or replace those that are gone for good; where they run, "
-        "let them reach each other at the addresses that dnslbctl members shows",
+        f"failure tolerance 0: if {' or '.join(needed)} fails, no leader can be elected and "
+        f"DNS updates stop, because no other voter reaches a quorum ({majority} of {voters}). "
+        f"Not connected: {_first(unreached, ', ')}",
+        "start the members that are down, or replace those that are permanently lost; check "
+        "that the running ones reach each other at the addresses in dnslbctl members",
     )
 
 
@@ -198,19 +205,23 @@ def not_met(me: str, missing: Mapping[str, str]) -> Advice:
     ``missing`` maps each of them to the reason why it was not reached.
     """
     names = " and ".join(sorted(missing))
-    sentence = f"the cluster begins when {names} can be reached, too, and nothing is written before"
+    sentence = f"bootstrap is waiting to reach {names}; DNS is not updated until then"
     why = _first([missing[one] for one in sorted(missing)], "; ")
     step = f"start dnslb on {names} (dnslb cluster join FILE)"
-    return Advice("info", f"{sentence}. {why}", f"{step}; where it runs, open its port for {me}")
+    return Advice(
+        "info",
+        f"{sentence}. {why}",
+        f"{step}; if it is already running, open its Raft port to {me}",
+    )
 
 
 def began_without(me: str, address: str, there: str, cluster_id: str) -> Advice:
     """Return the alert for an empty initial member whose peers have already formed a cluster."""
     return Advice(
         "warning",
-        f"{there} belongs to the cluster {cluster_id} already, and {me} has an empty directory: it "
-        "waits to be added, and votes for nobody until then",
-        f"at {there}: {replace(me, me, address)}",
+        f"{there} already belongs to the cluster {cluster_id}, but {me} has an empty state "
+        "directory: it is waiting to be added, and does not vote until then",
+        f"run on {there}: {replace(me, me, address)}",
         AlertFacts(command=add(me, address)),
     )
 
@@ -220,8 +231,8 @@ def not_begun(without_vote: Sequence[str]) -> Advice:
     names, command = " and ".join(without_vote), f"{RAFT} remove_server {without_vote[0]}"
     return Advice(
         "info",
-        f"the cluster begins when {names} can vote, too, and nothing is written before",
-        f"start dnslb on {names}; to begin without: {command}",
+        f"bootstrap is waiting for {names} to catch up and vote; DNS is not updated until then",
+        f"start dnslb on {names}; or, to bootstrap without {without_vote[0]}, run: {command}",
         AlertFacts(command=command),
     )
 

@@ -180,7 +180,7 @@ def to_bytes(message: Message) -> bytes:
 
 def from_bytes(data: bytes) -> Message:
     """Decode and validate a Raft message. Raises `InvalidValue` if it is malformed."""
-    message: Message = decode(_messages, data, "this is no message of a member")
+    message: Message = decode(_messages, data, "invalid Raft message")
     if isinstance(message, AppendEntries):
         for entry in message.entries:
             if not 0 < len(entry.command) <= COMMAND_BYTES_MAX:

@@ -234,8 +234,8 @@ class RaftNode:
         behind = self._behind(version, spoken)
         if behind:
             raise CommandRefused(
-                f"{', '.join(behind)} did not say that it would understand it (version "
-                f"{version}): start the newer dnslb everywhere first."
+                f"{', '.join(behind)} has not announced support for command version {version}: "
+                "upgrade dnslb on all members first."
             )
         return await self._propose(*(regular_command(one, version) for one in parts))
 

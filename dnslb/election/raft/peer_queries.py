@@ -149,6 +149,6 @@ def _told(theirs: Parts, ours: Parts, peer: str, me: str) -> str:
             elif there[item] != here[item]:
                 found.append(f"{item} of {subject} differs")
     if not found:
-        return "only the order of what is in them differs"
+        return "only the order of their entries differs"
     more = len(found) - SHOWN_MAX
     return "; ".join([*found[:SHOWN_MAX], *([f"and {more} more differences"] if more > 0 else [])])

@@ -201,7 +201,7 @@ _messages = msgspec.msgpack.Decoder(PeerMessage)
 
 def from_bytes(data: bytes) -> PeerMessage:
     """Decode and validate a peer message. Raises `InvalidValue` if it is malformed."""
-    message: PeerMessage = decode(_messages, data, "this is nothing that members tell each other")
+    message: PeerMessage = decode(_messages, data, "invalid peer message")
     ages: tuple[float, ...] = ()
     if isinstance(message, RelayedReport):
         ages = (message.age_s, message.told_age_s or 0.0)
@@ -214,7 +214,7 @@ def from_bytes(data: bytes) -> PeerMessage:
     elif isinstance(message, ClusterProgress):
         ages = tuple(row.age_s or 0.0 for row in message.rows)
     if not all(map(math.isfinite, ages)):
-        raise InvalidValue("an age is not a number of seconds")
+        raise InvalidValue("an age is not a finite number of seconds")
     return message
 
 

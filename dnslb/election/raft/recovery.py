@@ -52,8 +52,8 @@ def examine(journal: Journal, member_id: str) -> LostCluster:
     newest, hard_state = journal.configuration, journal.hard_state
     if not newest.cluster_id:
         raise CommandRefused(
-            f"{member_id} belongs to no cluster yet, so there is nothing to recover: add_voter "
-            "adds it to one, -raft-bootstrap founds one."
+            f"{member_id} does not belong to a cluster yet, so there is nothing to recover: "
+            "add it to one with add_voter, or create one with --raft-bootstrap."
         )
     known: dict[str, Member] = {}
     for configuration in _configurations(journal):
@@ -61,13 +61,14 @@ def examine(journal: Journal, member_id: str) -> LostCluster:
     us = known.pop(member_id, None)
     if us is None:
         raise CommandRefused(
-            f"{member_id} is not a member of the cluster in its own log ({', '.join(known)} are): "
-            "look at -instance-id and -raft-dir, or recover a member that was not removed."
+            f"{member_id} is not a member of the cluster in its own log (members: "
+            f"{', '.join(known)}): check --instance-id and --raft-dir, or recover a member "
+            "that was not removed."
         )
     if newest.voters == {member_id}:
         raise CommandRefused(
-            f"{member_id} is the only voter of cluster {newest.cluster_id}, so it needs nobody "
-            "else to elect it: start it. There is nothing to recover."
+            f"{member_id} is the only voter of cluster {newest.cluster_id}, so it has a quorum "
+            "by itself: start it. There is nothing to recover."
         )
     others = tuple(known[one] for one in sorted(known))
     return LostCluster(

@@ -44,7 +44,7 @@ class RemovalNotices:
         words = self._remember(removal)
         if removal.id == self._node.member.id:
             cluster = self._node.member.configuration.cluster_id
-            self._mark(f"{removal.id} was taken out of the cluster {cluster} {words}")
+            self._mark(f"{removal.id} was removed from the cluster {cluster} {words}")
 
     def _remember(self, removal: MemberRemoved) -> str:
         at = to_time(round(self._clock.now().wall - removal.age_s))
@@ -62,7 +62,7 @@ class RemovalNotices:
         if before is None:
             cluster = self._node.member.configuration.cluster_id
             us = self._node.member.id
-            before = f"{us} is no member of the cluster {cluster} any more: {failure.sentence}"
+            before = f"{us} is no longer a member of the cluster {cluster}: {failure.sentence}"
             self._node.removed_members[us] = f"({failure.sentence})"
         self._mark(before)
 

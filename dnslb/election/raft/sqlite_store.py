@@ -100,7 +100,7 @@ class SqliteStore:
         try:
             self._database = sqlite3.connect(self.path, timeout=0, isolation_level=None)
         except sqlite3.Error as e:
-            raise StoreError(f"The raft store {self.path} cannot be opened: {e}.") from e
+            raise StoreError(f"The Raft store {self.path} cannot be opened: {e}.") from e
         try:
             self._prepare()
             self._stored = self._read()
@@ -128,8 +128,9 @@ class SqliteStore:
             [mode] = ask("pragma journal_mode = wal").fetchone()
             if mode != "wal":
                 raise StoreError(
-                    f"The raft store {self.path} lies on a file system without what sqlite needs "
-                    f"for a log of writes (journal mode {mode}): choose another with -raft-dir."
+                    f"The Raft store {self.path} is on a file system that does not support "
+                    f"SQLite's write-ahead log (journal mode {mode}): choose another with "
+                    "--raft-dir."
                 )
             ask("pragma synchronous = full")
             ask("pragma cell_size_check = on")
@@ -143,7 +144,7 @@ class SqliteStore:
                 ask(f"pragma user_version = {FORMAT}")
                 self._write_hard_state(secrets.token_hex(8), HardState())
             elif application != APPLICATION_ID:
-                raise StoreError(f"{self.path} is a database of another program: {_advice()}")
+                raise StoreError(f"{self.path} is another program's database: {_advice()}")
             [version] = ask("pragma user_version").fetchone()
             if version == FORMAT:
                 for statement in filter(str.strip, _RUNS.split(";")):
@@ -156,8 +157,8 @@ class SqliteStore:
             [version] = ask("pragma user_version").fetchone()
             if version != FORMAT:
                 raise StoreError(
-                    f"The raft store {self.path} has format {version}, this dnslb reads {FORMAT}: "
-                    "it was written by another version; start that one."
+                    f"The Raft store {self.path} has format {version}, but this dnslb reads "
+                    f"format {FORMAT}: run the release that wrote it."
                 )
             [verdict] = ask("pragma quick_check(1)").fetchone()
             if verdict != "ok":
@@ -172,7 +173,7 @@ class SqliteStore:
                 "select position, term, command, digest from log order by position"
             ):
                 if _entry_digest(index, term, command) != digest:
-                    raise self._damaged(f"entry {index} is not what was written")
+                    raise self._damaged(f"checksum mismatch in entry {index}")
                 entries.append(Entry(command, index, term))
             accepted = self._read_runs()
             stored = StoredMember(
@@ -191,11 +192,11 @@ class SqliteStore:
         self._runs: set[str] = set()
         for run, digest in ask("select run, digest from runs"):
             if _digest(run) != digest:
-                raise self._damaged("the runs are not what was written")
+                raise self._damaged("checksum mismatch in the run ids")
             self._runs.add(run)
         for member, incarnation, run, digest in ask("select * from accepted"):
             if _digest(member, incarnation, run) != digest:
-                raise self._damaged("the runs of other members are not what was written")
+                raise self._damaged("checksum mismatch in the run ids of other members")
             accepted[member] = AcceptedRun(incarnation, run)
         return accepted
 
@@ -203,7 +204,7 @@ class SqliteStore:
         """Return the checksum-verified content of a single-row table, or None if it is empty."""
         for content, digest in rows:
             if zlib.crc32(content) != digest:
-                raise self._damaged(f"the {table} are not what was written")
+                raise self._damaged(f"checksum mismatch in table {table}")
             return content
         if table == "facts":
             raise self._damaged("term and vote are missing")
@@ -216,15 +217,15 @@ class SqliteStore:
         except sqlite3.OperationalError as e:
             if e.sqlite_errorcode in (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED):
                 raise StoreError(
-                    f"The raft store {self.path} is in use by another process; stop that dnslb "
+                    f"The Raft store {self.path} is in use by another process; stop that dnslb "
                     "first."
                 ) from e
-            raise StoreError(f"The raft store {self.path} cannot be opened: {e}.") from e
+            raise StoreError(f"The Raft store {self.path} cannot be opened: {e}.") from e
         except (sqlite3.Error, msgspec.MsgspecError, ValueError, TypeError) as e:
             raise self._damaged(str(e)) from e
 
     def _damaged(self, reason: str) -> StoreError:
-        return StoreError(f"The raft store {self.path} is damaged: {reason}. {_advice()}")
+        return StoreError(f"The Raft store {self.path} is damaged: {reason}. {_advice()}")
 
     def has_run(self, run: str) -> bool:
         return run in self._runs
@@ -282,7 +283,9 @@ class SqliteStore:
 
     def commit(self, batch: WriteBatch) -> None:
         if self._broken is not None:
-            raise StoreError(f"The raft store {self.path} takes nothing any more: {self._broken}.")
+            raise StoreError(
+                f"The Raft store {self.path} no longer accepts writes: {self._broken}."
+            )
         ask = self._database.execute
         self._was_disturbed = not self.is_in_place()
         try:
@@ -322,8 +325,8 @@ class SqliteStore:
             with contextlib.suppress(sqlite3.Error):
                 ask("rollback")
             raise StoreError(
-                f"The raft store {self.path} cannot be written: {e}; what was asked for is not in "
-                "force. Make room, or give the disk back, then start again."
+                f"The Raft store {self.path} cannot be written: {e}; the change was not "
+                "applied. Free up space or fix the disk, then restart dnslb."
             ) from e
 
     def _note_own_write(self) -> None:
@@ -366,7 +369,7 @@ def why_no_store(directory: Path) -> str | None:
     """
     path = directory / DATABASE_NAME
     if not path.is_file():
-        return f"{directory} is not the directory of a raft member: there is no {DATABASE_NAME}."
+        return f"{directory} is not the directory of a Raft member: there is no {DATABASE_NAME}."
     try:
         database = sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro", timeout=0, uri=True)
         with contextlib.closing(database):
@@ -375,7 +378,7 @@ def why_no_store(directory: Path) -> str | None:
         return None
     if application == APPLICATION_ID:
         return None
-    return f"{path} was not written by dnslb, or its first start never ended."
+    return f"{path} was not written by dnslb, or its initialization never finished."
 
 
 def copy_store(directory: Path, to: Path) -> None:
@@ -393,8 +396,10 @@ def copy_store(directory: Path, to: Path) -> None:
             if _versions(paths) == before:
                 return
     except OSError as e:
-        raise StoreError(f"The raft store {paths[0]} cannot be copied: {e.strerror}.") from e
-    raise StoreError(f"The raft store {paths[0]} changes all the time; try again.")
+        raise StoreError(f"The Raft store {paths[0]} cannot be copied: {e.strerror}.") from e
+    raise StoreError(
+        f"The Raft store {paths[0]} kept changing while it was being copied; try again."
+    )
 
 
 def _versions(paths: list[Path]) -> dict[Path, tuple[int, int, int]]:
@@ -428,7 +433,7 @@ def _make_file(path: Path) -> None:
         os.close(open_for_owner(path, os.O_RDWR | os.O_CREAT))
         sync_directory(path.parent)
     except OSError as e:
-        raise StoreError(f"The raft store {path} cannot be made: {e.strerror}.") from e
+        raise StoreError(f"The Raft store {path} cannot be created: {e.strerror}.") from e
 
 
 def _entry_digest(index: int, term: int, command: bytes) -> int:
@@ -455,11 +460,13 @@ def _incoherence(stored: StoredMember) -> str | None:
         if not first.position <= snapshot.index <= last.position:
             return f"its snapshot ends at {snapshot.index}, its log begins at {first.position}"
         if entries[snapshot.index - first.position].term != snapshot.term:
-            return f"its snapshot does not fit entry {snapshot.index}"
+            return f"its snapshot does not match entry {snapshot.index}"
         if hard_state.commit < snapshot.index:
             return f"its snapshot at {snapshot.index} is not committed"
     if hard_state.commit > last.position:
-        return f"entries up to {hard_state.commit} are committed, its log ends at {last.position}"
+        return (
+            f"entries up to {hard_state.commit} are committed, but its log ends at {last.position}"
+        )
     if hard_state.term < last.term:
         return f"its term {hard_state.term} is older than its log's {last.term}"
     return None
@@ -467,9 +474,9 @@ def _incoherence(stored: StoredMember) -> str | None:
 
 def _advice() -> str:
     return (
-        "dnslb does not start over by itself, since this member may have voted, and acknowledged "
-        "decisions that only it still remembers. While the others have a leader: 'dnslbctl raft "
-        "remove_server NAME' at one of them, move this directory away, and start again; dnslbctl "
-        "status then shows how to add it. Else put a copy of the whole directory from before in "
-        "its place only if this member was not run since."
+        "dnslb never resets the store automatically, because it may hold a vote or the only "
+        "copy of committed entries. If the other members have a leader, run 'dnslbctl raft "
+        "remove_server NAME' on one of them, move this directory away, and restart; dnslbctl "
+        "status then shows how to add the member again. Otherwise restore a backup of the "
+        "whole directory, but only if this member has not run since that backup."
     )

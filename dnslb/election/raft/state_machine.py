@@ -260,7 +260,9 @@ def to_bytes(changes: tuple[ReplicatedChange, ...], *, by: str, wall: float) -> 
         listed = [(_NAMES[type(one)], msgspec.Raw(_encode(one))) for one in sent]
         data = _encode(_Command(by, wall, listed))
         if from_bytes(data)[2] != changes:
-            raise StoreError("The change cannot be replicated: it would not be read back the same.")
+            raise StoreError(
+                "The change cannot be replicated: it would not decode to the same value."
+            )
     except (InvalidValue, msgspec.MsgspecError, TypeError, ValueError, OverflowError) as e:
         raise StoreError(f"The change cannot be replicated: {e}.") from e
     return data
@@ -282,7 +284,7 @@ def from_bytes(data: bytes) -> tuple[str, float, tuple[ReplicatedChange, ...]]:
         sent = [_decoders[name](bytes(raw)) for name, raw in command.changes]
         changes = tuple(one for change in sent for one in _decode_change(change))
     except (msgspec.MsgspecError, ValueError, KeyError, RecursionError) as e:
-        raise InvalidValue(f"this is no command of version {COMMAND_VERSION}: {e}") from e
+        raise InvalidValue(f"invalid command (supported version: {COMMAND_VERSION}): {e}") from e
     return command.by, command.wall, changes
 
 
@@ -320,7 +322,7 @@ class DecisionMachine:
             self.language = max(self.language, version_needed(changes))
             parts = (*before, part) if part.number > 1 else (part,)
             if part.number != len(parts) or part.count != parts[0].count:
-                raise InvalidValue("this is a part of a command whose beginning is not here")
+                raise InvalidValue("the earlier parts of a split command are missing")
             if part.number < part.count:
                 self._parts = parts
                 return self.state
@@ -331,10 +333,10 @@ class DecisionMachine:
             if isinstance(change, RecordMarkers):
                 marked |= frozenset(change.zones)
             elif isinstance(change, CommandPart):
-                raise InvalidValue("this is a part of a command among other changes")
+                raise InvalidValue("a part of a split command is mixed with other changes")
             elif isinstance(change, DecisionStep):
                 if change.since_wall != self.composed_wall:
-                    raise InvalidValue("this changes another decision than the newest one")
+                    raise InvalidValue("the diff is not based on the latest decision")
                 state = replace(state, checkpoint=change.apply(state.checkpoint))
                 decided, anchor_age_s = True, change.anchor_age_s
             else:
@@ -460,8 +462,8 @@ class RaftStateStore:
         teaches = any(isinstance(one, RecordWays) and any(one.ways.values()) for one in changes)
         if teaches and (older := self._node.older_than(PLAIN_ADDRESSES_SINCE)):
             raise StoreError(
-                f"The dnslb of {', '.join(older)} knows no plain addresses: "
-                "start the newer one there."
+                f"The dnslb release on {', '.join(older)} does not support auto-detected "
+                "checks: upgrade it."
             )
         wall = self._clock.now().wall
         for step in self._in_steps(changes, wall):
@@ -481,7 +483,7 @@ class RaftStateStore:
 
     async def _agree(self, changes: tuple[ReplicatedChange, ...], wall: float) -> ProposalResult:
         if not self._node.member.ready:
-            raise StoreError("This member does not lead (any more), so nothing was changed.")
+            raise StoreError("This member is not the leader, so nothing was changed.")
         by, spoken = self._nonce, max(self._machine.language, KNOWN_TO_ALL)
         parts: tuple[bytes, ...] = (to_bytes(changes, by=by, wall=wall),)
         version = version_needed(changes)
@@ -497,12 +499,15 @@ class RaftStateStore:
         if finished is None:
             self._lost_track = True
             raise StoreUncertain(
-                "The leadership was lost before the cluster agreed: it may or may not be in force."
+                "Leadership was lost before the change was committed: it may or may not have "
+                "been applied."
             )
         if finished.outcome == "replaced":
-            raise StoreError("Another leader decided otherwise, so nothing was changed.")
+            raise StoreError("A new leader discarded the change, so nothing was changed.")
         if finished.outcome == "unknown":
-            raise StoreUncertain("It may or may not be in force: look at what is.")
+            raise StoreUncertain(
+                "The change may or may not have been applied: check before you retry."
+            )
         if isinstance(finished.result, Exception):
             raise StoreError(f"Nothing was changed: {finished.result}") from finished.result
         return finished

@@ -287,9 +287,9 @@ class Beside:
     def why_not_founded(self, member_id: str) -> str:
         left = self.left
         return (
-            f"{member_id} founds no cluster, and nothing is written: {left.directory} is the "
-            f"directory of {left.id}, which belongs to a cluster and does not run. This may be "
-            f"{left.id} under another name"
+            f"{member_id} does not bootstrap a cluster or update DNS: {left.directory} holds "
+            f"the stopped cluster member {left.id}, and this instance may be {left.id} under a "
+            "new name"
         )
 
 
@@ -479,15 +479,15 @@ class ClusterStatus:
         if before is not None and before[2] is not None and leader is None:
             self._leader_lost_at = self._clock.now().mono
         if before is not None and before[0] == "leader" and role != "leader":
-            self._note("election", f"{member.id}, this one, leads no more", term=term)
+            self._note("election", f"{member.id} (this member) is no longer the leader", term=term)
         if before is not None and before[0] == "waiting" and role != "waiting":
             cluster = member.configuration.cluster_id
-            self._note("membership", f"{member.id}, this one, belongs to the cluster {cluster}")
+            self._note("membership", f"{member.id} (this member) joined the cluster {cluster}")
         if leader is not None and (term, leader) != self._told_leader:
             self._told_leader = (term, leader)
             self._leader_since = self._clock.now().mono
-            us = ", this one," if role == "leader" else ""
-            text = f"{leader}{us} leads now (term {term})"
+            us = " (this member)" if role == "leader" else ""
+            text = f"{leader}{us} is now the leader (term {term})"
             self._note("election", text, term=term, leader=leader)
 
     # --------------------------------------------------------------------------------- alerts
@@ -513,12 +513,12 @@ class ClusterStatus:
         me, rows = self._me, _AlertRows()
         if (objection := self._node.transport.runs.objection) is not None:
             sentence = (
-                f"this process runs on an old copy of the directory of {me.id} and takes no part: "
-                f"{objection}"
+                "this process is running on an outdated copy of the state directory of "
+                f"{me.id}, and is excluded from the cluster: {objection}"
             )
             step = (
-                f"stop this process, and start {me.id} where its own directory is; remove_server "
-                "would take away the member itself"
+                f"stop this process, and start {me.id} on its original state directory; do not "
+                "use remove_server, which would remove the real member"
             )
             rows[COPY, me.id] = Advice("critical", sentence, step)
         elif member.role == "waiting":
@@ -526,8 +526,8 @@ class ClusterStatus:
                 rows[WAITING, me.id] = waiting
         elif (taken_out := self._removals.sentence) is not None:
             step = (
-                "stop it and move its directory away; or, at a member, to take it in again: "
-                f"{self._command_to_add}"
+                "stop it and move its state directory away; or, to add it again, run on a "
+                f"current member: {self._command_to_add}"
             )
             rows[REMOVED, me.id] = Advice("warning", taken_out, step, self._facts_to_add)
         elif member.leader is None and now - self._leader_lost_at > self._leaderless_s():
@@ -555,7 +555,7 @@ class ClusterStatus:
         if ours is not None and ours.address != me.address and objection is None:
             rows[ADDRESS, me.id] = Advice(
                 "warning",
-                f"-raft-address is {me.address}, the cluster knows {me.id} at {ours.address}",
+                f"--raft-address is {me.address}, but the cluster has {me.id} at {ours.address}",
                 self._step_to_new_address(ours.address),
                 NO_FACTS if member.leader is None else self._facts_to_add,
             )
@@ -581,25 +581,25 @@ class ClusterStatus:
         me, beside = self._me, self._beside
         if beside is None and self._first_start.is_planned:
             return self._first_start.advice()
-        sentence = f"{me.id} waits to be added to a cluster; it votes for nobody until then"
-        step = f"at a member: {self._command_to_add}"
+        sentence = f"{me.id} is waiting to be added to a cluster; it does not vote until then"
+        step = f"run on a current member: {self._command_to_add}"
         if beside is None:
             return Advice("info", sentence, step, self._facts_to_add)
         left = beside.left
         keep = f'if this is {left.id}, start it with instance-identifier = "{left.id}"'
         if not beside.founds:
-            sentence = f"{sentence}. {left.directory} is that of {left.id}"
-            return Advice("info", sentence, f"{keep}; else {step}", self._facts_to_add)
-        step = f"{keep}; if not, give {me.id} a -raft-dir of its own"
+            sentence = f"{sentence}. {left.directory} holds the stopped member {left.id}"
+            return Advice("info", sentence, f"{keep}; otherwise {step}", self._facts_to_add)
+        step = f"{keep}; otherwise give {me.id} its own --raft-dir"
         return Advice("critical", beside.why_not_founded(me.id), step)
 
     def _step_to_new_address(self, old: str) -> str:
         me, member = self._me, self._node.member
         if member.leader is None:
             return (
-                "there is no leader that could record it: if other members have moved, too, start "
-                f'each with raft-moved = ["{old}={me.address}", ...], which has a pair for each '
-                "that moved"
+                "there is no leader to record the new address: if other members have also "
+                f'moved, start each one with raft-moved = ["{old}={me.address}", ...], listing '
+                "every member that moved"
             )
         # The leader cannot change its own address while there are other voters.
         is_alone = member.configuration.voters == {me.id}
@@ -634,7 +634,7 @@ class ClusterStatus:
                     said = f"{one.id}: {alert.sentence}"
                     rows[alert.kind, one.id] = Advice(alert.severity, said, alert.next)
             _, failure = self._refusals.get(
-                one.id, (0.0, ConnectionFailure("it is not known why", False))
+                one.id, (0.0, ConnectionFailure("reason unknown", False))
             )
             heard_at = member.heard_at(one.id) if member.role == "leader" else now
             since = max(self._leader_since, -math.inf if heard_at is None else heard_at)
@@ -642,14 +642,17 @@ class ClusterStatus:
                 rows[SILENT, one.id] = message_text.silent(
                     one.id,
                     one.address,
-                    failure.network_error or "no answer",
+                    failure.network_error or "no response",
                     self._me.id,
                     heard_by=self.liveness.heard_by(one.id),
                     copy_runs=one.id in self._copies,
                     known_step=failure.step,
                 )
         for peer, (_, sentence) in self._copies.items():
-            step = f"stop that process, not {peer}; remove_server would take away {peer} itself"
+            step = (
+                f"stop the clone, not the real {peer}; do not use remove_server, which would "
+                f"remove the real {peer}"
+            )
             rows[COPY, peer] = Advice("warning", sentence, step)
         for peer, (_, failure) in self._refusals.items():
             if (SILENT, peer) not in rows and peer not in self._node.transport.peers:
@@ -665,7 +668,9 @@ class ClusterStatus:
 
     def _difference(self, peer: str, digest: str) -> Advice:
         me = self._me.id
-        sentence = f"{peer} has other load balancers, agents, anchors or guard than {me}"
+        sentence = (
+            f"{peer} and {me} have different load balancers, agents, anchors or guard settings"
+        )
         if known := self.inquiries.difference(peer, digest, self.digest):
             sentence = f"{peer} and {me} have different configurations: {known}"
         return Advice("warning", sentence, "give both the same configuration, then reload them")
@@ -707,7 +712,7 @@ class ClusterStatus:
         reached = voters & {self._me.id, *self.liveness.heard()}
         missing, untrusted, replaced, is_left_behind = {}, [], [], False
         for one in sorted(voters - reached):
-            how = "connected, and says nothing" if one in peers else "not connected"
+            how = "connected but not responding" if one in peers else "not connected"
             _, failure = self._refusals.get(one, (0.0, ConnectionFailure(f"{one} is {how}")))
             missing[one] = failure.sentence.removesuffix(".")
             is_left_behind |= failure.kind == "other-cluster"
@@ -730,8 +735,8 @@ class ClusterStatus:
             return row._replace(step=message_text.OTHER_CLUSTER)
         if untrusted and len(reached) + len(untrusted) >= needed:
             certificates = message_text.valid_certificates(" and ".join(untrusted))
-            return row._replace(step=f"{certificates}; else {row.step}")
+            return row._replace(step=f"{certificates}; otherwise {row.step}")
         ours = self._node.member.configuration.find(self._me.id)
         if ours is None or ours.address == self._me.address:
             return row
-        return row._replace(step=f"{self._step_to_new_address(ours.address)}; else {row.step}")
+        return row._replace(step=f"{self._step_to_new_address(ours.address)}; otherwise {row.step}")

@@ -292,7 +292,7 @@ class Transport:
         stream: trio.abc.Stream | None = None
         reader = FrameReader(HELLO_BYTES_MAX)
         where = f"{peer} at {address}"
-        failure = ConnectionFailure(f"{where} does not answer.", spoken=False)
+        failure = ConnectionFailure(f"{where} is not responding.", spoken=False)
         kept = False
         try:
             with trio.move_on_after(GREETING_S):
@@ -302,16 +302,18 @@ class Transport:
                 await stream.send_all(MAGIC + greeting_frame(hello))
                 greeting = await _read_greeting(stream, reader)
                 if isinstance(greeting, Refusal):
-                    before, removed = f"{where} refuses: ", greeting.removed
+                    before, removed = f"{where} rejected the connection: ", greeting.removed
                     return ConnectionFailure.refusal(
                         greeting.sentence, address, before, removed=removed
                     )
                 if greeting.id != peer:
-                    return ConnectionFailure(f"At {address} answers {greeting.id}, not {peer}.")
+                    return ConnectionFailure(
+                        f"The member at {address} is {greeting.id}, not {peer}."
+                    )
                 unverified = self._verify_peer(stream, peer)
                 if unverified is not None:
                     return ConnectionFailure(
-                        f"{address} does not prove that it is {peer}: {unverified}",
+                        f"The certificate at {address} does not identify {peer}: {unverified}",
                         step=certificate(peer),
                     )
                 kept = True
@@ -321,7 +323,7 @@ class Transport:
             if stream and not isinstance(stream, trio.SSLStream):
                 step = with_tls(peer)
             elif stream is None and isinstance(e, trio.BrokenResourceError):
-                step, why = without_tls(peer, address), "it ends connections that begin with TLS"
+                step, why = without_tls(peer, address), "it closes connections that start with TLS"
             failure = ConnectionFailure(
                 f"{where} cannot be reached: {why}.",
                 spoken=False,
@@ -336,7 +338,8 @@ class Transport:
                 failure = ConnectionFailure(f"{where}: {_why(e)}.", step=step, kind="tls")
         except ValueError as e:
             failure = ConnectionFailure(
-                f"{where} does not speak as a member: {e}", step=f"see what listens at {address}"
+                f"{where} does not speak dnslb's Raft protocol: {e}",
+                step=f"check what is listening at {address}",
             )
         finally:
             if stream is not None and not kept:
@@ -352,12 +355,13 @@ class Transport:
         if isinstance(greeted, ConnectionFailure):
             raise CommandRefused(str(greeted))
         stream, reader, hello = greeted
-        silence = f"{peer} at {address} does not say which process it is."
+        silence = f"{peer} at {address} did not complete the handshake."
         try:
             with trio.fail_after(MEETING_S):
                 if await self.runs.is_copy(stream, reader, hello):
                     raise CommandRefused(
-                        f"At {address} runs a copy of {peer}, not {peer} itself: stop that process."
+                        f"The process at {address} is a clone of {peer}, not the real member: "
+                        "stop that process."
                     )
         except (OSError, trio.TooSlowError, trio.BrokenResourceError, InvalidValue) as e:
             raise CommandRefused(silence) from e
@@ -401,18 +405,18 @@ class Transport:
         while len(head) < len(MAGIC):
             head += await read_some(stream)
         if not head.startswith(MAGIC):
-            raise InvalidValue("no member's greeting")
+            raise InvalidValue("invalid Raft handshake")
         reader.feed(head[len(MAGIC) :])
         hello = await _read_greeting(stream, reader)
         if isinstance(hello, Refusal):
-            raise InvalidValue("a refusal instead of a greeting")
+            raise InvalidValue("received a refusal instead of a handshake")
         us = self._handler.identity()
         unverified = self._verify_peer(stream, hello.id)
         refusal = why_refused(us, hello)
         if unverified is not None:
             refusal = legacy_text.refusal(unverified, certificate(hello.id))
         if refusal is not None:
-            before = "" if refusal.startswith(hello.id) else f"{hello.id} is refused: "
+            before = "" if refusal.startswith(hello.id) else f"rejected {hello.id}: "
             self._handler.refused(hello.id, ConnectionFailure.refusal(refusal, before=before))
             removed = unverified is None and is_removed(us, hello)
             said = Refusal(refusal[:SENTENCE_LENGTH_MAX], removed)
@@ -482,7 +486,7 @@ class Transport:
             return
         except InvalidValue as e:
             self._handler.refused(
-                peer, ConnectionFailure(f"{peer} does not speak as a member: {e}")
+                peer, ConnectionFailure(f"{peer} violated the Raft protocol: {e}")
             )
 
 
@@ -496,7 +500,7 @@ def _why(error: BaseException) -> str:
         return unreached_sentence(error)
     if isinstance(error.__cause__, ssl.SSLError):
         return handshake_sentence(error)
-    return "the other end closed the stream"
+    return "the peer closed the connection"
 
 
 async def _close(stream: trio.abc.Stream) -> None:
