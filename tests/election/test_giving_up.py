@@ -10,7 +10,9 @@ def test_pauses_double_up_to_a_limit_and_begin_anew_after_a_long_calm() -> None:
     resignations, mono, pauses = Resignations(), 5.0, []
     for _ in range(2000):
         pause_s, sentence = resignations.add("another writer holds the fence", mono)
-        assert sentence.endswith(f"until {pause_s:.0f} s from now: another writer holds the fence")
+        assert sentence.endswith(
+            f"not writing DNS for {pause_s:.0f} s: another writer holds the fence"
+        )
         pauses.append(pause_s)
         mono += pause_s
     assert pauses[:6] == [PAUSE_S_MIN, 20, 40, 80, 160, PAUSE_S_MAX]

@@ -31,11 +31,11 @@ from tests.election.kubernetes_ground import NAME, NAMESPACE, Ground
 from tests.election.kubernetes_stage import Member
 from tests.election.kubernetes_twin import MemoryServer
 
-ROLE = "Role of dnslb"
+ROLE = "dnslb's Role"
 KINDS: list[tuple[DnslbError, str]] = [
-    (KubernetesTemporary("nothing listens there."), "network and TLS"),
-    (KubernetesUnknown("the line broke."), "network and TLS"),
-    (KubernetesThrottled("429."), "load of the API server"),
+    (KubernetesTemporary("nothing listens there."), "network path to it, and TLS"),
+    (KubernetesUnknown("the line broke."), "network path to it, and TLS"),
+    (KubernetesThrottled("429."), "load on the API server"),
     (KubernetesNonsense("of no use."), "a proxy may"),
     (KubernetesRefusal("no credentials."), "credentials in the kubeconfig"),
     (KubernetesRefusal("401.", 401), "credentials in the kubeconfig"),
@@ -66,7 +66,7 @@ async def test_the_row_of_the_state_says_it(
         await trio.sleep(0.1)
         said = holder.alerts.steps[NOTICE]
         assert step in said
-        assert said.endswith("; unless another instance writes, DNS stays as it is")
+        assert said.endswith("; DNS is not updated unless another instance is the leader")
         nursery.cancel_scope.cancel()
 
 
@@ -88,7 +88,7 @@ async def test_the_rows_of_the_lease_say_it(
         nursery.start_soon(member.run)
         await trio.sleep(60)
         assert step in member.board.steps["kubernetes"]
-        assert "unless another one has it" in member.board.steps["kubernetes"]
+        assert "unless another instance holds it" in member.board.steps["kubernetes"]
         if isinstance(error, KubernetesRefusal):
             assert step in member.board.steps["kubernetes-watch"]
         nursery.cancel_scope.cancel()

@@ -44,7 +44,7 @@ async def test_a_lease_that_cannot_be_taken_any_more_needs_a_person(
     async with running(a):
         await trio.sleep(20)
         assert not a.holds()
-        assert "leaseTransitions can grow no more" in a.board.rows["lease-stuck"][1]
+        assert "leaseTransitions counter has reached the maximum" in a.board.rows["lease-stuck"][1]
         server.delete(Kind.LEASE, "dnslb")
         await wait_holder(a, within_s=20)
         assert not a.board.rows

@@ -81,7 +81,7 @@ async def test_only_the_version_that_was_read_is_replaced(kube: Namespace) -> No
     async with real_client(kube) as client:
         made = await client.create(Kind.LEASE, NAME, SPEC)
         await client.replace(made, {**SPEC, "leaseTransitions": 4})
-        with pytest.raises(KubernetesConflict, match=f"409 to the update of Lease {kube.name}/"):
+        with pytest.raises(KubernetesConflict, match=f"409 for the update of Lease {kube.name}/"):
             await client.replace(made, SPEC)
         with pytest.raises(KubernetesConflict, match="already exists"):
             await client.create(Kind.LEASE, NAME, SPEC)
@@ -111,7 +111,7 @@ async def test_too_many_requests_name_a_time(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         client = world.client()
         world.api.faults.append(Fault(status=429, headers={"retry-after": "7"}))
-        with pytest.raises(KubernetesThrottled, match="answered 429") as caught:
+        with pytest.raises(KubernetesThrottled, match="returned 429") as caught:
             await client.read(Kind.LEASE, NAME)
         assert caught.value.retry_after_s == 7.0
         assert world.statuses() == [("get", 429)]
@@ -158,7 +158,7 @@ async def test_nothing_listens(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         server = "https://127.0.0.1:1"
         client = world.client(world.place.kubeconfig("x", {"token": "t"}, server=server))
-        with pytest.raises(KubernetesTemporary, match="No answer to the get of Lease dns/dnslb"):
+        with pytest.raises(KubernetesTemporary, match="No response to the get of Lease dns/dnslb"):
             await client.read(Kind.LEASE, NAME)
         with pytest.raises(KubernetesTemporary) as caught:
             await client.create(Kind.LEASE, NAME, SPEC)
@@ -169,7 +169,7 @@ async def test_another_authority_is_not_believed(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         other = Authority(tmp_path / "other").ca_file
         client = world.client(world.place.kubeconfig("x", {"token": "t"}, ca=other))
-        with pytest.raises(KubernetesTemporary, match="certificate that is not good") as caught:
+        with pytest.raises(KubernetesTemporary, match="certificate failed verification") as caught:
             await client.create(Kind.LEASE, NAME, SPEC)
         assert not isinstance(caught.value, KubernetesUnknown)
         assert world.api.seen == []
@@ -182,7 +182,7 @@ async def test_a_missing_right_is_named(kube: Namespace, verb: str, kind: Kind) 
             await (client.read(kind, NAME) if verb == "get" else client.create(kind, NAME, {}))
         said = str(caught.value)
         assert f'{kube.name}:dnslb" cannot {verb} resource' in said
-        assert f"The Role of dnslb in namespace {kube.name} has to allow {verb}" in said
+        assert f"dnslb's Role in namespace {kube.name} must allow {verb}" in said
         # The Role is for one name, which nobody can be given who creates.
         assert (f"/{NAME} -n {kube.name}" in said) == (verb == "get")
         assert (kube.directory / "dnslb.token").read_text() not in said
@@ -192,7 +192,7 @@ async def test_a_namespace_that_is_not_there_is_no_absent_lease(kube: Namespace)
     """Only an account with cluster-wide permissions gets this far."""
     path = kube.server.write_kubeconfig(kube.directory / "admin", kube.server.admin_token, "absent")
     async with aclosing(KubernetesClient("absent", connector(path))) as client:
-        with pytest.raises(KubernetesRefusal, match="There is no namespace absent there"):
+        with pytest.raises(KubernetesRefusal, match="Namespace absent does not exist"):
             await client.create(Kind.LEASE, NAME, SPEC)
 
 
@@ -200,7 +200,7 @@ async def test_a_namespace_that_is_not_there_is_no_absent_lease(kube: Namespace)
 async def test_another_404_is_no_absent_lease(tmp_path: Path, body: bytes) -> None:
     async with serving(tmp_path) as world:
         world.api.faults.append(Fault(status=404, body=body))
-        with pytest.raises(KubernetesRefusal, match="answered 404"):
+        with pytest.raises(KubernetesRefusal, match="returned 404"):
             await world.client().read(Kind.LEASE, NAME)
 
 
@@ -208,7 +208,7 @@ async def test_a_config_map_that_is_too_large_is_refused(kube: Namespace) -> Non
     async with real_client(kube) as client:
         with pytest.raises(KubernetesRefusal, match=r"Too long: .* 1048576 bytes"):
             await client.create(Kind.CONFIG_MAP, NAME, {"state": "x" * 1024 * 1025})
-        with pytest.raises(KubernetesRefusal, match="answered 413"):
+        with pytest.raises(KubernetesRefusal, match="returned 413"):
             await client.create(Kind.CONFIG_MAP, NAME, {"state": "x" * 4 * 1024 * 1024})
 
 

@@ -98,8 +98,8 @@ async def test_a_program_of_another_kind_is_named_too(autojump_clock: MockClock)
     ("name", "says"),
     [
         ("add_voter", "there are no members to administer$"),
-        ("leadership_transfer", "when it ends: kubectl delete pod POD -n dns$"),
-        ("leadership_transfer_to_server", "when it ends: kubectl delete pod POD -n dns$"),
+        ("leadership_transfer", "stop the leader: kubectl delete pod POD -n dns$"),
+        ("leadership_transfer_to_server", "stop the leader: kubectl delete pod POD -n dns$"),
     ],
 )
 async def test_a_command_is_answered_with_a_sentence(
@@ -107,7 +107,7 @@ async def test_a_command_is_answered_with_a_sentence(
 ) -> None:
     cluster = seen_by(Member(MemoryServer(), "a"))
     with pytest.raises(
-        CommandRefused, match=f"^{name} needs -election raft; .* dns/dnslb .*{says}"
+        CommandRefused, match=f"^{name} needs --election raft; .* dns/dnslb .*{says}"
     ):
         await cluster.execute(ClusterCommand(name, (), "root"))
 

@@ -85,7 +85,7 @@ async def test_a_token_that_stays_bad_is_refused_after_one_more_look(tmp_path: P
         await client.load()
         world.api.tokens.clear()
         for _ in range(2):
-            with pytest.raises(KubernetesRefusal, match="does not accept our token") as caught:
+            with pytest.raises(KubernetesRefusal, match="rejects dnslb's token") as caught:
                 await client.read(Kind.LEASE, NAME)
             assert "token-of" not in str(caught.value)
         assert [seen.status for seen in world.api.seen] == [401] * 4
@@ -187,15 +187,15 @@ async def test_a_kubeconfig_that_cannot_be_used_is_named_and_not_shown(
         await client.load()
     assert SECRET not in str(caught.value)
     is_no_yaml = text.startswith("{token")
-    assert ("is no YAML, at line 1, column" in str(caught.value)) == is_no_yaml
-    with pytest.raises(KubernetesRefusal, match="Nothing was sent"):
+    assert ("invalid YAML at line 1, column" in str(caught.value)) == is_no_yaml
+    with pytest.raises(KubernetesRefusal, match="was not sent"):
         await client.read(Kind.LEASE, NAME)
 
 
 async def test_outside_a_pod_a_kubeconfig_is_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     client = KubernetesClient(NAMESPACE, connector(None))
-    with pytest.raises(ConfigError, match="Outside a pod -k8s-kubeconfig is needed"):
+    with pytest.raises(ConfigError, match="Outside a pod, set --k8s-kubeconfig"):
         await client.load()
 
 
@@ -256,7 +256,7 @@ async def test_what_nobody_waits_for_is_not_sent(tmp_path: Path, is_abandoned: b
         if is_abandoned:
             cancellable.abandon()
         call = world.client()._call("get", Kind.LEASE, NAME)
-        with pytest.raises(KubernetesTemporary, match="no time left") as caught:
+        with pytest.raises(KubernetesTemporary, match="timed out before it was sent") as caught:
             await trio.to_thread.run_sync(connection.ask, call, None, cancellable)
         assert not isinstance(caught.value, KubernetesUnknown)
         assert world.api.seen == []
@@ -296,5 +296,5 @@ async def test_each_permission_of_the_role_is_needed(
         if rule["verbs"] != [verb]
     ]
     async with real_client(kube, reduced) as client:
-        with pytest.raises(KubernetesRefusal, match=f"has to allow {verb} of {resource}"):
+        with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on {resource}"):
             await everything(client)

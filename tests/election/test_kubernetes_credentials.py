@@ -18,7 +18,7 @@ from tests.doubles.kubernetes_api.serving import World, serving
 
 SECRET = "c2VjcmV0-very-secret"
 API = "client.authentication.k8s.io/v1"
-BY_HAND = "Run it by hand"
+BY_HAND = "Run it manually"
 
 
 def plug_in(command: str, *args: str) -> dict[str, object]:
@@ -38,18 +38,27 @@ def credential(path: Path, **status: str) -> None:
 @pytest.mark.parametrize(
     ("user", "said"),
     [
-        (plug_in("/nope/aws", SECRET), "Its plug-in /nope/aws gave none: it could not be started"),
-        (plug_in(f"/nope/aws --key {SECRET}"), "Its plug-in /nope/aws gave none"),
+        (
+            plug_in("/nope/aws", SECRET),
+            "Its credential plugin /nope/aws failed: it could not be started",
+        ),
+        (plug_in(f"/nope/aws --key {SECRET}"), "Its credential plugin /nope/aws failed"),
         (
             plug_in("/bin/sh", "-c", f"echo {SECRET} >&2; exit 7"),
-            "Its plug-in /bin/sh gave none: it ended with 7.",
+            "Its credential plugin /bin/sh failed: it exited with 7.",
         ),
-        (plug_in("/bin/echo", SECRET), "Its plug-in /bin/echo gave none: it answered nothing"),
-        (plug_in("/bin/cat", "{empty}"), "Its plug-in /bin/cat gave none. Run"),
-        (plug_in("/bin/cat", "{half}"), "Its plug-in /bin/cat gave none: it answered nothing"),
+        (
+            plug_in("/bin/echo", SECRET),
+            "Its credential plugin /bin/echo failed: its output is invalid",
+        ),
+        (plug_in("/bin/cat", "{empty}"), "Its credential plugin /bin/cat failed. Run"),
+        (
+            plug_in("/bin/cat", "{half}"),
+            "Its credential plugin /bin/cat failed: its output is invalid",
+        ),
         (
             gcp(**{"cmd-path": "/bin/sh", "cmd-args": f"/nope/{SECRET}"}),
-            "Its plug-in /bin/sh gave none: it ended with ",
+            "Its credential plugin /bin/sh failed: it exited with ",
         ),
         ({"auth-provider": {"name": "azure", "config": {"x": SECRET}}}, "Its auth-provider azure"),
         ({}, "needs a token"),
@@ -70,10 +79,10 @@ async def test_no_credentials_are_an_error_at_the_start_and_nothing_is_asked(
         with pytest.raises(ConfigError) as caught:
             await client.load()
         sentence = str(caught.value)
-        assert sentence.startswith(f"The kubeconfig {path} gave no credentials. ")
+        assert sentence.startswith(f"The kubeconfig {path} provided no credentials. ")
         assert said in sentence
         assert (BY_HAND in sentence) == ("plug-in /" in sentence)
-        with pytest.raises(KubernetesRefusal, match="Nothing was sent for the get") as refused:
+        with pytest.raises(KubernetesRefusal, match="The get of .* was not sent") as refused:
             await client.read(Kind.LEASE, NAME)
         assert refused.value.status is None
         assert SECRET not in f"{sentence} {refused.value}"
@@ -105,7 +114,7 @@ async def test_a_token_beside_a_failing_plug_in_is_used_with_a_warning(
         assert await client.read(Kind.LEASE, NAME) is None
         (record,) = caplog.records
         assert record.name == "dnslb.election.kubernetes.api_server"
-        assert "Its plug-in /nope/aws gave none" in record.getMessage()
+        assert "Its credential plugin /nope/aws failed" in record.getMessage()
 
 
 async def expiring(world: World, directory: Path) -> tuple[KubernetesClient, Path]:
@@ -132,12 +141,12 @@ async def test_a_plug_in_that_fails_later_is_an_error_in_a_sentence(
         for _ in range(2):
             assert await client.read(Kind.LEASE, NAME) is None
         (record,) = caplog.records
-        assert "gave no new credentials; those that it has are tried" in record.getMessage()
+        assert "could not refresh its credentials; trying the existing ones" in record.getMessage()
         world.api.tokens.clear()
         for _ in range(2):
             with pytest.raises(KubernetesRefusal) as caught:
                 await client.read(Kind.LEASE, NAME)
-            assert "Its plug-in /bin/sh gave none: it ended with 3." in str(caught.value)
+            assert "Its credential plugin /bin/sh failed: it exited with 3." in str(caught.value)
             assert caught.value.status is None
         assert SECRET not in caplog.text + str(caught.value)
         # Put right, it goes on by itself.
@@ -157,9 +166,9 @@ async def test_a_renewal_that_raises_is_an_error_in_a_sentence(tmp_path: Path) -
         client = world.client(world.place.kubeconfig("gcp", user))
         assert await client.read(Kind.LEASE, NAME) is None
         answer.unlink()
-        with pytest.raises(KubernetesRefusal, match="Nothing was sent for the get") as caught:
+        with pytest.raises(KubernetesRefusal, match="The get of .* was not sent") as caught:
             await client.read(Kind.LEASE, NAME)
-        assert "Its plug-in /bin/cat gave none: it ended with 1." in str(caught.value)
+        assert "Its credential plugin /bin/cat failed: it exited with 1." in str(caught.value)
         assert caught.value.status is None
 
 

@@ -143,7 +143,7 @@ async def test_without_an_api_server_the_right_ends_in_time_and_comes_back(
         cut_at = trio.current_time()
         await a.wait_loss()
         assert 7.9 < trio.current_time() - cut_at < 10.1
-        assert "no answer within" in a.board.rows["kubernetes"][1]
+        assert "no response within" in a.board.rows["kubernetes"][1]
         assert a.errors > 2
         assert a.ground.ended == 1
         await trio.sleep(60)
@@ -206,7 +206,7 @@ async def test_an_acquire_without_an_answer_is_looked_at_and_held(
             a.kill()
             await wait_holder(a, b, within_s=20)
             assert b.errors == 1
-            assert any("is still ours" in note for note in b.notes)
+            assert any("is still the leader" in note for note in b.notes)
 
 
 async def test_a_server_that_asks_for_patience_gets_it(

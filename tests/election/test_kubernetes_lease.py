@@ -116,7 +116,7 @@ class TestStanding:
     def test_what_cannot_be_read_changes_nothing(self) -> None:
         one = contest()
         one.found(foreign(), at(0))
-        with pytest.raises(InvalidValue, match="leaseTransitions of the Lease is no whole number"):
+        with pytest.raises(InvalidValue, match="leaseTransitions of the Lease is not an integer"):
             one.see(foreign(2, leaseTransitions="seven"), at(3))
         assert one.next_call(at(3)) == Wait(1015.0)
 

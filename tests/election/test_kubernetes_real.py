@@ -38,7 +38,7 @@ async def test_leases_are_kept_and_watched(kube: Namespace) -> None:
             assert await anext(changes) is None
             with pytest.raises(KubernetesConflict):
                 await client.replace(renewed, SPEC)
-            with pytest.raises(KubernetesRefusal, match="has to allow get of leases"):
+            with pytest.raises(KubernetesRefusal, match="must allow get on leases"):
                 await client.read(Kind.LEASE, "another")
     await client.aclose()
 

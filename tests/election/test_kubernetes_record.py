@@ -60,7 +60,7 @@ def test_an_empty_spec_is_an_empty_record() -> None:
     ],
 )
 def test_what_no_server_keeps_is_refused(key: str, value: JsonValue) -> None:
-    with pytest.raises(InvalidValue, match=r"of the Lease|impossible"):
+    with pytest.raises(InvalidValue, match=r"of the Lease|out-of-range"):
         from_spec({**GO_HELD, key: value})
 
 

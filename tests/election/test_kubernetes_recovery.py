@@ -231,9 +231,9 @@ async def test_write_denied_by_rbac_points_to_the_role(kube: Namespace, verb: st
     found = await client.read(Kind.CONFIG_MAP, NAME)
     assert found is not None
     write = client.replace(found, {}) if verb == "update" else client.create(found.kind, "x", {})
-    with pytest.raises(KubernetesRefusal, match=f"has to allow {verb} of configmaps") as refused:
+    with pytest.raises(KubernetesRefusal, match=f"must allow {verb} on configmaps") as refused:
         await write
-    assert "Role of dnslb" in next_step(refused.value, kube.name)
+    assert "dnslb's Role" in next_step(refused.value, kube.name)
     await client.aclose()
 
 

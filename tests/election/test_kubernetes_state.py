@@ -239,7 +239,7 @@ async def test_what_did_not_land_is_uncertain_until_something_else_does(ground: 
     async with running(holder.store):
         await holder.take()
         holder.door.mishaps = [Mishap("update", CUT, late=True)]
-        with pytest.raises(StoreUncertain, match="may be changed or not"):
+        with pytest.raises(StoreUncertain, match="may or may not have been updated"):
             await holder.store.propose((DRAIN,))
         assert await holder.store.propose((PAUSE,)) == applied(PAUSE)
         holder.door.land_late()
@@ -266,7 +266,7 @@ async def test_no_answer_before_the_lease_ends_is_uncertain(
         await holder.take(for_s=10.0)
         holder.door.mishaps = [Mishap("update", None)]
         began = trio.current_time()
-        with pytest.raises(StoreUncertain, match="before the API server answered"):
+        with pytest.raises(StoreUncertain, match="before the API server responded"):
             await holder.store.propose((DRAIN,))
         assert trio.current_time() - began == pytest.approx(10.0)
 
@@ -309,7 +309,7 @@ async def test_storms_of_conflicts_end(ground: Ground) -> None:
         holder.door.mishaps = [Mishap("update", conflict) for _ in range(4)]
         assert await holder.store.propose((DRAIN,)) == applied(DRAIN)
         holder.door.mishaps = [Mishap("update", conflict) for _ in range(5)]
-        with pytest.raises(StoreError, match="others change it all the time"):
+        with pytest.raises(StoreError, match="another client keeps changing it"):
             await holder.store.propose((PAUSE,))
 
 
@@ -426,7 +426,7 @@ async def test_a_state_that_is_too_large_is_refused(ground: Ground) -> None:
         huge = {RRsetKey("www.example.org", "A"): Owned("example.org", 60, values)}
         calls = len(holder.door.calls)
         with pytest.raises(
-            StoreError, match=f"a ConfigMap holds {STATE_BYTES_MAX}: nothing was changed"
+            StoreError, match=f"ConfigMap limit of {STATE_BYTES_MAX}; nothing was changed"
         ):
             await holder.store.propose((RecordDecisions(huge, GuardMemory()),))
         assert len(holder.door.calls) == calls, "nothing was sent"

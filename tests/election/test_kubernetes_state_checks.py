@@ -106,7 +106,7 @@ async def test_claim_that_gets_no_response_raises_a_critical_alert(
         await trio.sleep(30)
         severity, sentence = member.board.rows["lease-state"]
         assert severity == "critical"
-        assert "not claimed within 10 s" in sentence
+        assert "timed out after 10 s" in sentence
 
 
 async def test_writing_resumes_soon_after_a_long_outage_of_the_configmap(

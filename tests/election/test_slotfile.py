@@ -156,7 +156,7 @@ def test_no_more_is_written_than_is_read_back(tmp_path: Path) -> None:
     file = made(tmp_path, OLD)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(singleton, "VALUE_BYTES_MAX", 1000)
-        with pytest.raises(OSError, match="more than 1000 bytes"):
+        with pytest.raises(OSError, match="exceeds the limit of 1000 bytes"):
             file.write(NEW)
     assert SlotFile(tmp_path / "state").read() == OLD
 

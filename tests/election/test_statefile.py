@@ -109,7 +109,7 @@ async def test_a_damaged_file_refuses_the_start(tmp_path: Path, how: str) -> Non
     await StateFileStore(Path(path), FakeClock()).propose(CHANGES)
     data = damaged(await path.read_bytes(), how)
     await path.write_bytes(data)
-    with pytest.raises(StoreError, match="put a copy from before in its place") as refusal:
+    with pytest.raises(StoreError, match="restore it from a backup") as refusal:
         await StateFileStore(Path(path), FakeClock()).propose(())
     assert str(path) in str(refusal.value)
     assert await path.read_bytes() == data

@@ -100,7 +100,7 @@ async def test_commands_are_refused_until_the_directory_can_be_created(running: 
 async def test_nothing_is_written_in_the_place_of_an_unmounted_volume(running: Running) -> None:
     volume = running.path.parent
     away = volume.rename(volume.with_name("away"))
-    with pytest.raises(CommandRefused, match="is not mounted any more"):
+    with pytest.raises(CommandRefused, match="is no longer mounted"):
         await running.watch.require_durable()
     assert not volume.exists()
     away.rename(volume)

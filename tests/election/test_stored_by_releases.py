@@ -104,5 +104,5 @@ def test_a_newer_state_is_refused_by_its_number() -> None:
     data = to_bytes(Saved(runs=("n1",)))
     assert json.loads(data)["format"] == 2
     assert from_bytes(data, "it").runs == ("n1",)
-    with pytest.raises(StoreError, match="it has format 3, this dnslb reads up to 2"):
+    with pytest.raises(StoreError, match="it has format 3, but this dnslb reads only up to 2"):
         from_bytes(data.replace(b'"format":2', b'"format":3'), "it")

@@ -218,7 +218,7 @@ class LeaderForwarding:
             self._too_long.add(type(message))
             tag = message.__struct_config__.tag
             text = (
-                f"dropped a {tag} message to another member: {len(data)} bytes exceeds the "
+                f"dropped a message of type {tag} to another member: {len(data)} bytes exceeds the "
                 f"limit of {PEER_PAYLOAD_BYTES_MAX}"
             )
             self._note("notice", text)

@@ -73,7 +73,7 @@ async def test_who_does_not_catch_up_is_taken_out_again(
     ("member_id", "address", "sentence"),
     [
         ("c", "b:1", "b:1 is the address of b"),
-        ("a", "z:1", "a leads: transfer the leadership first"),
+        ("a", "z:1", "a is the leader: transfer the leadership first"),
         ("z", "c:1", "This is c, not z"),
     ],
 )
@@ -104,7 +104,7 @@ async def test_a_member_of_another_cluster_is_refused(autojump_clock: Clock) -> 
         journal = other.member.journal
         assert journal.hard_state.cluster_id == "c1"
         journal.hard_state = replace(journal.hard_state, cluster_id="c2")
-        with pytest.raises(CommandRefused, match="z belongs to cluster c2, this is c1"):
+        with pytest.raises(CommandRefused, match="z belongs to cluster c2, not to c1"):
             await administration(leader).add("z", "z:1", "voter")
 
 
@@ -115,7 +115,7 @@ async def test_a_member_of_an_older_version_is_refused(autojump_clock: Clock) ->
         await made.start("a")
         leader = await made.wait_leader()
         await made.start("z")
-        with pytest.raises(CommandRefused, match="z is of an older version than this cluster"):
+        with pytest.raises(CommandRefused, match="z runs an older dnslb release than the leader"):
             await administration(leader).add("z", "z:1", "voter")
 
 
@@ -123,7 +123,7 @@ async def test_the_index_of_the_configuration_is_compared(autojump_clock: Clock)
     async with node_cluster("b", "c") as (_, leader):
         await trio.sleep(1)
         admin, now = administration(leader), leader.member.journal.configuration_index
-        with pytest.raises(CommandRefused, match=f"that of index {now}, not 2"):
+        with pytest.raises(CommandRefused, match=f"at index {now}, not 2"):
             await admin.demote("b", previous_index=2)
         index = await admin.demote("b", previous_index=now)
         assert leader.member.configuration.voters == {"a", "c"}
@@ -141,7 +141,7 @@ async def test_what_would_cost_the_quorum_is_refused_with_the_arithmetic(
             await admin.remove("z")
         await admin.remove("c")
         # a, b and d are left, and d is down: without b nobody could decide.
-        with pytest.raises(CommandRefused, match="2 voters would be left, 2 of them decide, and"):
+        with pytest.raises(CommandRefused, match="2 voters with a quorum of 2, but only"):
             await admin.remove("b")
         assert leader.member.configuration.voters == {"a", "b", "d"}
         await admin.remove("d")
@@ -154,7 +154,7 @@ async def test_who_does_not_lead_refuses_at_once(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (made, _):
         await trio.sleep(1)
         began = trio.current_time()
-        with pytest.raises(CommandRefused, match="b does not lead; a does"):
+        with pytest.raises(CommandRefused, match="b is not the leader; the leader is a"):
             await administration(made.places["b"]).demote("c")
         assert trio.current_time() == began
 
@@ -165,5 +165,5 @@ def test_the_arithmetic_of_quorums() -> None:
     refusal = why_not_electable("abcd", "ab")
     assert refusal is not None
     assert refusal.startswith(
-        "4 voters would be left, 3 of them decide, and 2 can be reached now (a, b)"
+        "the cluster would have 4 voters with a quorum of 3, but only 2 can be reached (a, b)"
     )

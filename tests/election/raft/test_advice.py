@@ -64,28 +64,30 @@ def test_no_leader_names_whom_to_start() -> None:
         needed = voters // 2 + 1
         return message_text.no_leader("a", reached, voters, needed, dict.fromkeys(missing, "")).step
 
-    assert step(1, 3, "b", "c").startswith("start b or c again")
+    assert step(1, 3, "b", "c").startswith("restart b or c")
     assert step(1, 2, "b").startswith("start b again")
     assert step(1, 5, "b", "c", "d", "e").startswith("start 2 of b, c, d, e again")
     assert step(1, 4, "b", "c", "d").startswith("start 2 of b, c, d again")
-    assert "Only if 2 voters can never run again" in step(1, 4, "b", "c", "d")
+    assert "Only if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
     assert "raft recover" not in step(2, 3, "c")
-    assert step(2, 3, "c") == "repair the network between a and c, which may lead"
+    assert step(2, 3, "c") == "fix the network between a and c, which may be the leader"
     assert "raft-profile" in step(3, 3)
     lost = message_text.no_leader("a", 1, 3, 2, {"b": "", "c": ""}, replaced=["b"]).step
     assert lost.startswith("start c again")
     lost = message_text.no_leader("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
-    assert lost.startswith("start b with the directory that it had. Only if 1 voter can never")
+    assert lost.startswith(
+        "start b with its original state directory. Only if 1 voter is permanently"
+    )
     four = dict.fromkeys("bcde", "")
     lost = message_text.no_leader("a", 1, 5, 3, four, replaced=["b", "c", "d"]).step
-    assert lost.startswith("start 2 of b, c, d, e with the directories that they had")
+    assert lost.startswith("start 2 of b, c, d, e with their original state directories")
 
 
 def test_what_was_found_at_an_address_comes_first() -> None:
     """A proxy whose member is down ends connections just as a member without TLS does."""
     found = message_text.without_tls("b", "b:1")
     row = message_text.silent("b", "b:1", "x", "a", heard_by=(), copy_runs=False, known_step=found)
-    assert row.step.startswith(f"{found}; else start b, or repair")
+    assert row.step.startswith(f"{found}; otherwise start b, or fix")
 
 
 @pytest.mark.parametrize("late_s", [0.15, 0.25])
@@ -102,7 +104,7 @@ async def test_a_leader_that_hears_the_others_too_late_cannot_write(
             daemon.member.node.transport.hang_up_all()
         await trio.sleep(20)
         row = "raft-slow", leader().name
-        assert "may write DNS only now and then, or never" in leader().rows[row]
+        assert "cannot keep its lease" in leader().rows[row]
         assert leader().severities[row] == "critical"
         assert 'set raft-profile = "wan" on all members' in leader().steps[row]
         for name, daemon in made.daemons.items():
@@ -145,7 +147,9 @@ async def test_a_member_that_others_hear_is_not_to_be_started(
         a.member.node.transport.hang_up("b")
         await trio.sleep(12)
         row = "raft-silent", "b"
-        assert a.steps[row] == ("repair the network between b and a: b runs, and is connected to c")
+        assert a.steps[row] == (
+            "fix the network between b and a: b is running, and is connected to c"
+        )
         await made.shut(b)
         await trio.sleep(5)
         assert a.steps[row].startswith("start b, or repair the network between it and a; only if")

@@ -46,7 +46,7 @@ async def test_a_voter_is_added_in_stages_and_again_changes_nothing(
         assert suffrages(a) == {"a": "voter", "b": "voter"}
         assert a.events[-1] == (
             "membership",
-            f"b at b:1 is a voter since index {added}, by eve",
+            f"b at b:1 became a voter at index {added}, by eve",
         )
         assert index(await a.raft("add_voter", "b", "b:1", "0")) == added
         assert index(await a.raft("add_voter", "b", "b:1", str(added))) == added
@@ -65,7 +65,7 @@ async def test_a_nonvoter_is_added_promoted_and_demoted(
         assert suffrages(a)["c"] == "nonvoter"
         index(await a.raft("add_voter", "c", "c:1", "0"))
         assert suffrages(a)["c"] == "voter"
-        assert "demote_voter takes its vote" in await refused(a, "add_nonvoter", "c", "c:1", "0")
+        assert "use demote_voter" in await refused(a, "add_nonvoter", "c", "c:1", "0")
         first = index(await a.raft("demote_voter", "c", "0"))
         assert suffrages(a)["c"] == "nonvoter"
         assert index(await a.raft("demote_voter", "c", "0")) == first
@@ -82,7 +82,7 @@ async def test_who_is_not_reached_or_is_somebody_else_is_not_added(
         assert "b:1 is the address of b" in await refused(a, "add_voter", "c", "b:1", "0")
         assert "host:port" in await refused(a, "add_voter", "c", "nowhere", "0")
         assert "a whole number" in await refused(a, "add_voter", "d", "d:1", "-1")
-        assert "is that of index" in await refused(a, "add_voter", "d", "d:1", "99")
+        assert "is at index" in await refused(a, "add_voter", "d", "d:1", "99")
         other = await made.open("e", bootstrap=True)
         assert other.member.view().role == "follower"
         assert "e belongs to cluster" in await refused(a, "add_voter", "e", "e:1", "0")
@@ -113,7 +113,7 @@ async def test_a_namesake_elsewhere_is_no_reason_to_remove_a_living_member(
         made.daemons["d"] = RaftDaemon("c", tmp_path / "other", place="d")
         await made.open("d")
         assert await refused(a, "add_voter", "c", "d:1", "0") == (
-            "c runs at c:1, and another instance at d:1 has the same name: give that one another "
+            "c is running at c:1, and the instance at d:1 has the same id: give that one a different "
             "instance-identifier."
         )
 
@@ -128,7 +128,7 @@ async def test_who_does_not_catch_up_is_taken_back(
         sentence = await refused(a, "add_voter", "c", "c:1", "0")
         assert trio.current_time() - began >= admin.CATCH_UP_S
         assert "c did not catch up within 20 s." in sentence
-        assert sentence.endswith("The members are as before.")
+        assert sentence.endswith("The membership is unchanged.")
         assert suffrages(a) == {"a": "voter", "b": "voter"}
         assert a.events[-1][0] == "raft-refused"
         assert c.member.view().role in ("waiting", "follower")
@@ -141,7 +141,7 @@ async def test_a_new_address_is_a_staged_change(autojump_clock: Clock, tmp_path:
         index(await a.raft("add_voter", "b", "b2:1", "0"))
         assert [one.address for one in a.member.view().members] == ["a:1", "b2:1"]
         await trio.sleep(2)
-        assert "the cluster knows b at b2:1" in made.daemons["b"].rows["raft-address", "b"]
+        assert "the cluster has b at b2:1" in made.daemons["b"].rows["raft-address", "b"]
 
 
 # ------------------------------------------------------------------------------------------- going
@@ -154,15 +154,15 @@ async def test_what_would_cost_the_quorum_is_refused_with_the_arithmetic(
         await made.shut(made.daemons["c"])
         await trio.sleep(2)
         assert await refused(a, "remove_server", "b", "0") == (
-            "2 voters would be left, 2 of them decide, and 1 can be reached now (a): start the "
-            "others first, or remove those first that are gone for good."
+            "the cluster would have 2 voters with a quorum of 2, but only 1 can be reached (a): "
+            "start the others, or remove the permanently lost ones first."
         )
-        assert "2 of them decide" in await refused(a, "demote_voter", "b", "0")
+        assert "a quorum of 2" in await refused(a, "demote_voter", "b", "0")
         assert "d is not a member" in await refused(a, "remove_server", "d", "0")
         assert "see whether c runs" in a.steps["raft-refused", "c"]
         await trio.sleep(11)
         assert a.rows["raft-silent", "c"] == (
-            "c at c:1 does not answer the leader: Connection refused"
+            "c at c:1 is not responding to the leader: Connection refused"
         )
         removed = index(await a.raft("remove_server", "c", "0"))
         again = await a.raft("remove_server", "c", "0")
@@ -186,7 +186,7 @@ async def test_the_leader_itself_is_removed_by_the_next_one(
         assert suffrages(leader) == {"b": "voter", "c": "voter"}
         await trio.sleep(10)
         # It is told so when it asks, and elects nobody.
-        assert "a was taken out of the cluster" in a.rows["raft-removed", "a"]
+        assert "a was removed from the cluster" in a.rows["raft-removed", "a"]
         assert leader.member.view().term == 2
 
 
@@ -219,7 +219,7 @@ async def test_the_leadership_is_transferred_and_told(
         reply = await made.daemons["c"].raft("leadership_transfer_to_server", "b", "b:1")
         assert reply.lines == ('id: "b"', 'address: "b:1"', "term: 2")
         assert reply.values == {"id": "b", "address": "b:1", "term": 2}
-        assert ("transfer", "the leadership went over to b (term 2), by eve") in a.events
+        assert ("transfer", "leadership transferred to b (term 2), by eve") in a.events
         assert (await made.wait_lease()).name == "b"
 
 
@@ -236,11 +236,11 @@ async def test_async_gives_a_token_that_can_be_awaited_and_forgotten(
         reply = await b.raft("add_voter", "c", "c:1", "0", background=True)
         token = str(reply.values["operation_token"])
         assert reply.lines == (f'operation_token: "{token}"',)
-        assert "still under way" in await refused(b, "forget", token)
+        assert "still running" in await refused(b, "forget", token)
         assert index(await b.raft("await", token)) > 0
         assert suffrages(a)["c"] == "voter"
         assert (await b.raft("forget", token)).lines == ("ok",)
-        assert "no command with the token" in await refused(b, "await", token)
+        assert "unknown operation token" in await refused(b, "await", token)
         with pytest.raises(CommandRefused, match="--async is for commands that change"):
             await b.raft("stats", background=True)
 
@@ -284,7 +284,7 @@ async def test_shutdown_asks_this_daemon_to_end(autojump_clock: Clock, tmp_path:
 
 async def test_what_is_no_command_is_refused(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path) as (_, a):
-        assert "there is no raft command 'elect'" in await refused(a, "elect")
+        assert "unknown raft command 'elect'" in await refused(a, "elect")
         assert "add_voter takes 3 arguments, not 1" in await refused(a, "add_voter", "b")
         assert len(ARGUMENTS) == 20
         assert ARGUMENTS.keys() > AT_LEADER > CHANGING

@@ -147,7 +147,7 @@ def test_changes_of_another_decision_are_refused() -> None:
     machine = started(memory())
     late = machine.by_changes(RecordDecisions({}, memory(9)))
     recorded(machine, RecordDecisions({}, memory(8)), 58.0)
-    with pytest.raises(InvalidValue, match="another decision"):
+    with pytest.raises(InvalidValue, match="not based on the latest decision"):
         machine.apply(5, to_bytes((late,), by="a", wall=59.0))
     assert now(machine) == memory(8)
 

@@ -30,7 +30,7 @@ def test_1_one_change_of_members_at_a_time() -> None:
     stage = Stage("abc")
     stage.lead("b")
     change = stage.member.change
-    with pytest.raises(CommandRefused, match="first entry"):
+    with pytest.raises(CommandRefused, match="has not committed an entry yet"):
         change(configuration("abc", "d"), stage.now)
     stage.answer("b")
     stage.took(change(configuration("abc", "d"), stage.now)[1])
@@ -44,7 +44,7 @@ def test_1_a_change_is_held_against_what_is_in_force() -> None:
     stage = Stage("abc")
     stage.lead("b")
     stage.answer("b")
-    with pytest.raises(CommandRefused, match="One voter at a time"):
+    with pytest.raises(CommandRefused, match="Only one voter can be added or removed at a time"):
         stage.member.change(configuration("ab", "").with_member(member("d")), stage.now)
     assert stage.member.configuration == configuration("abc")
 

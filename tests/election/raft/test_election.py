@@ -95,8 +95,8 @@ async def test_who_waits_elects_nobody(autojump_clock: Clock, tmp_path: Path) ->
         await trio.sleep(60)
         view = b.member.view()
         assert (view.role, view.term, view.leader, view.cluster_id) == ("waiting", 0, None, None)
-        assert "waits to be added" in b.rows["raft-waiting", "b"]
-        with pytest.raises(CommandRefused, match="waits to be added"):
+        assert "is waiting to be added" in b.rows["raft-waiting", "b"]
+        with pytest.raises(CommandRefused, match="is waiting to be added"):
             await b.raft("leader")
 
 
@@ -117,9 +117,9 @@ async def test_the_leader_that_is_cut_off_knows_that_its_lease_is_over_before_an
         await trio.sleep(6)
         # The successor writes meanwhile: this one may speak for itself only.
         row = a.rows["raft-no-leader", "a"]
-        assert "writes nothing: unless another member leads, DNS stays as it is" in row
+        assert "has no leader, so DNS is not updated unless one exists elsewhere" in row
         assert "b at b:1" in row
-        assert a.steps["raft-no-leader", "a"].startswith("start b or c again, or repair")
+        assert a.steps["raft-no-leader", "a"].startswith("restart b or c, or fix")
         assert "2 are needed" in row
 
 
@@ -216,7 +216,7 @@ async def test_a_hand_over_to_who_is_not_there_leaves_the_lease(
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         made.isolate(made.daemons["c"])
         await trio.sleep(1)
-        with pytest.raises(CommandRefused, match="c is no other voter, or is not connected"):
+        with pytest.raises(CommandRefused, match="c is not a connected voter"):
             await a.member.elector.hand_over("c")
         assert a.rested == ["rest 1", "resume 1"]
         assert a.lease is not None

@@ -32,7 +32,7 @@ async def test_an_epoch_is_raised_for_the_next_term(autojump_clock: Clock, tmp_p
         assert successor.lease.token.epoch == seen + 1
         assert successor.lease.term > before.term
         assert successor.member.knows_marker("example.org")
-        assert f"the epoch of this cluster is {seen + 1} from now on" in str(a.events)
+        assert f"raised the cluster's epoch to {seen + 1}," in str(a.events)
         # Another zone's, seen before that and not as new.
         await successor.member.outbid("example.net", seen - 500)
         successor = await made.wait_lease()
@@ -59,7 +59,7 @@ async def test_an_epoch_that_cannot_be_raised_changes_nothing(
         with pytest.raises(StoreError, match="dnslb fence reset"):
             await a.member.outbid("example.org", EPOCH_MAX)
         b = made.daemons["b"]
-        with pytest.raises(StoreError, match="b does not lead"):
+        with pytest.raises(StoreError, match="b is not the leader"):
             await b.member.outbid("example.org", before.token.epoch)
         assert a.member.node.member.configuration.epoch == before.token.epoch
         assert not a.member.knows_marker("example.org")

@@ -51,7 +51,7 @@ async def test_it_begins_once_all_are_there(
             assert not writers(made)
         first, last = order[0], order[2]
         row = made.daemons[first].rows[WAITING, first]
-        assert row.startswith(f"the cluster begins when {last} can be reached, too")
+        assert row.startswith(f"bootstrap is waiting to reach {last};")
         assert "Connection refused" in row
         await made.open(last)
         begun = trio.current_time()
@@ -99,7 +99,7 @@ async def test_who_lost_its_disk_waits_to_be_added(autojump_clock: Clock, tmp_pa
         await trio.sleep(30)
         a = made.daemons["a"]
         assert a.member.view().leader is None
-        assert a.rows[WAITING, "a"].startswith(f"b belongs to the cluster {cluster} already")
+        assert a.rows[WAITING, "a"].startswith(f"b already belongs to the cluster {cluster}")
         assert "remove_server a; then dnslbctl raft add_voter a a:1" in a.steps[WAITING, "a"]
         leader = await made.wait_lease(but="a")
         # One of three, and a knows nothing any more.
@@ -151,7 +151,7 @@ async def test_a_host_that_dies_meanwhile_can_be_left_out(
         made.isolate(made.daemons["c"])
         await trio.sleep(10)
         assert not writers(made)
-        assert a.rows[WAITING, "a"].startswith("the cluster begins when c can vote, too")
+        assert a.rows[WAITING, "a"].startswith("bootstrap is waiting for c to catch up and vote")
         leader = next(one for one in made.daemons.values() if one.member.view().role == "leader")
         await leader.raft("remove_server", "c", "0")
         assert (await made.wait_lease()).name in {"a", "b"}

@@ -54,7 +54,7 @@ async def test_questions_reach_the_leader_from_any_member(
         b = made.daemons["b"].member
         assert await b.read("/v1/changes", {"all": "1"}) == b"a /v1/changes {'all': '1'}"
         assert await a.member.read("/v1/changes", {}) is None
-        with pytest.raises(CommandRefused, match="too much to hand on: ask a itself"):
+        with pytest.raises(CommandRefused, match="too large to forward: query a directly"):
             await b.read("huge", {})
         for name in "ac":
             await made.shut(made.daemons[name])
@@ -125,12 +125,12 @@ async def test_only_the_one_who_was_asked_answers_and_only_as_the_leader(
             nursery.start_soon(forge)
             reply = await b.member.perform(Command("sync", (), "eve"), 5)
         assert reply.sentences == ("done by a",)
-        with pytest.raises(NoLeader, match="c does not lead any more"):
+        with pytest.raises(NoLeader, match="c is no longer the leader"):
             await carrier.ask_raft("c", ClusterCommand("barrier", (), "eve"))
         a.works = 30.0
         async with trio.open_nursery() as nursery:
             nursery.start_soon(_shut_later, made, a)
-            with pytest.raises(CommandRefused, match="may or may not have been done"):
+            with pytest.raises(CommandRefused, match="may or may not have been applied"):
                 await b.member.perform(Command("sync", (), "eve"), 60)
 
 
@@ -150,13 +150,13 @@ async def test_nobody_waits_for_a_leader_that_stands_still_once_another_one_lead
         ended: list[float] = []
 
         async def read() -> None:
-            with pytest.raises(CommandRefused, match="a, which leads or led, gives no answer"):
+            with pytest.raises(CommandRefused, match="no response from a, the last known leader"):
                 await b.read("/v1/changes", {})
             ended.append(trio.current_time() - began)
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read)
-            with pytest.raises(CommandRefused, match="may or may not have been done"):
+            with pytest.raises(CommandRefused, match="may or may not have been applied"):
                 await b.perform(Command("sync", (), "eve"), 60)
         assert ended[0] <= 1
         assert trio.current_time() - began < 5
@@ -175,7 +175,7 @@ async def test_commands_that_are_carried_at_once_are_bounded(
             for _ in range(2):
                 nursery.start_soon(b.perform, Command("sync", (), "eve"), 5)
             await trio.sleep(0.5)
-            with pytest.raises(CommandRefused, match="2 commands are under way already"):
+            with pytest.raises(CommandRefused, match="2 commands are already in progress"):
                 await b.perform(Command("sync", (), "eve"), 5)
         assert len(a.performed) == 2
         assert (await b.perform(Command("sync", (), "eve"), 5)).sentences == ("done by a",)
@@ -187,7 +187,7 @@ async def test_without_a_leader_nothing_is_carried(autojump_clock: Clock, tmp_pa
         for daemon in (a, made.daemons["c"]):
             await made.shut(daemon)
         await trio.sleep(3)
-        with pytest.raises(NoLeader, match="no leader is known to b"):
+        with pytest.raises(NoLeader, match="b knows of no leader"):
             await b.raft("barrier")
         with pytest.raises(NoLeader):
             await b.member.perform(Command("sync", (), "eve"), 5)

@@ -123,14 +123,14 @@ def test_a_gap_an_older_term_and_a_committed_entry_taken_back_are_refused() -> N
         made.append(entry(7))
     with pytest.raises(BrokenLog, match="term 0"):
         made.append(entry(6, 0))
-    with pytest.raises(BrokenLog, match="3 is committed"):
+    with pytest.raises(BrokenLog, match="the commit index is 3"):
         made.cut_from(3)
     made.cut_from(4)
 
 
 def test_a_vote_is_given_once_and_terms_only_rise() -> None:
     made, _ = journal()
-    with pytest.raises(BrokenLog, match="voted for a and b"):
+    with pytest.raises(BrokenLog, match="voted for both a and b"):
         made.set_term(1, "b")
     with pytest.raises(BrokenLog, match="voted for a and "):
         made.set_term(1, "")
@@ -219,7 +219,7 @@ def test_an_installed_snapshot_keeps_what_follows_it() -> None:
 
 def test_an_old_snapshot_is_refused() -> None:
     made, _ = journal(9, 5)
-    with pytest.raises(BrokenLog, match="old snapshot"):
+    with pytest.raises(BrokenLog, match="outdated snapshot"):
         made.install(Snapshot(5, 1, ONE, 2, b""))
 
 

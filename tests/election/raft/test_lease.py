@@ -257,10 +257,10 @@ def test_profiles_are_those_of_the_interface() -> None:
 @pytest.mark.parametrize(
     ("values", "reason"),
     [
-        ((0.4, 0.8, 0.1, LEASE_S_MAX + 1), "promise at most"),
+        ((0.4, 0.8, 0.1, LEASE_S_MAX + 1), "exceeds the maximum"),
         ((0.4, 0.8, 0.1, 0.29), "three heartbeats"),
-        ((0.3, 0.8, 0.1, 0.4), "stand against a living leader"),
-        ((0.4, 0.5, 0.1, 0.4), "all at once"),
+        ((0.3, 0.8, 0.1, 0.4), "elections against a healthy leader"),
+        ((0.4, 0.5, 0.1, 0.4), "split votes"),
         ((0.4, 0.8, 0.1, 1.6), "wait longer"),
         ((0.4, 0.8, 0.0, 0.4), "heartbeat_s"),
         ((0.4, math.inf, 0.1, 0.4), "election_s_max"),

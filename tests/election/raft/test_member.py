@@ -170,7 +170,7 @@ def test_1_5_a_term_without_a_lease_ends_by_itself() -> None:
 
 @pytest.mark.parametrize(
     ("target", "sentence"),
-    [("c", "has the log up to 0 of 3"), ("d", "no other voter"), ("a", "no other voter")],
+    [("c", "log index 0 of 3"), ("d", "no other voter"), ("a", "no other voter")],
 )
 def test_a_transfer_to_who_could_not_lead_is_refused(target: str, sentence: str) -> None:
     stage = leading()
@@ -326,11 +326,11 @@ def test_proposals_together_are_all_refused_or_none() -> None:
     stage = leading()
     stage.answer("b")
     last = stage.member.journal.last
-    with pytest.raises(CommandRefused, match="at most 1048576 bytes"):
+    with pytest.raises(CommandRefused, match="exceeds the limit of 1048576 bytes"):
         stage.member.propose_all(
             (opaque_command(b"x"), opaque_command(bytes(COMMAND_BYTES_MAX))), stage.now
         )
-    with pytest.raises(CommandRefused, match="1024 commands wait already"):
+    with pytest.raises(CommandRefused, match="1024 commands are already pending"):
         stage.member.propose_all([opaque_command(b"x")] * (PENDING_MAX + 1), stage.now)
     assert (stage.member.journal.last, stage.member.pending) == (last, 0)
 
@@ -392,10 +392,10 @@ def test_a_member_taken_back_to_an_older_release_stops_at_what_it_does_not_know(
     known = Entry(regular_command(b"known", 2), 3, 1)
     newer = Entry(regular_command(b"newer", 3), 4, 1)
     stage.call("b", 1, 2, 0, known, newer, commit=3)
-    with pytest.raises(StoreError, match="version 3, this dnslb knows 2: start the newer one"):
+    with pytest.raises(StoreError, match="version 3, but this dnslb supports only up to 2"):
         stage.call("b", 1, 4, 1, commit=4)
     assert stage.machine.lines == [b"known"]
-    with pytest.raises(StoreError, match="This member stopped"):
+    with pytest.raises(StoreError, match="This member has stopped"):
         stage.wait(1)
     # The newer release goes on where it stopped.
     stage.settings = Settings(LAN, command_version=3)

@@ -88,9 +88,12 @@ def test_a_cluster_that_could_not_decide_is_refused(
     ("new", "sentence"),
     [
         (THREE, "already"),
-        (replace(THREE, cluster_id="ef"), "never changes"),
-        (replace(THREE, epoch=6), "only rises, from 7"),
-        (THREE.with_member(replace(C, suffrage="voter")).without("b"), "One voter at a time"),
+        (replace(THREE, cluster_id="ef"), "cluster id cannot be changed"),
+        (replace(THREE, epoch=6), "cannot go below 7"),
+        (
+            THREE.with_member(replace(C, suffrage="voter")).without("b"),
+            "Only one voter can be added or removed at a time",
+        ),
         (THREE.without("a"), "transfer the leadership first"),
         (THREE.with_member(replace(A, suffrage="nonvoter")), "transfer the leadership first"),
         (THREE.with_member(replace(C, incarnation="dd")), "remove it first"),
@@ -139,7 +142,7 @@ def test_bytes_are_held_against_the_same_rules() -> None:
     same_address = to_bytes(ConfigurationChange(Configuration(), THREE)).replace(
         b"localhost:2", b"localhost:1"
     )
-    with pytest.raises(InvalidValue, match="one address"):
+    with pytest.raises(InvalidValue, match="the same address"):
         from_bytes(same_address)
 
 

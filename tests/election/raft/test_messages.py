@@ -74,7 +74,7 @@ def test_any_bytes_give_frames_within_the_limit_or_are_refused(data: bytes) -> N
 def test_a_length_is_judged_before_its_frame_is_there(length: int) -> None:
     reader = FrameReader(40)
     reader.feed(length.to_bytes(4, "big"))
-    with pytest.raises(InvalidValue, match=f"a frame of {length} bytes"):
+    with pytest.raises(InvalidValue, match=f"invalid frame length {length} "):
         reader.next_frame()
 
 

@@ -127,7 +127,9 @@ async def test_who_waits_to_be_added_names_a_member_that_it_may_be(
     async with raft_cluster(tmp_path) as (made, a):
         b = await made.open("b")
         await trio.sleep(2)
-        assert b.steps[WAITING, "b"].startswith("at a member: dnslbctl raft add_voter b b:1")
+        assert b.steps[WAITING, "b"].startswith(
+            "run on a current member: dnslbctl raft add_voter b b:1"
+        )
         await made.shut(a)
         c = await made.open("c")
         await trio.sleep(2)

@@ -85,7 +85,7 @@ async def test_what_is_proposed_at_once_is_refused_one_by_one(autojump_clock: Cl
             for number in range(PENDING_MAX + 1):
                 nursery.start_soon(propose, b"%d" % number)
         [sentence] = (text for data, text in refused.items() if data.isdigit())
-        assert sentence == "1024 commands wait already; try again later."
+        assert sentence == "1024 commands are already pending; try again later."
 
 
 async def test_a_leader_that_stops_is_succeeded_within_an_election_and_a_lease(
@@ -120,7 +120,7 @@ async def test_a_leader_alone_loses_its_lease_and_confirms_nothing(autojump_cloc
         assert not await leader.node.verify(0.2)
         await trio.sleep(2)
         assert leader.member.role == "follower"
-        with pytest.raises(CommandRefused, match="a does not lead"):
+        with pytest.raises(CommandRefused, match="a is not the leader"):
             await leader.node.propose(b"x")
 
 
@@ -205,7 +205,7 @@ async def test_who_lost_its_directory_is_refused_until_it_is_added_anew(
 async def test_a_newer_language_waits_for_all_members(autojump_clock: Clock) -> None:
     async with node_cluster("b") as (made, leader):
         assert leader.node is not None
-        with pytest.raises(CommandRefused, match=r"b did not say .* \(version 2\)"):
+        with pytest.raises(CommandRefused, match=r"b has not announced .* version 2:"):
             await leader.node.propose(b"new", version=2)
         for one in "ab":
             await made.stop(one)

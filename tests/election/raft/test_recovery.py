@@ -109,7 +109,7 @@ async def test_the_others_live_on_and_both_clusters_refuse_each_other(
         assert alone.node.transport.peers == frozenset()
         old = MembershipChanges(leader.node, leader.clock)
         await old.remove("c")
-        with pytest.raises(CommandRefused, match="c belongs to cluster c2, this is c1"):
+        with pytest.raises(CommandRefused, match="c belongs to cluster c2, not to c1"):
             await old.add("c", "c:1", "voter")
         with pytest.raises(CommandRefused, match="a belongs to cluster c1, this is c2"):
             await MembershipChanges(alone.node, alone.clock).add("a", "a:1", "voter")
@@ -224,7 +224,7 @@ def test_the_epoch_is_above_the_old_one_and_the_wall_clock() -> None:
 
 def test_nothing_is_recovered_where_nothing_is_lost() -> None:
     waiting = Journal(MemoryStore())
-    with pytest.raises(CommandRefused, match="belongs to no cluster yet"):
+    with pytest.raises(CommandRefused, match="does not belong to a cluster yet"):
         examine(waiting, "a")
     with pytest.raises(CommandRefused, match=r"d is not a member .* \(a, b, c are\)"):
         examine(survivor(MemoryStore()), "d")

@@ -154,7 +154,7 @@ def test_an_age_is_a_number_of_seconds(age_s: float) -> None:
     "data", [b"", b"\xc0", peers.to_bytes(["farewell"]), peers.to_bytes(["facts", "x"])]
 )
 def test_what_is_nothing_is_refused(data: bytes) -> None:
-    with pytest.raises(InvalidValue, match="nothing that members tell"):
+    with pytest.raises(InvalidValue, match="invalid peer message"):
         peers.from_bytes(data)
     assert peers.from_bytes(peers.to_bytes(SoftwareInfo("0.1.0", "ab"))) == SoftwareInfo(
         "0.1.0", "ab"
@@ -178,7 +178,7 @@ async def test_members_hand_reports_to_each_other_and_compare_what_they_decide_b
         assert "config-differs" not in str(a.rows)
         b.member.tell_digest("d2")
         await trio.sleep(1.5)
-        assert "b has other load balancers" in a.rows["config-differs", "b"]
+        assert "b and a have different load balancers" in a.rows["config-differs", "b"]
         views = {one.id: one for one in a.member.view().members}
         assert [views[name].config_digest for name in "abc"] == ["d1", "d2", "d1"]
         assert [views[name].lag for name in "abc"] == [0, 0, 0]
@@ -267,7 +267,7 @@ async def test_what_is_too_long_to_be_handed_on_is_noted_once(
         for _ in range(2):
             a.member._forwarding.send("b", LeaderReply(1, read=bytes(PEER_PAYLOAD_BYTES_MAX)))
         (noted,) = [text for kind, text in a.events if kind == "notice"]
-        assert noted.startswith("what members tell each other as answered has 2097")
+        assert noted.startswith("dropped a message of type answered to another member: 2097")
 
 
 async def test_the_checks_of_a_member_that_is_gone_count_no_more(

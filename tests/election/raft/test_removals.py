@@ -37,7 +37,7 @@ async def test_who_is_removed_says_so_and_by_whom(
         cluster = a.member.view().cluster_id
         at = to_time(round(c.clock.now().wall - 2))
         told = c.rows["raft-removed", "c"]
-        assert told == f"c was taken out of the cluster {cluster} by eve at {at} (index {removed})"
+        assert told == f"c was removed from the cluster {cluster} by eve at {at} (index {removed})"
         assert ("membership", told) in c.events
         view = c.member.view()
         assert (view.role, view.leader) == ("removed", None)
@@ -64,7 +64,7 @@ async def test_who_was_away_when_it_was_removed_is_told_at_its_next_start(
         await made.open("c")
         await trio.sleep(10)
         sentence = c.rows["raft-removed", "c"]
-        assert sentence.startswith("c is no member of the cluster")
+        assert sentence.startswith("c is no longer a member of the cluster")
         assert (
             f"any more: {successor.name} at {successor.name}:1 refuses: c was taken out" in sentence
         )

@@ -49,7 +49,7 @@ async def test_who_had_no_vote_before_goes_on_without_one_where_it_was(
         await a.raft("add_nonvoter", "c", "c:1", "0")
         never_catches_up(a, monkeypatch)
         sentence = await refused(a, "add_voter", "c", address, "0")
-        assert sentence == "c did not catch up within 20 s. The members are as before."
+        assert sentence == "c did not catch up within 20 s. The membership is unchanged."
         assert suffrages(a) == {"a": "voter", "b": "voter", "c": "nonvoter"}
         assert places(a)["c"] == "c:1"
 
@@ -68,7 +68,7 @@ async def test_why_it_got_no_vote_is_said(
 
         monkeypatch.setattr(a.member._membership, "_change", no_vote)
         assert await refused(a, "add_voter", "c", "c:1", "0") == (
-            "Nothing is voted on today. The members are as before."
+            "Nothing is voted on today. The membership is unchanged."
         )
         assert suffrages(a) == {"a": "voter", "b": "voter"}
 
@@ -90,7 +90,7 @@ async def test_what_cannot_be_seen_to_be_taken_back_is_not_called_so(
         with trio.fail_after(admin.CATCH_UP_S + 6):
             sentence = await refused(a, "add_voter", "c", "c:1", "0")
         assert sentence == (
-            "c did not catch up within 20 s. Taking c out again is not committed yet: see "
+            "c did not catch up within 20 s. The rollback for c is not committed yet: check "
             "get_configuration."
         )
         assert suffrages(a)["c"] == "nonvoter"
@@ -141,5 +141,5 @@ async def test_who_is_alone_disturbs_no_write_for_a_hand_over(
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):
         sentence = await refused(a, "leadership_transfer")
-        assert sentence == "a is the only voter: there is nobody to take over."
+        assert sentence == "a is the only voter, so no member can take over."
         assert a.rested == []

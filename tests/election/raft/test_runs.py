@@ -42,7 +42,7 @@ async def test_a_copy_from_before_the_last_start_counts_for_nothing(
         await trio.sleep(3)
         assert takes_part(b)
         assert not takes_part(copy)
-        assert a.rows[COPY].startswith("a copy of b runs at copy:1 and is refused")
+        assert a.rows[COPY].startswith("rejected a clone of b running at copy:1")
         assert copy.severities[COPY] == "critical"
         assert {kind for kind, _ in copy.rows} == {"raft-copy"}
         for daemon in (b, c):
@@ -74,7 +74,7 @@ async def test_a_copy_of_a_running_member_is_told_from_it(
         await made.open("copy")
         await trio.sleep(5)
         assert not takes_part(copy)
-        with pytest.raises(CommandRefused, match="At copy:1 runs a copy of b, not b itself"):
+        with pytest.raises(CommandRefused, match="The process at copy:1 is a clone of b"):
             await a.raft("add_voter", "b", "copy:1", "0")
 
 

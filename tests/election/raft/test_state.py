@@ -142,7 +142,7 @@ def test_what_cannot_be_read_changes_nothing() -> None:
     machine = DecisionMachine()
     good = to_bytes(CHANGES, by="n1", wall=1.0)
     for bad in (b"", b"\x00", good[:-1], good + b"\x00", good.replace(b"settle", b"sattle")):
-        with pytest.raises(InvalidValue, match="no command of version"):
+        with pytest.raises(InvalidValue, match="invalid command"):
             machine.apply(3, bad)
     assert (machine.state, machine.version) == (StoredState(), 0)
 
@@ -175,7 +175,7 @@ def test_of_a_long_command_that_was_cut_off_nothing_counts() -> None:
     machine.apply(4, to_bytes(CHANGES, by="n2", wall=2.0))
     state = machine.state
     for part in parts[1:]:
-        with pytest.raises(InvalidValue, match="whose beginning is not here"):
+        with pytest.raises(InvalidValue, match="earlier parts of a split command are missing"):
             machine.apply(5, part)
     assert machine.state == state
     # A new leader says it from the beginning, whatever was left of the first try.
@@ -191,7 +191,7 @@ async def test_what_is_learned_waits_until_all_members_know_plain_addresses(
     learned = RecordWays({"www.example.org": Known(Way("https", 443), ("192.0.2.1",))})
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         monkeypatch.setitem(a.member.node._versions, "b", DELTA_SINCE)
-        with pytest.raises(StoreError, match="The dnslb of b knows no plain addresses"):
+        with pytest.raises(StoreError, match="on b does not support auto-detected checks"):
             await a.member.store.propose((learned,))
         await a.member.store.propose((RecordWays({"www.example.org": None}),))
         monkeypatch.undo()

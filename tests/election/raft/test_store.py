@@ -218,10 +218,10 @@ def test_a_full_disk_fails_and_nothing_is_in_force(tmp_path: Path) -> None:
     with start_writer(tmp_path, "150000") as process:
         output, _ = process.communicate()
     *said, failed, refused = output.splitlines()
-    assert failed.startswith("failed: The raft store")
+    assert failed.startswith("failed: The Raft store")
     assert "not in force" in failed
     assert refused.startswith("refused: ")
-    assert "takes nothing any more" in refused
+    assert "no longer accepts writes" in refused
     index, term = map(int, said[-1].split())
     stored = read(tmp_path)
     check_written(stored, index, term)
@@ -279,15 +279,15 @@ def test_a_rotten_bit_is_refused_or_harmless(tmp_path: Path) -> None:
 
 
 DAMAGES = {
-    "update log set command = x'0001' where position = 9": "entry 9 is not what was written",
+    "update log set command = x'0001' where position = 9": "checksum mismatch in entry 9",
     "delete from log where position = 8": "entry 9 of term 3 follows 7",
-    "delete from log where position > 8": "entries up to 9 are committed, its log ends at 8",
+    "delete from log where position > 8": "entries up to 9 are committed, but its log ends at 8",
     "delete from log": "its log is missing",
     "delete from facts": "term and vote are missing",
-    "update facts set digest = 1": "the facts are not what was written",
+    "update facts set digest = 1": "checksum mismatch in table facts",
     "delete from snapshot": "its log begins at 6, with no snapshot before it",
-    "update snapshot set content = x'00'": "the snapshot are not what was written",
-    "update runs set run = '0c'": "the runs are not what was written",
+    "update snapshot set content = x'00'": "checksum mismatch in table snapshot",
+    "update runs set run = '0c'": "checksum mismatch in the run ids",
     "drop table log": "no such table: log",
 }
 
@@ -309,7 +309,7 @@ def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
     ("statement", "reason"),
     [
         ("pragma user_version = 2", "has format 2, this dnslb reads 1"),
-        ("pragma application_id = 7", "of another program"),
+        ("pragma application_id = 7", "another program's database"),
     ],
 )
 def test_what_another_program_wrote_is_refused(tmp_path: Path, statement: str, reason: str) -> None:
@@ -338,6 +338,6 @@ def test_a_truncated_database_is_refused(tmp_path: Path) -> None:
 
 def test_a_symbolic_link_is_not_followed(tmp_path: Path) -> None:
     (tmp_path / DATABASE_NAME).symlink_to(tmp_path / "elsewhere")
-    with pytest.raises(StoreError, match="cannot be made"):
+    with pytest.raises(StoreError, match="cannot be created"):
         SqliteStore(tmp_path)
     assert not (tmp_path / "elsewhere").exists()

@@ -298,7 +298,7 @@ async def test_what_is_no_message_ends_the_stream_and_is_told(
         await stream.send_all(data)
         assert await stream.receive_some() == b""
         [sentence] = net.drivers["a"].sentences()
-        assert sentence.startswith("b does not speak as a member")
+        assert sentence.startswith("b violated the Raft protocol")
         assert net.drivers["a"].told[-1] == ("disconnected", "b")
 
 

@@ -28,7 +28,7 @@ async def test_who_is_refused_hears_why_and_so_do_we(
         await trio.sleep(SETTLED_S)
         [sentence] = net.drivers["a"].sentences()
         assert "raft remove_server b; then dnslbctl raft add_voter b" in sentence
-        assert net.drivers["b"].sentences()[0] == f"a at a refuses: {sentence}"
+        assert net.drivers["b"].sentences()[0] == f"a at a rejected the connection: {sentence}"
         assert ("connected", "b") not in net.drivers["a"].told
 
 
@@ -71,7 +71,7 @@ async def test_another_id_at_the_address_is_named(autojump_clock: trio.testing.M
         b.set_peers({"c": "a"})
         await trio.sleep(1)
         assert net.drivers["b"].sentences()[0] == (
-            "c at a refuses: This is a, not c: check the address of c."
+            "c at a rejected the connection: This is a, not c: check the address of c."
         )
 
 
@@ -85,13 +85,16 @@ async def test_a_certificate_has_to_prove_the_id(autojump_clock: trio.testing.Mo
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
         [sentence] = net.drivers["a"].sentences()
-        assert "the certificate is for 'c', not for 'b': dnslb pki issue b " in sentence
+        assert (
+            "the certificate is for 'c', not for 'b': issue a certificate for it with dnslb pki issue b "
+            in sentence
+        )
     async with network() as net:
         await net.add("a")
         b = await net.add("b", prove=of_c_only)
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
-        assert "does not prove that it is a" in net.drivers["b"].sentences()[0]
+        assert "does not identify a" in net.drivers["b"].sentences()[0]
 
 
 async def test_who_answers_under_another_name_is_hung_up_on(
@@ -108,7 +111,7 @@ async def test_who_answers_under_another_name_is_hung_up_on(
         b._dial = dial
         b.set_peers({"a": "somewhere"})
         await trio.sleep(SETTLED_S)
-        assert net.drivers["b"].sentences() == ["At somewhere answers z, not a."]
+        assert net.drivers["b"].sentences() == ["The member at somewhere is z, not a."]
         assert b.peers == frozenset()
 
 
@@ -126,7 +129,7 @@ async def test_a_silent_address_is_given_up(autojump_clock: trio.testing.MockClo
         b._dial = dial
         b.set_peers({"a": "a"})
         await trio.sleep(GREETING_S + 0.01)
-        assert net.drivers["b"].sentences() == ["a at a does not answer."]
+        assert net.drivers["b"].sentences() == ["a at a is not responding."]
 
 
 # -------------------------------------------------------------------------------------- probes
