@@ -287,7 +287,10 @@ def test_a_log_of_two_clusters_is_refused(verb: Verb) -> None:
     )
     store.close()
     assert verb.run(*BOTH) == 1
-    assert "contradicts itself: this directory belongs to cluster c1, the log to c2" in verb.err
+    assert (
+        "contradicts itself: this directory belongs to cluster c1, but the log belongs to c2"
+        in verb.err
+    )
 
 
 def test_a_full_disk_leaves_the_old_member(raft_dir: Path) -> None:
@@ -307,7 +310,7 @@ def test_a_full_disk_leaves_the_old_member(raft_dir: Path) -> None:
     )
     assert done.returncode == 1
     assert "cannot be written" in done.stderr
-    assert "is not in force. Make room" in done.stderr
+    assert "was not applied. Free up space" in done.stderr
     assert "the only member" not in done.stdout
     assert state_of(raft_dir, old) == "old"
 

@@ -87,7 +87,7 @@ def test_somebody_edits_a_record_by_hand(live: Live, watch: Watch) -> None:
 
 def test_the_leader_is_killed(live: Live, watch: Watch) -> None:
     leader = live.kill_leader()
-    watch.sees("ACTION REQUIRED", "voters 2/3", "1 lost", "does not answer the leader")
+    watch.sees("ACTION REQUIRED", "voters 2/3", "1 lost", "is not responding to the leader")
     watch.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
     watch.back()
     watch.press("3", "✗ lost", "none may be lost")
@@ -96,7 +96,7 @@ def test_the_leader_is_killed(live: Live, watch: Watch) -> None:
 def test_the_quorum_is_lost(live: Live, watch: Watch) -> None:
     live.kill("m1", "m3")
     watch.sees("NO LEADER", "no quorum", "nobody may write, and DNS stays as it is")
-    watch.tmux.until_shown("m2 finds no leader")
+    watch.tmux.until_shown("m2 has no leader")
     watch.press("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
     watch.back()
     watch.press("3", "✗ lost", "m1", "m3")

@@ -93,7 +93,7 @@ async def test_nobody_speaks_as_another_member(pki: Path) -> None:
         with pytest.raises(CommandRefused, match="is for 'fra-2', not for 'fra-3'"):
             await liar.transport.probe("fra-1", one.address)
         # Nor is anybody believed who answers at another's address.
-        with pytest.raises(CommandRefused, match=r"does not prove that it is fra-3.*'fra-2'"):
+        with pytest.raises(CommandRefused, match=r"does not identify fra-3.*'fra-2'"):
             await one.transport.probe("fra-3", liar.address)
     [told] = one.driver.sentences()
     assert "the certificate of 'fra-2' is for 'fra-2', not for 'fra-3'" in told

@@ -97,7 +97,7 @@ async def test_a_program_of_another_kind_is_named_too(autojump_clock: MockClock)
 @pytest.mark.parametrize(
     ("name", "says"),
     [
-        ("add_voter", "there are no members to administer$"),
+        ("add_voter", "there are no members to manage$"),
         ("leadership_transfer", "stop the leader: kubectl delete pod POD -n dns$"),
         ("leadership_transfer_to_server", "stop the leader: kubectl delete pod POD -n dns$"),
     ],

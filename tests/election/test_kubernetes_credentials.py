@@ -81,8 +81,8 @@ async def test_no_credentials_are_an_error_at_the_start_and_nothing_is_asked(
         sentence = str(caught.value)
         assert sentence.startswith(f"The kubeconfig {path} provided no credentials. ")
         assert said in sentence
-        assert (BY_HAND in sentence) == ("plug-in /" in sentence)
-        with pytest.raises(KubernetesRefusal, match="The get of .* was not sent") as refused:
+        assert (BY_HAND in sentence) == ("plugin /" in sentence)
+        with pytest.raises(KubernetesRefusal, match=r"The get of .* was not sent") as refused:
             await client.read(Kind.LEASE, NAME)
         assert refused.value.status is None
         assert SECRET not in f"{sentence} {refused.value}"
@@ -166,7 +166,7 @@ async def test_a_renewal_that_raises_is_an_error_in_a_sentence(tmp_path: Path) -
         client = world.client(world.place.kubeconfig("gcp", user))
         assert await client.read(Kind.LEASE, NAME) is None
         answer.unlink()
-        with pytest.raises(KubernetesRefusal, match="The get of .* was not sent") as caught:
+        with pytest.raises(KubernetesRefusal, match=r"The get of .* was not sent") as caught:
             await client.read(Kind.LEASE, NAME)
         assert "Its credential plugin /bin/cat failed: it exited with 1." in str(caught.value)
         assert caught.value.status is None

@@ -29,8 +29,9 @@ from tests.system.waiting import leading, wait_for
 
 PAGES = {("status",), ("members",), ("changes",), ("overrides",)}
 MOVING = re.compile(
-    "ask again|did not catch up|wait until its first entry|lost in between|no leader is known"
-    "|knows of nobody who does|does not lead any more; nothing was changed"
+    "no new leader is elected yet|did not catch up|has not committed an entry yet"
+    "|lost during the transfer|knows of no leader|no leader is known"
+    "|is no longer the leader; nothing was changed"
 )
 """How a member refuses while the leadership moves; on a busy machine it does at any time."""
 

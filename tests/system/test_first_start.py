@@ -38,7 +38,9 @@ def test_three_hosts_in_any_order(
     first = f"-raft-first-members={','.join(places)}"
     cluster.start("m3", first)
     cluster.start("m1", first)
-    cluster.wait(lambda: has_row(cluster, "m3", "raft-waiting", "m2 can be reached, too"))
+    cluster.wait(
+        lambda: has_row(cluster, "m3", "raft-waiting", "m2; DNS is not updated until then")
+    )
     cluster.start("m2", first)
     leader = cluster.leader()
     cluster.wait(lambda: len(cluster.status(leader)["agents"]) == 3)

@@ -107,7 +107,7 @@ def tell_what_is_so(scene: Scene) -> None:
     for words in (["leadership_transfer"], ["add_voter", "x", "localhost:1", "0"]):
         done = fleet.ctl(follower, "raft", *words)
         assert (done.returncode, done.stdout) == (1, "")
-        assert "needs -election raft" in done.stderr
+        assert "needs --election raft" in done.stderr
     done = fleet.ctl(holder, "drain", FIRST, "--reason", "a new disk")
     assert done.returncode == 0, done.stderr
     assert scene.ground.values(WWW) == {SECOND}
@@ -135,7 +135,7 @@ def leave_at_sigterm(scene: Scene) -> None:
     fleet = scene.fleet
     holder, term = fleet.holder(), scene.token().term
     assert fleet.stop(holder) == 0
-    assert "is released" in fleet[holder].log
+    assert "released the Lease" in fleet[holder].log
     assert fleet.holder() == scene.other(holder)
     scene.lose(FIRST)
     scene.wait_values(SECOND)

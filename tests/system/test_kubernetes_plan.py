@@ -25,4 +25,4 @@ def test_plan_reports_a_configmap_that_it_may_not_read(
         '[lb]\n"www.example.org" = ["tcp://127.0.0.1:1"]\n'
     )
     assert main_run(["plan", "-cfg", str(config)]) == 1
-    assert "has to allow get of configmaps" in capsys.readouterr().err
+    assert "must allow get on configmaps" in capsys.readouterr().err

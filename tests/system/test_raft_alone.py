@@ -57,7 +57,7 @@ def test_a_cluster_of_one_does_not_take_its_zone_back_from_a_copy(
     copy.wait(lambda: ground.values(WWW) == {"192.0.2.2"})
 
     log = first["m1"]
-    first.wait(lambda: log.log.count("the right to write is given up") > 1)
+    first.wait(lambda: log.log.count("gave up the lease") > 1)
     assert "a copy of its directory" in log.log
     assert marker.from_text(*ground.markers()) == theirs
 

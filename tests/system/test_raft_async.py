@@ -9,7 +9,7 @@ from collections.abc import Callable
 from tests.patience import looks
 from tests.system.raft_stage import Cluster
 
-UNKNOWN = "is known here: a token is valid on the member that gave it as the leader"
+UNKNOWN = "a token is valid only on the member that issued it"
 
 
 class Typed:
@@ -49,7 +49,7 @@ def test_a_command_that_nobody_waits_for(make_cluster: Callable[..., Cluster]) -
     assert typed.done("m2", "await", added) == index
     assert typed.done("m2", "forget", added) == "ok\n"
     for words in (("await", added), ("forget", added)):
-        assert f"no command with the token '{added}' is known here" in typed.refused("m1", *words)
+        assert f"unknown operation token '{added}'" in typed.refused("m1", *words)
     done = cluster.raftadmin("--async", m1.address, "add_voter", "m3", m3.address, "0")
     (third,) = re.findall(r'operation_token:  "([0-9a-f]{16})"', done.stderr)
     assert cluster.raftadmin(m2.address, "await", third).returncode == 0

@@ -21,7 +21,11 @@ def test_pause_survives_removed_directories_and_snapshots_are_checked(tmp_path: 
 
         for name in ("m1", "m2"):
             (tmp_path / name).rename(tmp_path / f"moved-{name}")
-        cluster.wait(lambda: all("current state again" in cluster[n].log for n in ("m1", "m2")))
+        cluster.wait(
+            lambda: all(
+                "restored its lock and the current state" in cluster[n].log for n in ("m1", "m2")
+            )
+        )
         for name in ("m1", "m2"):
             cluster.stop(name, signal.SIGKILL)
             shutil.rmtree(tmp_path / f"moved-{name}")

@@ -59,7 +59,7 @@ def what_it_says(cluster: Cluster) -> None:
     for word in ("leader", "barrier", "snapshot", "shutdown"):
         done = cluster.ctl("m3", "--yes", "raft", word)
         assert done.returncode == 1, word
-        assert "m3 is a dry run: it takes no part in its cluster" in done.stderr, word
+        assert "m3 is a dry run and does not participate in its cluster" in done.stderr, word
     assert "m1" in cluster.raft("m3", "get_configuration")
     done = cluster.ctl("m3", "drain", "192.0.2.1", "--reason", "x")
     assert "this is a dry run" in done.stderr
@@ -76,4 +76,4 @@ def what_the_others_say(cluster: Cluster) -> None:
 
     cluster.wait(both_know)
     refused = cluster.ctl(leader, "--yes", "raft", "demote_voter", other, "0")
-    assert "2 of them decide, and 1 can be reached now" in refused.stderr
+    assert "a quorum of 2, but only 1 can be reached" in refused.stderr

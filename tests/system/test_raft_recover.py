@@ -119,7 +119,7 @@ def test_a_cluster_takes_over_from_a_single_instance_when_a_person_says_so(
     assert cluster.stop("m1") == 0
     cluster.start("m1", "-raft-bootstrap", "-raft-new-epoch")
     cluster.wait(lambda: token(ground).epoch == AHEAD + 1)
-    assert "the epoch of this cluster is" in kinds(cluster, "m1")
+    assert "raised the cluster's epoch to" in kinds(cluster, "m1")
     cluster.endpoints[0].down()
     cluster.wait(lambda: ground.values(WWW) == {"192.0.2.2"})
     assert cluster.stop("m1") == 0

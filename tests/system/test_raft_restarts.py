@@ -158,7 +158,7 @@ def ended(cluster: Cluster) -> None:
     finally:
         process.kill()
     assert "cannot be written" in seat.log
-    assert "Make room" in seat.log
+    assert "Free up space" in seat.log
     seat.log_file.write_text("")
 
 
@@ -178,7 +178,7 @@ def the_database_is_damaged(cluster: Cluster) -> None:
     seat.process = None
     assert process.wait(timeout=PATIENCE_S) == 1
     assert "is damaged" in seat.log
-    assert "'dnslbctl raft remove_server NAME' at one of them" in seat.log
+    assert "'dnslbctl raft remove_server NAME' on one of them" in seat.log
     assert store.read_bytes() == bytes(content)
     drain(cluster, leader, "while it is broken")
     cluster.raft(leader, "--yes", "remove_server", name, "0")

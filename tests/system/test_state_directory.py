@@ -38,7 +38,7 @@ def frozen(stage: Stage) -> Iterator[None]:
 def test_removed_state_is_rewritten_without_any_other_change(stage: Stage, tmp_path: Path) -> None:
     with frozen(stage):
         shutil.rmtree(tmp_path / "state")
-    stage.wait(lambda: "holds the lock and the current state again" in stage.log)
+    stage.wait(lambda: "restored its lock and the current state" in stage.log)
     stage.stop(signal.SIGKILL)
     stage.start()
     assert "new disk" in stage.ctl("overrides").stdout

@@ -244,7 +244,7 @@ def _refusal(us: Identity, hello: Hello) -> tuple[str, str] | None:
     if hello.purpose == "probe":
         return None
     if hello.id == us.id:
-        return f"Two instances are called {us.id}", "give one of them another -instance-id"
+        return f"Two instances have the id {us.id}", "give one of them a different --instance-id"
     if us.cluster_id and hello.cluster_id and us.cluster_id != hello.cluster_id:
         return (
             f"{hello.id} belongs to cluster {hello.cluster_id}, {us.id} to {us.cluster_id}",
@@ -253,13 +253,13 @@ def _refusal(us: Identity, hello: Hello) -> tuple[str, str] | None:
     member = us.configuration.find(hello.id)
     if member is not None and member.incarnation != hello.incarnation:
         return (
-            f"{hello.id} lost its directory, or another one runs under its name",
+            f"{hello.id} lost its state directory, or another instance is using its id",
             replace(hello.id, hello.id, member.address),
         )
     if is_removed(us, hello):
         words = us.removed_members.get(hello.id)
-        how = f"was taken out of this cluster {words}" if words else "is no member any more"
-        return f"{hello.id} {how}", f"stop it and move its directory away, or {add(hello.id)}"
+        how = f"was removed from this cluster {words}" if words else "is no longer a member"
+        return f"{hello.id} {how}", f"stop it and move its state directory away, or {add(hello.id)}"
     if member is None and us.cluster_id and (us.leads or not hello.cluster_id):
         return f"{hello.id} is not a member of this cluster", f"stop it, or {add(hello.id)}"
     return None

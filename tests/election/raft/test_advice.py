@@ -65,7 +65,7 @@ def test_no_leader_names_whom_to_start() -> None:
         return message_text.no_leader("a", reached, voters, needed, dict.fromkeys(missing, "")).step
 
     assert step(1, 3, "b", "c").startswith("restart b or c")
-    assert step(1, 2, "b").startswith("start b again")
+    assert step(1, 2, "b").startswith("restart b,")
     assert step(1, 5, "b", "c", "d", "e").startswith("start 2 of b, c, d, e again")
     assert step(1, 4, "b", "c", "d").startswith("start 2 of b, c, d again")
     assert "Only if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
@@ -152,7 +152,7 @@ async def test_a_member_that_others_hear_is_not_to_be_started(
         )
         await made.shut(b)
         await trio.sleep(5)
-        assert a.steps[row].startswith("start b, or repair the network between it and a; only if")
+        assert a.steps[row].startswith("start b, or fix the network between it and a; only if")
 
 
 def test_a_cluster_that_is_slow_already_is_not_told_to_be_slow() -> None:

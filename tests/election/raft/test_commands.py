@@ -113,8 +113,8 @@ async def test_a_namesake_elsewhere_is_no_reason_to_remove_a_living_member(
         made.daemons["d"] = RaftDaemon("c", tmp_path / "other", place="d")
         await made.open("d")
         assert await refused(a, "add_voter", "c", "d:1", "0") == (
-            "c is running at c:1, and the instance at d:1 has the same id: give that one a different "
-            "instance-identifier."
+            "c is running at c:1, and the instance at d:1 has the same id: give that one a "
+            "different instance-identifier."
         )
 
 
@@ -159,7 +159,7 @@ async def test_what_would_cost_the_quorum_is_refused_with_the_arithmetic(
         )
         assert "a quorum of 2" in await refused(a, "demote_voter", "b", "0")
         assert "d is not a member" in await refused(a, "remove_server", "d", "0")
-        assert "see whether c runs" in a.steps["raft-refused", "c"]
+        assert "check that c is running" in a.steps["raft-refused", "c"]
         await trio.sleep(11)
         assert a.rows["raft-silent", "c"] == (
             "c at c:1 is not responding to the leader: Connection refused"

@@ -120,7 +120,7 @@ async def test_the_leader_that_is_cut_off_knows_that_its_lease_is_over_before_an
         assert "has no leader, so DNS is not updated unless one exists elsewhere" in row
         assert "b at b:1" in row
         assert a.steps["raft-no-leader", "a"].startswith("restart b or c, or fix")
-        assert "2 are needed" in row
+        assert "(quorum 2)" in row
 
 
 async def test_a_round_that_stored_the_decision_also_confirms_the_leader(

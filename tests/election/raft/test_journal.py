@@ -132,7 +132,7 @@ def test_a_vote_is_given_once_and_terms_only_rise() -> None:
     made, _ = journal()
     with pytest.raises(BrokenLog, match="voted for both a and b"):
         made.set_term(1, "b")
-    with pytest.raises(BrokenLog, match="voted for a and "):
+    with pytest.raises(BrokenLog, match="voted for both a and "):
         made.set_term(1, "")
     with pytest.raises(BrokenLog, match="term 0 after"):
         made.set_term(0, "")

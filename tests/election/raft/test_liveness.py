@@ -124,7 +124,7 @@ async def test_that_all_reach_the_leader_is_no_reserve(
         assert row not in a.rows
         await made.shut(made.daemons["c"])
         await trio.sleep(15.0)
-        assert a.rows[row].startswith("without a or b nobody could lead")
+        assert a.rows[row].startswith("failure tolerance 0: if a or b fails")
 
 
 @pytest.mark.parametrize(

@@ -170,7 +170,7 @@ def test_1_5_a_term_without_a_lease_ends_by_itself() -> None:
 
 @pytest.mark.parametrize(
     ("target", "sentence"),
-    [("c", "log index 0 of 3"), ("d", "no other voter"), ("a", "no other voter")],
+    [("c", "log index 0 of 3"), ("d", "not a connected voter"), ("a", "not a connected voter")],
 )
 def test_a_transfer_to_who_could_not_lead_is_refused(target: str, sentence: str) -> None:
     stage = leading()

@@ -87,7 +87,7 @@ def test_a_cluster_that_could_not_decide_is_refused(
 @pytest.mark.parametrize(
     ("new", "sentence"),
     [
-        (THREE, "already"),
+        (THREE, "would not change"),
         (replace(THREE, cluster_id="ef"), "cluster id cannot be changed"),
         (replace(THREE, epoch=6), "cannot go below 7"),
         (

@@ -234,7 +234,7 @@ def test_only_a_leader_says_that_one_of_its_own_was_removed(
     ("us", "values", "sentence"),
     [
         (US, {"to": "z"}, "This is a, not z"),
-        (US, {"id": "a"}, "Two instances are called a"),
+        (US, {"id": "a"}, "Two instances have the id a"),
         (US, {"cluster_id": "c2"}, "b belongs to cluster c2, a to c1"),
         (US, {"incarnation": "ff"}, "raft remove_server b; then dnslbctl raft add_voter b b:1"),
         (
@@ -243,9 +243,9 @@ def test_only_a_leader_says_that_one_of_its_own_was_removed(
             "raft remove_server b; then dnslbctl raft add_voter b b:1",
         ),
         (US, {"id": "d", "cluster_id": ""}, "d is not a member of this cluster"),
-        (replace(US, leads=True), {"id": "z"}, "z is no member any more: stop it"),
+        (replace(US, leads=True), {"id": "z"}, "z is no longer a member: stop it"),
         (replace(US, leads=True), {"id": "z", "cluster_id": ""}, "z is not a member of this"),
-        (DEPARTED, {"id": "z"}, "z was taken out of this cluster by eve (index 9): stop it"),
+        (DEPARTED, {"id": "z"}, "z was removed from this cluster by eve (index 9): stop it"),
         (
             DEPARTED,
             {"id": "z", "cluster_id": ""},

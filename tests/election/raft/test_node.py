@@ -178,7 +178,7 @@ async def test_a_member_that_is_removed_is_hung_up_on(autojump_clock: Clock) -> 
         await trio.sleep(10)
         assert leader.node.transport.peers == {"b"}
         gone = made.places["c"]
-        assert any("c is no member any more" in one for one in gone.refusals)
+        assert any("c is no longer a member" in one for one in gone.refusals)
         assert gone.member.term == leader.member.term
 
 

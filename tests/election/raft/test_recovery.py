@@ -111,7 +111,7 @@ async def test_the_others_live_on_and_both_clusters_refuse_each_other(
         await old.remove("c")
         with pytest.raises(CommandRefused, match="c belongs to cluster c2, not to c1"):
             await old.add("c", "c:1", "voter")
-        with pytest.raises(CommandRefused, match="a belongs to cluster c1, this is c2"):
+        with pytest.raises(CommandRefused, match="a belongs to cluster c1, not to c2"):
             await MembershipChanges(alone.node, alone.clock).add("a", "a:1", "voter")
         store = alone.store  # type: ignore[assignment]
         await made.stop("c")
@@ -130,7 +130,7 @@ async def test_the_new_cluster_never_passes_for_the_old_member() -> None:
         other = made.places["b"].node
         assert other is not None
         hello = replace(other.identity(), incarnation="ff", cluster_id="").hello("a")
-        assert "lost its directory, or another one runs" in (why_refused(us, hello) or "")
+        assert "lost its state directory, or another one runs" in (why_refused(us, hello) or "")
 
 
 async def test_the_others_come_back_with_new_directories(autojump_clock: Clock) -> None:
@@ -226,7 +226,7 @@ def test_nothing_is_recovered_where_nothing_is_lost() -> None:
     waiting = Journal(MemoryStore())
     with pytest.raises(CommandRefused, match="does not belong to a cluster yet"):
         examine(waiting, "a")
-    with pytest.raises(CommandRefused, match=r"d is not a member .* \(a, b, c are\)"):
+    with pytest.raises(CommandRefused, match=r"d is not a member .* \(members: a, b, c\)"):
         examine(survivor(MemoryStore()), "d")
     alone = Journal(MemoryStore())
     alone.append(bootstrap_entry(configuration("a", "b")))

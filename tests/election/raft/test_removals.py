@@ -45,8 +45,8 @@ async def test_who_is_removed_says_so_and_by_whom(
         await trio.sleep(30)
         assert c.rows == {("raft-removed", "c"): told}
         assert [one for one in c.events if one[0] == "membership"].count(("membership", told)) == 1
-        assert "c was taken out of its cluster" in await refused(c, "barrier")
-        assert "c was taken out of this cluster by eve" in a.rows["raft-refused", "c"]
+        assert "c was removed from its cluster" in await refused(c, "barrier")
+        assert "c was removed from this cluster by eve" in a.rows["raft-refused", "c"]
 
 
 async def test_who_was_away_when_it_was_removed_is_told_at_its_next_start(
@@ -66,7 +66,8 @@ async def test_who_was_away_when_it_was_removed_is_told_at_its_next_start(
         sentence = c.rows["raft-removed", "c"]
         assert sentence.startswith("c is no longer a member of the cluster")
         assert (
-            f"any more: {successor.name} at {successor.name}:1 refuses: c was taken out" in sentence
+            f": {successor.name} at {successor.name}:1 rejected the connection: c was removed"
+            in sentence
         )
         assert "by eve at" in sentence
         assert c.member.view().role == "removed"
@@ -95,7 +96,7 @@ async def test_a_member_that_is_refused_is_not_called_silent(
         c.directory.rename(tmp_path / "lost")
         await made.open("c")
         await trio.sleep(60)
-        assert "c lost its directory" in a.rows["raft-refused", "c"]
+        assert "c lost its state directory" in a.rows["raft-refused", "c"]
         assert a.severities["raft-refused", "c"] == "warning"
         assert a.steps["raft-refused", "c"] == (
             "dnslbctl raft remove_server c; then dnslbctl raft add_voter c c:1"
@@ -104,7 +105,7 @@ async def test_a_member_that_is_refused_is_not_called_silent(
         await made.shut(c)
         # That nobody answers for a moment says less.
         await trio.sleep(5)
-        assert "c lost its directory" in a.rows["raft-refused", "c"]
+        assert "c lost its state directory" in a.rows["raft-refused", "c"]
         await trio.sleep(15)
         assert "Connection refused" in a.rows["raft-silent", "c"]
         assert ("raft-refused", "c") not in a.rows

@@ -122,7 +122,7 @@ def test_runs_are_kept_of_this_directory_and_of_members(tmp_path: Path) -> None:
     assert [journal.has_run(one) for one in ("0a", "0b", "0c")] == [True, True, False]
     assert [journal.accepted_run(one) for one in "bc"] == ["02", ""]
     _add(journal, Member("b", "b:1", "voter", "b2"))
-    assert journal.accepted_run("b") == "", "it lost its directory, and what ran there"
+    assert journal.accepted_run("b") == "", "it lost its state directory, and what ran there"
     journal.close()
 
 
@@ -219,7 +219,7 @@ def test_a_full_disk_fails_and_nothing_is_in_force(tmp_path: Path) -> None:
         output, _ = process.communicate()
     *said, failed, refused = output.splitlines()
     assert failed.startswith("failed: The Raft store")
-    assert "not in force" in failed
+    assert "was not applied" in failed
     assert refused.startswith("refused: ")
     assert "no longer accepts writes" in refused
     index, term = map(int, said[-1].split())
@@ -308,7 +308,7 @@ def test_damage_is_refused_with_advice(tmp_path: Path, statement: str) -> None:
 @pytest.mark.parametrize(
     ("statement", "reason"),
     [
-        ("pragma user_version = 2", "has format 2, this dnslb reads 1"),
+        ("pragma user_version = 2", "has format 2, but this dnslb reads format 1"),
         ("pragma application_id = 7", "another program's database"),
     ],
 )

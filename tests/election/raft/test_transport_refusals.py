@@ -85,10 +85,8 @@ async def test_a_certificate_has_to_prove_the_id(autojump_clock: trio.testing.Mo
         b.set_peers({"a": "a"})
         await trio.sleep(SETTLED_S)
         [sentence] = net.drivers["a"].sentences()
-        assert (
-            "the certificate is for 'c', not for 'b': issue a certificate for it with dnslb pki issue b "
-            in sentence
-        )
+        assert "the certificate is for 'c', not for 'b': issue a certificate" in sentence
+        assert "dnslb pki issue b " in sentence
     async with network() as net:
         await net.add("a")
         b = await net.add("b", prove=of_c_only)
