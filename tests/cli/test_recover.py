@@ -268,7 +268,7 @@ def test_only_a_members_directory_is_touched(verb: Verb) -> None:
     (other / DATABASE_NAME).write_bytes(before)
     shutil.copytree(verb.raft_dir / "a", verb.raft_dir / "y")
     assert verb.run(*BOTH, one="y") == 1
-    assert "y is not a member of the cluster in its own log (a, b, c are)" in verb.err
+    assert "y is not a member of the cluster in its own log (members: a, b, c)" in verb.err
 
 
 def test_a_damaged_store_is_refused_with_advice(verb: Verb) -> None:

@@ -66,7 +66,7 @@ def test_no_leader_names_whom_to_start() -> None:
 
     assert step(1, 3, "b", "c").startswith("restart b or c")
     assert step(1, 2, "b").startswith("restart b,")
-    assert step(1, 5, "b", "c", "d", "e").startswith("start 2 of b, c, d, e again")
+    assert step(1, 5, "b", "c", "d", "e").startswith("restart 2 of b, c, d, e,")
     assert step(1, 4, "b", "c", "d").startswith("start 2 of b, c, d again")
     assert "Only if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
     assert "raft recover" not in step(2, 3, "c")

@@ -172,8 +172,8 @@ async def test_what_would_cost_the_quorum_is_refused_with_the_arithmetic(
         assert ("raft-silent", "c") not in a.rows
         index(await a.raft("remove_server", "b", "0"))
         assert suffrages(a) == {"a": "voter"}
-        assert "only voter (1 - 1 = 0)" in await refused(a, "remove_server", "a", "0")
-        assert "only voter (1 - 1 = 0)" in await refused(a, "demote_voter", "a", "0")
+        assert "only voter: without it" in await refused(a, "remove_server", "a", "0")
+        assert "only voter: without it" in await refused(a, "demote_voter", "a", "0")
 
 
 async def test_the_leader_itself_is_removed_by_the_next_one(

@@ -134,7 +134,7 @@ def test_a_vote_is_given_once_and_terms_only_rise() -> None:
         made.set_term(1, "b")
     with pytest.raises(BrokenLog, match="voted for both a and "):
         made.set_term(1, "")
-    with pytest.raises(BrokenLog, match="term 0 after"):
+    with pytest.raises(BrokenLog, match="cannot decrease from 1 to 0"):
         made.set_term(0, "")
     made.set_term(2, "")
     made.set_term(2, "b")

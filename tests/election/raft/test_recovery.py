@@ -130,7 +130,7 @@ async def test_the_new_cluster_never_passes_for_the_old_member() -> None:
         other = made.places["b"].node
         assert other is not None
         hello = replace(other.identity(), incarnation="ff", cluster_id="").hello("a")
-        assert "lost its state directory, or another one runs" in (why_refused(us, hello) or "")
+        assert "lost its state directory, or another instance" in (why_refused(us, hello) or "")
 
 
 async def test_the_others_come_back_with_new_directories(autojump_clock: Clock) -> None:

@@ -83,7 +83,7 @@ async def test_who_was_away_when_it_was_removed_is_told_at_its_next_start(
                 await made.shut(other)
         await trio.sleep(10)
         assert ("raft-no-leader", "c") in c.rows
-        assert "no leader is known to c" in await refused(c, "barrier")
+        assert "c knows of no leader" in await refused(c, "barrier")
 
 
 async def test_a_member_that_is_refused_is_not_called_silent(
