@@ -164,7 +164,7 @@ def test_a_start_without_an_api_server_says_so_and_ends_when_told(
     fleet = make_fleet(publisher=publisher, size=1)
     fleet.server.close()
     fleet.start("r1")
-    fleet.wait(lambda: "cannot be read: No answer" in fleet.row("r1", "kubernetes-state"))
+    fleet.wait(lambda: "cannot be read: No response" in fleet.row("r1", "kubernetes-state"))
     assert fleet.status("r1")["role"] != "leader"
     assert fleet.stop("r1") == 0
     assert "did not end" not in fleet["r1"].log

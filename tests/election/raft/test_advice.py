@@ -67,13 +67,13 @@ def test_no_leader_names_whom_to_start() -> None:
     assert step(1, 3, "b", "c").startswith("restart b or c")
     assert step(1, 2, "b").startswith("restart b,")
     assert step(1, 5, "b", "c", "d", "e").startswith("restart 2 of b, c, d, e,")
-    assert step(1, 4, "b", "c", "d").startswith("start 2 of b, c, d again")
+    assert step(1, 4, "b", "c", "d").startswith("restart 2 of b, c, d,")
     assert "Only if 2 voters are permanently lost" in step(1, 4, "b", "c", "d")
     assert "raft recover" not in step(2, 3, "c")
     assert step(2, 3, "c") == "fix the network between a and c, which may be the leader"
     assert "raft-profile" in step(3, 3)
     lost = message_text.no_leader("a", 1, 3, 2, {"b": "", "c": ""}, replaced=["b"]).step
-    assert lost.startswith("start c again")
+    assert lost.startswith("restart c,")
     lost = message_text.no_leader("a", 1, 2, 2, {"b": ""}, replaced=["b"]).step
     assert lost.startswith(
         "start b with its original state directory. Only if 1 voter is permanently"
