@@ -81,7 +81,7 @@ def what_is_typed_wrong(typed: Typed) -> None:
         assert "--async is for commands that change" in typed.refused("m1", "--async", word)
     done = typed.cluster.ctl("m1", "status", "--async")
     assert done.returncode == 2
-    assert "status has no option '--async'" in done.stderr
+    assert "unknown option '--async' for status" in done.stderr
 
 
 def what_the_next_leader_knows(typed: Typed) -> None:
