@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from typing import NamedTuple
 
+from dnslb.api import legacy_text
 from dnslb.decide import phrases
 from dnslb.decide.alerts import wording
 from dnslb.decide.balancer import Balancer
@@ -477,7 +478,7 @@ class Writer:
         """Return why the zone cannot be written now, or None if it can."""
         settings, lease, now = context.settings, context.lease, context.now
         if settings.dry_run:
-            return "dry run: nothing is written"
+            return legacy_text.DRY_RUN
         if lease is None or not lease.holds(now.boot):
             return "this instance does not hold the right to write"
         if context.gate.closed is not None:

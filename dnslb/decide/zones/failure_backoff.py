@@ -62,6 +62,8 @@ class FailureStreak:
     last_wall: float
     is_refusal: bool = False
     """Whether the last failure was a refusal, which retrying alone will not fix."""
+    silent_server: str = ""
+    """The DNS server that did not respond the last time, if that was the cause."""
 
 
 def add_failure(before: FailureStreak | None, failure: Failure, now: Now) -> FailureStreak:
@@ -70,7 +72,12 @@ def add_failure(before: FailureStreak | None, failure: Failure, now: Now) -> Fai
         (1, now.wall) if before is None else (before.failures + 1, before.since_wall)
     )
     return FailureStreak(
-        failures, failure.sentence, since_wall, now.wall, failure.kind == "refused"
+        failures,
+        failure.sentence,
+        since_wall,
+        now.wall,
+        failure.kind == "refused",
+        failure.silent_server,
     )
 
 
