@@ -62,6 +62,7 @@ WITHOUT_TLS = (
     "closed the connection without a response; if it uses TLS (--raft-ca), pass --ca, --crt "
     "and --key"
 )
+_NOT_REACHED = "cannot reach the daemon"
 BY_OTHER_WAYS = (
     "only Raft members accept dnslbctl over the network. Otherwise run it on the daemon's "
     "host (kubectl exec POD -- dnslbctl ..., or ssh HOST dnslbctl ...), or forward the "
@@ -373,27 +374,24 @@ class RemoteClient(Client):
         if isinstance(error, OSError) and not isinstance(error, ConnectionRefusedError):
             why = self.credentials.why_refused(error) if self.credentials else ""
         if why:
-            return Unreached(f"cannot reach the daemon at {self.path}: {why}")
+            return Unreached(f"{_NOT_REACHED} at {self.path}: {why}")
         return Unreached(self._why_unreached(error, timeout_s))
 
     def _why_unreached(self, error: Exception, timeout_s: float) -> str:
         if isinstance(error, ConnectionRefusedError):
-            return f"cannot reach the daemon: connection refused at {self.path}; {BY_OTHER_WAYS}"
+            return f"{_NOT_REACHED}: connection refused at {self.path}; {BY_OTHER_WAYS}"
         if isinstance(error, (socket.gaierror, UnicodeError)):
-            return f"cannot reach the daemon: cannot resolve the host of {self.path}"
+            return f"{_NOT_REACHED}: cannot resolve the host of {self.path}"
         if isinstance(error, TimeoutError):
-            return (
-                f"cannot reach the daemon: connecting to {self.path} timed out after {timeout_s:g} "
-                "s"
-            )
-        return f"cannot reach the daemon at {self.path}: {getattr(error, 'strerror', '') or error}"
+            return f"{_NOT_REACHED}: connecting to {self.path} timed out after {timeout_s:g} s"
+        return f"{_NOT_REACHED} at {self.path}: {getattr(error, 'strerror', '') or error}"
 
     def broken(self, error: OSError, limit_s: float) -> Unreached:
         # In TLS 1.3 the server verifies the client certificate after the request was sent, so a
         # rejection shows up here. The request was not executed.
         why = self.credentials.why_told(error) if self.credentials else ""
         if why:
-            return Unreached(f"cannot reach the daemon at {self.path}: {why}")
+            return Unreached(f"{_NOT_REACHED} at {self.path}: {why}")
         return super().broken(error, limit_s)
 
 
@@ -501,7 +499,7 @@ def _listed(reasons: Mapping[str, str]) -> str:
 
 def _short(why: str) -> str:
     """Remove from one member's error the parts that the combined message states only once."""
-    return why.removeprefix("cannot reach the daemon: ").removesuffix(f"; {BY_OTHER_WAYS}")
+    return why.removeprefix(f"{_NOT_REACHED}: ").removesuffix(f"; {BY_OTHER_WAYS}")
 
 
 def split_address(text: str) -> tuple[str, int]:
@@ -588,14 +586,14 @@ def refusal(path: str, status: int, body: bytes) -> Failed:
 def why_unreached(path: str, error: OSError) -> str:
     """Return the error message for a failed connection to the control socket at `path`."""
     if isinstance(error, FileNotFoundError):
-        return f"cannot reach the daemon: socket {path} does not exist; is dnslb running?"
+        return f"{_NOT_REACHED}: socket {path} does not exist; is dnslb running?"
     if isinstance(error, ConnectionRefusedError):
-        return f"cannot reach the daemon: connection refused at {path}; is dnslb running?"
+        return f"{_NOT_REACHED}: connection refused at {path}; is dnslb running?"
     if isinstance(error, PermissionError):
         return (
-            f"cannot reach the daemon: permission denied for {path}; use sudo, or join the "
+            f"{_NOT_REACHED}: permission denied for {path}; use sudo, or join the "
             "group set by --control-group"
         )
     if isinstance(error, (TimeoutError, BlockingIOError)):
-        return f"cannot reach the daemon: {path} is not accepting connections; is dnslb hung?"
-    return f"cannot reach the daemon at {path}: {error.strerror or error}"
+        return f"{_NOT_REACHED}: {path} is not accepting connections; is dnslb hung?"
+    return f"{_NOT_REACHED} at {path}: {error.strerror or error}"

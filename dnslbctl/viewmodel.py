@@ -10,8 +10,8 @@ from collections import Counter, deque
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dnslb.api.about import about
 from dnslb.api.codec import from_time
+from dnslb.api.legacy_text import about
 from dnslbctl.display_terms import FORCED
 from dnslbctl.failovers import failover_times_s
 from dnslbctl.quorum import spare_of, voters_of

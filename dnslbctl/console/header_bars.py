@@ -13,7 +13,7 @@ from dnslb.api.codec import from_time, to_time
 from dnslbctl.console.rows import Rows
 from dnslbctl.output import Span, brief, cells_wide, plain, until
 from dnslbctl.pages.alerts import incidents
-from dnslbctl.pages.headline import headline, is_health_unknown
+from dnslbctl.pages.headline import DRY_RUN, headline, is_health_unknown
 from dnslbctl.pages.overview import hurt
 from dnslbctl.quorum import is_lost, is_unseen
 
@@ -33,7 +33,7 @@ def word(rows: Rows, trouble: Trouble | None) -> Span:
     if trouble is not None:
         return ("STALE" if rows.picture.known else "CONNECTING"), "bad"
     said, tone, _ = headline(rows.picture.status, rows.picture.members)
-    return said, "bad" if said == "DRY RUN" else tone
+    return said, "bad" if said == DRY_RUN else tone
 
 
 def header(rows: Rows, width: int) -> list[Span]:
@@ -171,7 +171,7 @@ def _banner(rows: Rows, trouble: Trouble | None) -> Span | None:
         return "DRY RUN: this instance writes nothing.", "warn"
     if status["role"] == "waiting":
         info = next((a for a in status["attention"] if a["kind"] == "raft-waiting"), None)
-        step = f" At {info['next'].removeprefix('at ')}" if info is not None else ""
+        step = f" {info['next'][:1].upper()}{info['next'][1:]}" if info is not None else ""
         return (
             f"{plain(status['instance_id'])} waits to be added to a cluster.{plain(step)}",
             "warn",

@@ -14,6 +14,9 @@ if TYPE_CHECKING:
 
 ACTION_REQUIRED = "ACTION REQUIRED"
 
+HEALTHY, DRY_RUN = "HEALTHY", "DRY RUN"
+"""Headlines that code compares, by these names only."""
+
 
 class Headline(NamedTuple):
     """The overall state: a label, the tone to show it in, and a sentence that explains it."""
@@ -31,7 +34,7 @@ def headline(status: messages.Status, members: Sequence[messages.Member] = ()) -
     found = _blocking_state(status) or _endpoint_state(status) or _dns_state(status)
     # The alert about an unreachable voter only fires after some seconds.
     lost = [member["id"] for member in voters_of(members) if is_lost(member)]
-    if found.word == "HEALTHY" and lost:
+    if found.word == HEALTHY and lost:
         return Headline("DEGRADED", "warn", f"Unreachable voters: {', '.join(lost)}.")
     return found
 
@@ -48,7 +51,7 @@ def _blocking_state(status: messages.Status) -> Headline | None:
     if status["role"] == "removed":
         return Headline(ACTION_REQUIRED, "bad", "This instance was removed from its cluster.")
     if status["dry_run"] or status["role"] == "dry-run":
-        return Headline("DRY RUN", "warn", "This instance does not write to DNS.")
+        return Headline(DRY_RUN, "warn", "This instance does not write to DNS.")
     if status["leader"] is None:
         return Headline("NO LEADER", "bad", "DNS is not being updated, so failover is unavailable.")
     if status["stale"]:
@@ -94,7 +97,7 @@ def _dns_state(status: messages.Status) -> Headline:
         case "answered" | "unwritten" if status["gate"] and status["role"] == "leader":
             word, tone, dns = "STARTING", "warn", "failover begins once enough agents have reported"
         case "answered":
-            word, tone, dns = "HEALTHY", "ok", "the name servers return the expected records"
+            word, tone, dns = HEALTHY, "ok", "the name servers return the expected records"
         case "unanswered":
             word, tone, dns = "UPDATING", "warn", "a name server does not return the records yet"
         case "unwritten":

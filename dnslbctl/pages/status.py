@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from dnslb.api.about import not_serving
 from dnslb.api.codec import from_time
+from dnslb.api.legacy_text import not_serving
 from dnslbctl.display_terms import FORCED, STATES, at_provider, up_count
 from dnslbctl.failovers import failover_times_s, still_cached
 from dnslbctl.output import (
