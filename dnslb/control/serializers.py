@@ -17,10 +17,10 @@ from typing import Final, NamedTuple
 import msgspec
 
 from dnslb.api import messages
-from dnslb.api.about import about, not_serving
 from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
 from dnslb.compat.overrides import encode_subject
+from dnslb.control.alert_facts import about_message
 from dnslb.control.served_records import answers_message
 from dnslb.model.availability import Availability
 from dnslb.model.cluster import ClusterView
@@ -128,7 +128,7 @@ def status_message(
             {
                 **attention_message(row),
                 "part_of": row.part_of,
-                "about": about(row.kind, row.subject, row.sentence, row.next, status.loadbalancers),
+                "about": about_message(row, status.loadbalancers),
             }
             for row in status.attention
         ],
@@ -218,7 +218,7 @@ def zone_message(zone: ZoneView) -> messages.Zone:
         "unasked": list(zone.unasked),
         "unverified": zone.unverified,
         "provider": zone.provider,
-        "not_serving": not_serving(zone.unasked),
+        "not_serving": list(zone.not_serving),
     }
 
 

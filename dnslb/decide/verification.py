@@ -123,7 +123,7 @@ class Verification:
             zone = zones.get(name)
             if zone is not None and name in told:
                 zone.lagging, zone.unasked, zone.unverified = (), (), None
-                zone.answered, zone.silent = (), False
+                zone.answered, zone.silent, zone.not_serving = (), False, ()
         return actions
 
     def _next_zones(self, is_crowded: bool, now: Now) -> set[str]:
@@ -197,6 +197,7 @@ class Verification:
                 self._log_published(seen, now)
         self._log_overdue(zone, sighting.lagging, now)
         zone.lagging, zone.unasked = sighting.lagging, sighting.unasked
+        zone.not_serving = sighting.not_serving
         zone.unverified, zone.answered = sighting.unverified, sighting.answered
         zone.silent = sighting.silent
         return [seen.expected for seen in published]

@@ -136,6 +136,7 @@ class _Sighted(msgspec.Struct, omit_defaults=True):
     unasked: tuple[str, ...] = ()
     answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
     silent: bool = False
+    not_serving: tuple[str, ...] = ()
 
 
 _PLAIN: Mapping[str, type[Any]] = {
@@ -218,6 +219,7 @@ def _told(event: Event) -> tuple[str, object]:
                 sighting.unasked,
                 sighting.answered,
                 sighting.silent,
+                sighting.not_serving,
             )
         case LeaseChanged(Lease() as lease):
             # The controller is never told how long it lasts, and JSON has no infinity.
@@ -276,6 +278,7 @@ def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Eve
                 sighted.unasked,
                 sighted.answered,
                 sighted.silent,
+                sighted.not_serving,
             )
         )
     if (kind := _PLAIN.get(name)) is None:

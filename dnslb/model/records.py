@@ -342,6 +342,8 @@ class Sighting:
     unasked: tuple[str, ...] = ()
     answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
     silent: bool = False
+    not_serving: tuple[str, ...] = ()
+    """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
 
 
 ANSWERED_MAX = 100

@@ -99,7 +99,7 @@ class ServerWatch:
         self.missing: dict[RRsetKey, Expected] = {}
         self._replaced: dict[RRsetKey, list[Expected]] = {}
         self.attempt = 0
-        self.unreachable: str | None = None
+        self.unreachable: Silence | None = None
         self.news = trio.Event()
         self._zone = zone
         self._exchange = exchange
@@ -175,7 +175,7 @@ class ServerWatch:
                 return True
             self._note_progress(key, answer)
         elif isinstance(answer, Silence) and (answer.unreachable or self._is_no_server(answer)):
-            self.unreachable = answer.sentence
+            self.unreachable = answer
         self.missing[key] = self.missing.pop(key)
         is_silent = isinstance(answer, Silence)
         miss = Miss(str(answer) if is_silent else f"{answer} for {key}", answer)
@@ -237,7 +237,9 @@ class ServerWatch:
             # A resolver without a network fails for every name. This one never exists (RFC 6761).
             other = await self._exchange.ask(self.server, Question("invalid", "A"), limit_s)
             if isinstance(other, Silence) and other.rcode == answer.rcode:
-                return Silence("answers SERVFAIL to all questions", unreachable=True)
+                return Silence(
+                    "answers SERVFAIL to all questions", unreachable=True, not_serving=True
+                )
         return answer
 
     async def serial(self) -> int | None:
@@ -585,11 +587,12 @@ class ZoneWatch:
                 for server in self._servers.values():
                     server.expect({}, {key})
         cut_off = [
-            f"{one.server} {one.unreachable}"
+            (f"{one.server} {one.unreachable}", one.unreachable.not_serving)
             for one in self._servers.values()
             # One on this machine need not serve the zone if others do.
-            if one.unreachable and not (servers and one.server == HERE)
+            if one.unreachable is not None and not (servers and one.server == HERE)
         ]
+        unasked = (*self._left_out, *(why for why, _ in cut_off))
         watch = self._watch
         is_new_here = any(server.is_own and not server.missing for server in servers)
         lags = {
@@ -599,8 +602,9 @@ class ZoneWatch:
         state = Sighting(
             self.zone,
             lagging=tuple(lag for lag in lags.values() if lag is not None),
-            unasked=(*self._left_out, *cut_off) if servers else (),
-            unverified=None if servers else "; ".join((*self._left_out, *cut_off)),
+            unasked=unasked if servers else (),
+            not_serving=tuple(why for why, responds in cut_off if responds and servers),
+            unverified=None if servers else "; ".join(unasked),
             answered=self._answered([one for one, lag in lags.items() if lag], servers),
             silent=bool(lags) and all(lag is not None and lag.silent for lag in lags.values()),
         )

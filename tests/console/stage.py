@@ -14,7 +14,7 @@ from dnslb.model.loadbalancer import Endpoint, Monitor
 from dnslb.model.operator_commands import Approval, OperatorState, Override, Pause
 from dnslb.model.recent_votes import RecentVotes
 from dnslb.model.records import RRsetKey
-from dnslb.model.status import Attention, EndpointView, LogEntry, Status
+from dnslb.model.status import AlertFacts, Attention, EndpointView, LogEntry, Status
 from tests.doubles.operations import ALONE, INFO, WALL, agent, change, ep, lb, picture
 
 AGENTS = ("fra-1", "fra-2", "ams-3")
@@ -147,6 +147,7 @@ CROWD: Status = picture(
             "shop.example.org A: 198.51.100.10 and 198.51.100.11 are dead, and taking them "
             "out would leave 1 of 3; max-withdraw is 50%",
             "dnslbctl approve 5f1c9a02, or dnslbctl drop 5f1c9a02 to leave it",
+            facts=AlertFacts(held=("5f1c9a02",)),
         ),
         Attention(
             "warning",

@@ -6,6 +6,7 @@ import pytest
 
 from dnslb.decide.alerts.root_causes import with_causes
 from dnslb.decide.events import SettingsChanged
+from dnslb.model.records import Failure
 from dnslb.model.status import AlertFacts, ZoneView
 from tests.decide.world import World, balancer, settings
 from tests.doubles.operations import row
@@ -86,3 +87,11 @@ def test_a_provider_of_which_several_zones_fail_is_one_row() -> None:
     world.refuse_reads(None)
     world.command("sync")
     assert world.status.attention == ()
+
+
+def test_zone_alert_carries_the_server_that_does_not_respond() -> None:
+    world = World(settings(balancer("www.example.org", "192.0.2.1")))
+    world.fail_read.append(Failure("temporary", "any text", silent_server="192.0.2.53:53"))
+    world.start()
+    (alert,) = (one for one in world.status.attention if one.kind == "zone-error")
+    assert alert.facts == AlertFacts(server="192.0.2.53:53", provider_error="any text")

@@ -165,6 +165,7 @@ SITES = picture(
             in_flight=True,
             lagging=(_LAG, _DEAF),
             unasked=("ns4 has no address", "ns5 answers REFUSED"),
+            not_serving=("ns5 answers REFUSED",),
             answered={RRsetKey("www.example.org", "A"): ("192.0.2.1", "192.0.2.2")},
         ),
         "example.net": replace(ANSWERED, name="example.net", unverified="-verify-servers is off"),

@@ -164,6 +164,7 @@ def row(
         WALL - 240.0,
         f"{subject} is down: all endpoints are dead",
         f"dnslbctl why {subject}",
+        facts=None,  # derived from the text, which many tests replace
     )
 
 

@@ -115,6 +115,7 @@ EVENTS = (
             (Lag("ns1", True, "is silent", (NAME,), 1, 2.0, False, serials=Serials(1, 2, "ns2")),),
             answered=((KEY, ("192.0.2.9",)),),
             silent=True,
+            not_serving=("ns3 answers REFUSED",),
         )
     ),
     events.ZonesAnswered((events.ZoneFound(NAME, ZONE), events.MarkerRead(ZONE, None))),
@@ -159,7 +160,7 @@ def test_none_is_forgotten() -> None:
         (RRset, "key ttl values basis"),
         (Receipt, "rrsets basis notices"),
         (WriteOutcome, "plan result took_s"),
-        (Sighting, "zone seen lagging unverified unasked answered silent"),
+        (Sighting, "zone seen lagging unverified unasked answered silent not_serving"),
     ],
 )
 def test_a_new_field_has_to_be_written_too(kind, known) -> None:

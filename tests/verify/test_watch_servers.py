@@ -122,6 +122,17 @@ async def test_what_was_expected_before_it_runs_is_watched(
 GUESSED, OTHER = NS1._replace(guessed=True), NS2._replace(guessed=True)
 
 
+async def test_guessed_server_that_refuses_is_reported_as_not_serving(
+    start_stage: StartStage, autojump_clock: MockClock
+) -> None:
+    stage = start_stage(GUESSED, OTHER)
+    stage.servers.hold(NEW)
+    stage.servers.always[OTHER] = Silence("any text", rcode="REFUSED", not_serving=True)
+    stage.expect()
+    await trio.sleep(GUESS_TRIES * max(ANSWER_S))
+    assert stage.told[-1].not_serving == stage.told[-1].unasked == (f"{OTHER} any text",)
+
+
 async def test_a_guessed_server_that_never_answers_is_none_of_the_zones(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
@@ -132,6 +143,7 @@ async def test_a_guessed_server_that_never_answers_is_none_of_the_zones(
     await trio.sleep(GUESS_TRIES * max(ANSWER_S))
     assert stage.seen == [key()]
     assert stage.told[-1].unasked == (f"{OTHER} {DOWN.sentence}",)
+    assert stage.told[-1].not_serving == ()
     stage.expect()
     await trio.sleep(0.1)
     assert stage.seen == [key(), key()], "it is not waited for any more"

@@ -327,7 +327,7 @@ def of_zone(zone: Zone, provider: str, now: Now) -> list[Attention]:
 
 
 def _facts_of(trouble: FailureStreak) -> AlertFacts:
-    return AlertFacts(provider_error=trouble.error)
+    return AlertFacts(server=trouble.silent_server, provider_error=trouble.error)
 
 
 def of_failing(failing: Mapping[str, Mapping[str, FailureStreak]], now: Now) -> list[Attention]:

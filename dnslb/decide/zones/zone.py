@@ -106,6 +106,7 @@ class Zone:
     lagging: tuple[Lag, ...] = ()
     """The lagging name servers; this and the next four fields are copied from `Sighting`."""
     unasked: tuple[str, ...] = ()
+    not_serving: tuple[str, ...] = ()
     unverified: str | None = None
     answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
     silent: bool = False
@@ -143,6 +144,7 @@ class Zone:
         """Clear all failures, since without the lease no success could clear them."""
         self.fence_trouble = self.read_trouble = self.write_trouble = None
         self.lagging, self.unasked, self.answered, self.silent = (), (), (), False
+        self.not_serving = ()
         self.told_overdue = frozenset()
         self.quarantine.keep(())
         self._note_blockers({})
@@ -404,6 +406,7 @@ class Zone:
             blocked=self.blocked,
             lagging=self.lagging,
             unasked=self.unasked,
+            not_serving=self.not_serving,
             unverified=provider.unverified or self.unverified,
             provider=provider.name,
             is_verified=provider.unverified is None and not provider.guesses,
