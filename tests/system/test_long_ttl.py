@@ -39,4 +39,6 @@ def test_long_ttl_is_a_remark_of_check_provider_and_plan(
     assert "ttl = 60" in remark
     assert run(["plan", *flags]) == 0
     plan = json.loads(capsys.readouterr().out)
-    assert (plan["problems"], plan["notes"]) == ([], [f"www.example.org {remark}"])
+    about_ttl, about_reload = plan["notes"]
+    assert (plan["problems"], about_ttl) == ([], f"www.example.org {remark}")
+    assert "no file-reload-command is set" in about_reload
