@@ -38,30 +38,30 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     config = provider_of(load(wanted.flags, environ), zone)
     held = with_provider(config, partial(look_at, config, zone), limit_s=WORK_S_MAX)
     if held is None:
-        print(f"{zone} has no marker, so it is nobody's: any instance takes it by itself.")
+        print(
+            f"{zone} has no ownership marker, so there is nothing to adopt: dnslb claims it "
+            "automatically."
+        )
         return 0
     if isinstance(held, str):
         raise DnslbError(held)
     print(describe(zone, held))
     if held.owner_id == config.owner_id:
-        print(f"That is the owner id of this configuration: nothing in {zone} is to be adopted.")
+        print(f"{zone} already has the owner id of this configuration: nothing to adopt.")
         return 0
     print(
-        f"Is an instance of {held.owner_id!r} still running? Stop it first, or take the names of "
-        f"{zone} out of its configuration. Where writes are fenced its next one is refused; "
-        "elsewhere it may write once more."
+        f"First stop all instances with owner id {held.owner_id!r}, or remove the names in "
+        f"{zone} from their configuration. A provider with fencing rejects their next write; "
+        "others may let one more write through."
     )
     typed = wanted[FROM_OWNER]
     if typed is None:
-        typed = ask("To take the zone over, type the owner id in its marker", "--from OWNER")
+        typed = ask("To adopt the zone, type its current owner id", "--from OWNER")
     if typed != held.owner_id:
-        raise DnslbError(f"{typed!r} is not the owner id in the marker; nothing was changed")
+        raise DnslbError(f"{typed!r} is not the zone's current owner id; nothing was changed")
     with_provider(config, lambda at, _: take(config, zone, held, at), limit_s=WORK_S_MAX)
-    print(f"{zone} belongs to {config.owner_id!r} now.")
-    print(
-        "A running instance of ours takes it when it tries again; 'dnslbctl sync' makes it try "
-        "at once."
-    )
+    print(f"{zone} now belongs to {config.owner_id!r}.")
+    print("A running dnslb claims the zone at its next retry; run 'dnslbctl sync' to retry now.")
     return 0
 
 
@@ -76,25 +76,28 @@ def _adopt_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
     foreign = survey.with_owner(lambda owner: owner != config.owner_id)
     if not foreign:
         survey.require_complete()
-        print(f"None of {counted(survey.held)} belongs to another owner id.")
+        print(f"No zone belongs to another owner id ({counted(survey.held)} checked).")
         return 0
     owners = sorted({held.owner_id for held in foreign.values()})
     for owner in owners:
         zones = survey.with_owner(owner.__eq__)
-        print(f"{owner!r} is the owner id in the marker of {counted(zones)}: {listed(zones)}.")
+        print(f"Owner id {owner!r} holds {counted(zones)}: {listed(zones)}.")
     print(
-        "Is an instance with that owner id still running? Stop it first. Where writes are fenced "
-        "its next one is refused; elsewhere it may write once more."
+        "First stop all instances with that owner id. A provider with fencing rejects their "
+        "next write; others may let one more write through."
     )
     typed = wanted[FROM_OWNER]
     if typed is None:
-        typed = ask("To take its zones over, type the owner id", "--from OWNER")
+        typed = ask("Type the owner id whose zones you want to adopt", "--from OWNER")
     if typed not in owners:
-        raise DnslbError(f"{typed!r} is not the owner id in any of them; nothing was changed")
+        raise DnslbError(f"{typed!r} owns none of these zones; nothing was changed")
     theirs = survey.with_owner(typed.__eq__)
     done = act_on(config, theirs, take)
-    print(f"{done} of {counted(theirs)} of {typed!r}: {config.owner_id!r} is the owner id now.")
+    print(
+        f"Adopted {done} of {counted(theirs)} from {typed!r}; the new owner id is "
+        f"{config.owner_id!r}."
+    )
     if left := len(foreign) - len(theirs):
-        print(f"{left} more belong to others: say it once for each owner id.")
-    print("'dnslbctl sync' makes a running instance of ours take them at once.")
+        print(f"Zones left with other owner ids: {left}. Repeat the command for each owner id.")
+    print("Run 'dnslbctl sync' to make a running dnslb claim them now.")
     return int(bool(survey.troubles or left) or done < len(theirs))

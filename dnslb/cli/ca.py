@@ -68,7 +68,7 @@ def make_authority(directory: Path, days: int, wall_s: float) -> Files:
     Raises `DnslbError` if it already has a CA or cannot be written.
     """
     files = _files(directory, "ca", _end(wall_s, days))
-    _refuse_to_overwrite(files, f"{directory} has a CA already: name another directory with -dir")
+    _refuse_to_overwrite(files, "to create another CA, choose another directory with --dir")
     key = ec.generate_private_key(ec.SECP256R1())
     serial = x509.random_serial_number()
     # CA names must be unique, so that two CAs can be trusted in one bundle.
@@ -85,7 +85,7 @@ def make_authority(directory: Path, days: int, wall_s: float) -> Files:
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     except OSError as error:
-        raise LocalError(f"{directory} cannot be made: {error.strerror}") from error
+        raise LocalError(f"cannot create {directory}: {error.strerror}") from error
     _write_pair(files, _to_pair(certificate, key, files.ends))
     return files
 
@@ -101,16 +101,16 @@ class Authority:
         self._wall_s = wall_s
         cert, key = directory / "ca.crt", directory / "ca.key"
         if not cert.exists() and not key.exists():
-            raise DnslbError(f"there is no CA in {directory}: make one with dnslb pki init")
+            raise DnslbError(f"there is no CA in {directory}: create one with dnslb pki init")
         self._certificate = _load_certificate(cert)
         self._key = _load_key(key)
         if self._key.public_key() != self._certificate.public_key():
-            raise DnslbError(f"{key} does not belong to {cert}")
+            raise DnslbError(f"{key} does not match {cert}")
         if not _may_sign(self._certificate):
-            raise DnslbError(f"{cert} is no certificate of a CA")
+            raise DnslbError(f"{cert} is not a CA certificate")
         self._ends = self._certificate.not_valid_after_utc
         if self._ends.timestamp() <= wall_s:
-            raise DnslbError(f"{cert} has expired, on {self._ends:%Y-%m-%d}: make a new CA")
+            raise DnslbError(f"{cert} expired on {self._ends:%Y-%m-%d}: create a new CA")
 
     @property
     def certificate(self) -> bytes:
@@ -124,7 +124,8 @@ class Authority:
         """
         files = _files(self._directory, request.name, self._ends_of(request))
         _refuse_to_overwrite(
-            files, "move both files of the old pair away to renew it, or choose another name"
+            files,
+            "to renew it, move the old certificate and key away; otherwise choose another name",
         )
         _write_pair(files, self.make(request))
         return files
@@ -134,7 +135,8 @@ class Authority:
         if ends > self._ends:
             if request.days is not None:
                 raise DnslbError(
-                    f"-days {request.days} is longer than the CA lasts, until {self._ends:%Y-%m-%d}"
+                    f"--days {request.days} exceeds the lifetime of the CA, which expires on "
+                    f"{self._ends:%Y-%m-%d}"
                 )
             ends = self._ends
         return ends
@@ -260,7 +262,7 @@ def _load_certificate(path: Path) -> x509.Certificate:
         certificate.public_key()
         return certificate
     except (ValueError, UnsupportedAlgorithm) as error:
-        raise DnslbError(f"{path} holds no PEM certificate that can be read") from error
+        raise DnslbError(f"{path} contains no valid PEM certificate") from error
 
 
 def _load_key(path: Path) -> PrivateKey:
@@ -270,9 +272,9 @@ def _load_key(path: Path) -> PrivateKey:
         raise DnslbError(f"{path} is encrypted; store it without a passphrase") from error
     except (ValueError, UnsupportedAlgorithm):
         # Drop the original exception, whose message may quote the private key.
-        raise DnslbError(f"{path} holds no PEM private key that can be read") from None
+        raise DnslbError(f"{path} contains no valid PEM private key") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey | rsa.RSAPrivateKey):
-        raise DnslbError(f"{path} is a key of an unexpected kind: EC or RSA was expected")
+        raise DnslbError(f"{path} has an unsupported key type: expected EC or RSA")
     return key
 
 
@@ -282,14 +284,14 @@ def _read(path: Path) -> bytes:
     except OSError as error:
         raise LocalError(f"{path} cannot be read: {error.strerror}") from error
     if len(content) > FILE_BYTES_MAX:
-        raise DnslbError(f"{path} is larger than {FILE_BYTES_MAX} bytes: a PEM file was expected")
+        raise DnslbError(f"{path} is larger than {FILE_BYTES_MAX} bytes: expected a PEM file")
     return content
 
 
 def _refuse_to_overwrite(files: Files, instead: str) -> None:
     for path in (files.cert, files.key):
         if path.exists() or path.is_symlink():
-            raise DnslbError(f"{path} exists and is not overwritten; {instead}")
+            raise DnslbError(f"{path} already exists; {instead}")
 
 
 def _to_pair(certificate: x509.Certificate, key: PrivateKey, ends: datetime) -> Pair:

@@ -40,7 +40,7 @@ def run(argv: Sequence[str]) -> int:
         print(conversion.toml, end="")
         return 0
     _write(path, conversion.toml)
-    print(f"{path} is written, for its owner alone. Next: dnslb check -cfg {path}")
+    print(f"Wrote {path} (mode 0600). Next: dnslb check --config {path}")
     return 0
 
 
@@ -50,6 +50,6 @@ def _write(path: Path, text: str) -> None:
         with open(descriptor, "w", encoding="utf-8") as file:
             file.write(text)
     except FileExistsError:
-        raise DnslbError(f"{str(path)!r} is there already; nothing is written over it") from None
+        raise DnslbError(f"{str(path)!r} already exists; refusing to overwrite it") from None
     except OSError as error:
         raise DnslbError(f"{str(path)!r} cannot be written: {error.strerror}") from error

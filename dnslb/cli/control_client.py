@@ -47,17 +47,17 @@ async def ask(socket: Path, path: str, body: object = None) -> Answer:
                 async for part in stream:
                     answer += part
                     if len(answer) > BODY_BYTES_MAX:
-                        raise LocalError(f"the dnslb at {socket} answers without end")
+                        raise LocalError(f"the response from dnslb at {socket} is too large")
     except PermissionError as error:
         raise LocalError(
-            f"you may not use {socket}: try with sudo, or join the group given with -control-group"
+            f"permission denied for {socket}: use sudo, or join the group set by --control-group"
         ) from error
     except (FileNotFoundError, ConnectionRefusedError) as error:
-        raise NotRunning(f"no dnslb runs at {socket}") from error
+        raise NotRunning(f"dnslb is not running at {socket}") from error
     except trio.TooSlowError as error:
-        raise LocalError(f"the dnslb at {socket} gave no answer in {ASK_S_MAX:g} s") from error
+        raise LocalError(f"dnslb at {socket} did not respond within {ASK_S_MAX:g} s") from error
     except (OSError, trio.BrokenResourceError) as error:
-        raise LocalError(f"the dnslb at {socket} broke off: {error}") from error
+        raise LocalError(f"the connection to dnslb at {socket} failed: {error}") from error
     return _read(bytes(answer), socket)
 
 
@@ -69,7 +69,7 @@ def _read(answer: bytes, socket: Path) -> Answer:
     try:
         value = json.loads(content)
     except ValueError as error:
-        raise LocalError(f"the dnslb at {socket} gave no whole answer") from error
+        raise LocalError(f"dnslb at {socket} sent an incomplete response") from error
     if status.split(" ")[1:2] != ["200"]:
         raise CommandRefused(str(value.get("error") or " ".join(value["sentences"])))
     return Answer(value, headers)

@@ -26,9 +26,9 @@ from dnslb.model.names import to_shown_name
 
 USAGE = FENCE_RESET.usage
 AFTER_RESET = (
-    "Without it {} nobody's, and the next instance that writes there takes it, whose ever it is. "
-    "One that finds a newer writer of its owner id there resigns at its next write; a single one "
-    "stays so until it is restarted."
+    "Without a marker, {} claimed by the next instance that writes there, whatever its owner "
+    "id. An instance that then finds a newer writer with its own owner id is fenced out at "
+    "its next write; a single instance stays fenced out until it is restarted."
 )
 
 
@@ -46,7 +46,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
     config = provider_of(load(wanted.flags, environ), zone)
     held = with_provider(config, partial(look_at, config, zone), limit_s=WORK_S_MAX)
     if held is None:
-        print(f"{zone} has no marker: there is nothing to reset.")
+        print(f"{zone} has no ownership marker: there is nothing to reset.")
         return 0
     print(held if isinstance(held, str) else describe(zone, held))
     print(AFTER_RESET.format(f"{zone} is"))
@@ -55,7 +55,7 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         if not _is_called(typed, zone):
             raise DnslbError(f"{typed!r} is not {zone}; nothing was changed")
     with_provider(config, lambda at, _: reset(config, zone, held, at), limit_s=WORK_S_MAX)
-    print(f"The marker of {zone} is removed.")
+    print(f"Removed the ownership marker of {zone}.")
     return 0
 
 
@@ -67,20 +67,23 @@ def _reset_all(wanted: Arguments, environ: Mapping[str, str] | None) -> int:
     config = load(wanted.flags, environ)
     survey = survey_markers(config)
     if foreign := survey.with_owner(lambda owner: owner != config.owner_id):
-        print(f"{counted(foreign)} of another owner id stay as they are: {listed(foreign)}.")
+        print(f"Skipping {counted(foreign)} with another owner id: {listed(foreign)}.")
     ours = survey.with_owner(lambda owner: owner == config.owner_id)
     if not ours:
         survey.require_complete()
-        print(f"None of {counted(survey.held)} has a marker of ours: there is nothing to reset.")
+        print(
+            f"No zone has a marker with our owner id ({counted(survey.held)} checked): there is "
+            "nothing to reset."
+        )
         return 0
-    print(f"{counted(ours)} with a marker of ours: {listed(ours)}.")
+    print(f"{counted(ours)} with our ownership marker: {listed(ours)}.")
     print(AFTER_RESET.format("a zone is"))
     if not wanted[YES]:
-        typed = ask(f"To remove the markers, type how many zones that are ({len(ours)})", "--yes")
+        typed = ask(f"To remove the markers, type the number of zones ({len(ours)})", "--yes")
         if typed != str(len(ours)):
             raise DnslbError(f"{typed!r} is not {len(ours)}; nothing was changed")
     done = act_on(config, ours, reset)
-    print(f"The marker is removed in {done} of {counted(ours)}.")
+    print(f"Removed the ownership marker from {done} of {counted(ours)}.")
     return int(bool(survey.troubles) or done < len(ours))
 
 

@@ -113,7 +113,10 @@ def _report_problems(problems: ConfigProblems) -> None:
     for warning in problems.warnings:
         _print_error(f"dnslb: warning: {warning}")
     if any(problem.place == "-election" for problem in problems.problems):
-        _print_error("dnslb: to see it work without any configuration: dnslb demo")
+        _print_error(
+            "dnslb: to get started, see 'dnslb --help', or try 'dnslb demo', which needs no "
+            "configuration"
+        )
 
 
 def _dispatch(argv: list[str]) -> int:

@@ -34,9 +34,9 @@ def fence_of(config: Config, publication: Publication) -> Fence:
     Raises `DnslbError` if the provider uses no ownership markers.
     """
     if publication.fence is None:
-        setting = " with -bind-ownership off" if config.bind else ""
+        setting = " with --bind-ownership off" if config.bind else ""
         raise DnslbError(
-            f"provider {config.provider_text} keeps no marker{setting}: nothing to change"
+            f"provider {config.provider_text} uses no ownership marker{setting}: nothing to change"
         )
     return publication.fence
 
@@ -67,7 +67,7 @@ async def reset(config: Config, zone: str, shown: Found, publication: Publicatio
     elif await read(fence, zone) == shown:
         await fence.reset(zone)
     else:
-        raise ProviderConflict(f"what stands there has changed meanwhile: {zone} is left as it is")
+        raise ProviderConflict(f"the marker changed after it was shown; {zone} was not modified")
 
 
 # With --all, one confirmation covers exactly the zones that were listed. If one zone fails, the
@@ -108,7 +108,7 @@ class Survey:
 def survey_markers(config: Config) -> Survey:
     """Read the markers of all zones that contain a configured name, and print any read errors."""
     if not config.loadbalancers:
-        raise DnslbError("no load balancer is configured, so there is no zone to look at")
+        raise DnslbError("no load balancer is configured, so there are no zones to check")
     survey = Survey()
     for one in each_provider(config):
         if names := [lb.name for lb in one.loadbalancers]:
@@ -185,8 +185,8 @@ async def look_at(config: Config, zone: str, publication: Publication, clock: Cl
     fence = fence_of(config, publication)
     served = await publication.provider.find_zone(zone)
     if served != zone:
-        where = f"that name lies in {served}" if served else "the provider knows nothing of it"
-        raise DnslbError(f"{zone} is no zone there: {where}; nothing was changed")
+        where = f"that name is in the zone {served}" if served else "no zone contains that name"
+        raise DnslbError(f"{zone} is not a zone at the provider: {where}; nothing was changed")
     return await read(fence, zone)
 
 
@@ -208,6 +208,6 @@ def read_zone(text: str) -> str:
 
 def describe(zone: str, held: FencingToken) -> str:
     return (
-        f"The marker of {zone} (TXT {marker_name(plain_name(zone))}) names owner id "
+        f"The ownership marker of {zone} (TXT {marker_name(plain_name(zone))}) has owner id "
         f"{held.owner_id!r}, epoch {held.epoch}, term {held.term}."
     )

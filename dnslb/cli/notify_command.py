@@ -23,7 +23,9 @@ def run(argv: Sequence[str]) -> int:
     config = load_given(arguments, os.environ)
     notify = config.notify
     if notify is None:
-        raise DnslbError("notify test: the configuration has no [notify], so nobody is told")
+        raise DnslbError(
+            "notify test: the configuration has no [notify] table, so no alerts are sent"
+        )
     for warning in config.warnings:
         if ": notify" in warning:
             print(f"dnslb: warning: {warning}", file=sys.stderr)
@@ -31,11 +33,13 @@ def run(argv: Sequence[str]) -> int:
 
     if notify.receiver is not None:
         run_verb(lambda: _send(config))
-        print(f"{notify.receiver} took a test message and its end")
+        print(f"{notify.receiver} accepted a test alert and its resolution")
     if notify.heartbeat is not None:
         url = notify.heartbeat.reveal()
         run_verb(lambda: _call(url, f"{notify.heartbeat_receiver}"))
-        print(f"{notify.heartbeat_receiver} was called, and waits for the next call")
+        print(
+            f"heartbeat sent to {notify.heartbeat_receiver}, which now expects regular heartbeats"
+        )
     return 0
 
 
@@ -57,8 +61,8 @@ async def _send(config: Config) -> None:
 
     assert config.notify is not None
     delivery, wall = Delivery(config.notify, config.instance_id), wall_s()
-    sentence = f"this is a test of {config.instance_id}: nothing is wrong"
-    row = Attention("warning", "test", config.instance_id, wall, sentence, "do nothing")
+    sentence = f"test alert from {config.instance_id}: nothing is wrong"
+    row = Attention("warning", "test", config.instance_id, wall, sentence, "no action is needed")
     incident = Incident(f"test-{int(wall)}", "warning", wall, sentence, ())
     for message in (Message(incident, "firing", (row,)), Message(incident, "resolved")):
         if (refused := await delivery.deliver(message, wall)) is not None:

@@ -52,16 +52,14 @@ def _init(given: Arguments) -> None:
     of_others: tuple[Flag[Any], ...] = (HOSTS, ROLE)
     for option in of_others:
         if given[option]:
-            raise DnslbError(
-                f"pki init takes no -{option.name}: a CA has none; usage: {USAGE['init']}"
-            )
+            raise DnslbError(f"pki init does not take --{option.name}; usage: {USAGE['init']}")
     directory = given[PKI_DIRECTORY]
     files = make_authority(directory, given[VALID_DAYS] or CA_DAYS, wall_s())
-    print(f"{files.cert} is for everybody: each member, agent and person needs it.")
-    print(f"{files.key} stays here: anybody who has it can make members.")
+    print(f"Created {files.cert}. Every member, agent and dnslbctl user needs a copy.")
+    print(f"Keep {files.key} private: anyone who has it can issue member certificates.")
     print(f"This CA is valid until {files.ends:%Y-%m-%d}. Next, for each instance:")
-    where = "" if directory == DEFAULT_PKI_DIRECTORY else f" -dir {directory}"
-    print(f"  dnslb pki issue INSTANCE-ID -role member -host HOST{where}")
+    where = "" if directory == DEFAULT_PKI_DIRECTORY else f" --dir {directory}"
+    print(f"  dnslb pki issue INSTANCE-ID --role member --host HOST{where}")
 
 
 def _issue(given: Arguments) -> None:
@@ -77,23 +75,23 @@ def _issue(given: Arguments) -> None:
 def _request(given: Arguments, name: str) -> CertificateRequest:
     role = given[ROLE]
     if role is None:
-        raise DnslbError(f"-role is missing: expected {ROLE.kind.expected}")
+        raise DnslbError(f"--role is missing: expected {ROLE.kind.expected}")
     try:
         NAME.read(name)
     except ValueError:
-        raise DnslbError(f"the name: expected {NAME.expected}, {found(name)}") from None
+        raise DnslbError(f"invalid name: expected {NAME.expected}, {found(name)}") from None
     if name.lower() == "ca":
-        raise DnslbError(f"the name {name!r} is that of the CA's own files; choose another")
+        raise DnslbError(f"the name {name!r} is reserved for the CA's own files; choose another")
     hosts = tuple(host.rstrip(".") for host in given[HOSTS])
     if len(hosts) > _HOSTS_MAX:
-        raise DnslbError(f"{len(hosts)} times -host: at most {_HOSTS_MAX} were expected")
+        raise DnslbError(f"--host is given {len(hosts)} times; the limit is {_HOSTS_MAX}")
     if role == "member" and not hosts:
         raise DnslbError(
-            "a member needs -host, once for each name or address at which others reach it: "
-            "the host in its -raft-address, and that in the agents' -upstream"
+            "a member needs --host for each name or address that others use to reach it: the "
+            "host in its --raft-address, and the host in the agents' --upstream"
         )
     if role != "member" and hosts:
-        raise DnslbError(f"-host is for members, who serve; role {role} only asks")
+        raise DnslbError(f"--host is only for members; role {role} gets a client certificate")
     return CertificateRequest(name, role, hosts, given[VALID_DAYS])
 
 
@@ -101,16 +99,24 @@ def _next_steps(request: CertificateRequest, files: Files, ca: Path) -> list[str
     lines = [f"{files.cert} and {files.key}: {request.role} {request.name}"]
     lines[0] += f" at {', '.join(request.hosts)}" if request.hosts else ""
     lines[0] += f", valid until {files.ends:%Y-%m-%d}."
-    lines.append(f"Take these two and {ca} to where they are used, the key for its owner alone:")
+    lines.append(
+        f"Copy both files and {ca} to their host, and keep the key private (mode 0600). Usage:"
+    )
 
     def flags(prefix: str) -> str:
         return f"{prefix}ca {ca} {prefix}crt {files.cert} {prefix}key {files.key}"
 
     if request.role == "member":
-        lines.append(f"  between members:    dnslb -instance-id {request.name} {flags('-raft-')}")
-        lines.append(f"  for agents' reports: dnslb -healthd-listen HOST:PORT {flags('-healthd-')}")
+        lines.append(
+            f"  between members:     dnslb --instance-id {request.name} {flags('--raft-')}"
+        )
+        lines.append(
+            f"  for agents' reports: dnslb --healthd-listen HOST:PORT {flags('--healthd-')}"
+        )
     elif request.role == "agent":
-        lines.append(f"  dnslb agent -name {request.name} -upstream https://HOST:PORT {flags('-')}")
+        lines.append(
+            f"  dnslb agent --name {request.name} --upstream https://HOST:PORT {flags('--')}"
+        )
     else:
         lines.append(f"  dnslbctl --leader multi:///HOST:PORT,HOST:PORT {flags('--')} status")
     return lines

@@ -33,7 +33,7 @@ ADVICE_S_MAX = 5.0
 EFFECT_S_MAX = 30.0
 LOOK_AGAIN_S = 0.2
 SHOWN_MAX = 20
-_ITSELF = "it makes these changes itself, but for those that it holds for approval"
+_ITSELF = "it applies these changes automatically, except those that it holds for approval"
 _OPEN = ("applying", "pending", "held")
 _ID = re.compile(r"[0-9a-f]{12}")
 _CHANGE = re.compile(r"[0-9a-f]{8}")
@@ -110,16 +110,16 @@ async def advise(config: Config, changes: Sequence[NetChange]) -> str | None:
         theirs = net_changes(rows)
         if theirs != tuple(changes):
             why = await why_different(config, changes, theirs)
-            return f"the running dnslb plans something else: {why}"
+            return f"the running dnslb has a different plan: {why}"
         if (pause := _pause_on(changes, status)) is not None:
             return pause
         zones = {change.zone for change in changes}
         if errors := [z["error"] for z in status["zones"] if z["error"] and z["name"] in zones]:
-            return f"the running dnslb cannot make all of these changes: {errors[0]}"
+            return f"the running dnslb cannot apply all of these changes: {errors[0]}"
         if all(row["state"] != "held" for row in rows):
-            return "the running dnslb makes these changes itself"
+            return "the running dnslb applies these changes automatically"
         return (
-            "the running dnslb holds this for approval; to have it do exactly this, add --apply "
+            "the running dnslb holds this plan for approval; to apply it, add --apply "
             f"{plan_id(changes)}"
         )
     return None
@@ -145,13 +145,13 @@ async def ask_leader(config: Config, *, to_write: bool = False) -> tuple[Status,
     try:
         status: Status = (await ask(socket, "/status")).value
     except NotRunning as error:
-        advice = f"and {_ITSELF}" if to_write else "with -dry-run to write nothing"
+        advice = f"and {_ITSELF}" if to_write else "with --dry-run if it must not write to DNS"
         raise LocalError(f"{error}; start it, {advice}") from error
     if to_write or not status["dry_run"]:
         _check_leader(status)
     answer = await ask(socket, "/changes")
     if why := answer.headers.get(STALE_HEADER.lower()):
-        raise CommandRefused(f"the leader cannot be asked, and nothing was changed: {why}")
+        raise CommandRefused(f"cannot reach the leader, so nothing was changed: {why}")
     return status, [change for change in answer.value if change["state"] in _OPEN]
 
 
@@ -186,8 +186,7 @@ def check_id(text: str) -> None:
         return
     hint = f"; to approve a single change: dnslbctl approve {text}" * bool(_CHANGE.fullmatch(text))
     raise CommandRefused(
-        f"--apply takes the ID that dnslb plan shows, 12 digits from 0 to f, not {text[:40]!r}"
-        f"{hint}"
+        f"--apply takes the ID that dnslb plan prints (12 hex digits), not {text[:40]!r}{hint}"
     )
 
 
@@ -195,18 +194,15 @@ def _check_leader(status: Status) -> None:
     leader = status["leader"]
     if status["dry_run"]:
         raise CommandRefused(
-            "the running dnslb is a dry run and writes nothing; start it without -dry-run, and "
-            f"{_ITSELF}"
+            "the running dnslb is in dry-run mode and writes nothing; restart it without "
+            f"--dry-run, and {_ITSELF}"
         )
     if leader is None:
         raise CommandRefused(
-            "there is no leader now, so nobody can write, and nothing was changed; see dnslbctl "
-            "status, and try again"
+            "there is no leader, so nothing was changed; see dnslbctl status, and try again"
         )
     if status["role"] != "leader" and status["election"] != "raft":
-        raise CommandRefused(
-            f"{leader['id']} writes DNS, and only there a plan can be applied; nothing was changed"
-        )
+        raise CommandRefused(f"nothing was changed: apply the plan on the leader, {leader['id']}")
 
 
 def _pause_on(changes: Iterable[NetChange], status: Status) -> str | None:
@@ -216,8 +212,8 @@ def _pause_on(changes: Iterable[NetChange], status: Status) -> str | None:
     for pause in status["pauses"]:
         if (scope := pause["scope"]) in names:
             command = f"dnslbctl resume {scope}".rstrip()
-            what = f"changes of {scope or 'everything'} ({pause['reason']})"
-            return f"{pause['by']} paused {what}; {command} ends that"
+            what = f"DNS updates for {scope or 'all names'} ({pause['reason']})"
+            return f"{pause['by']} paused {what}; to resume them: {command}"
     return None
 
 
@@ -230,8 +226,8 @@ def _check_rejected(held: Iterable[Change], orders: Iterable[StandingOrder]) -> 
     for change in held:
         if by := rejected.get(change["id"]):
             raise CommandRefused(
-                f"{by} rejected the change of {change['name']} {change['type']}, so nothing was "
-                f"changed; dnslbctl approve {change['id']} lets it go out all the same"
+                f"{by} rejected the change to {change['name']} {change['type']}, so nothing "
+                f"was changed; to apply it anyway: dnslbctl approve {change['id']}"
             )
 
 
@@ -254,8 +250,8 @@ async def _wait_effect(socket: Path, changes: Sequence[NetChange]) -> list[Chang
     if left:
         why = left[0]["error"] or left[0]["reason"]
         raise CommandRefused(
-            f"not all of it is in DNS yet: {left[0]['name']} {left[0]['type']}: {why}; see "
-            "dnslbctl changes"
+            f"the plan is not fully applied yet: {left[0]['name']} {left[0]['type']}: {why}; "
+            "see dnslbctl changes"
         )
     return rows
 
@@ -269,8 +265,8 @@ def _outcome(change: NetChange, rows: Iterable[Change]) -> str:
     done = (r for r in rows if (r["zone"], r["name"], r["type"]) == change.key and r["applied_at"])
     newest = next(done, None)
     if newest is None:
-        return f"{what} needs no change any more"
-    return f"{what} is {listed(newest['after'])} now"
+        return f"{what} no longer needs a change"
+    return f"{what} is now {listed(newest['after'])}"
 
 
 def differences(ours: Sequence[NetChange], theirs: Sequence[NetChange]) -> Iterator[str]:
@@ -283,7 +279,7 @@ def differences(ours: Sequence[NetChange], theirs: Sequence[NetChange]) -> Itera
         yield f"  this plan:         {_told(here.get(key))}"
         yield f"  the running dnslb: {_told(there.get(key))}"
     if (more := len(different) - SHOWN_MAX) > 0:
-        yield f"and {plural(more, 'difference')} more"
+        yield f"and {plural(more, 'more difference')}"
 
 
 def _told(change: NetChange | None) -> str:
@@ -299,7 +295,7 @@ async def why_different(
     socket = _find_socket(config)
     status: Status = (await ask(socket, "/status")).value
     if status["gate"] is not None:
-        return f"it writes nothing yet: {status['gate']}"
+        return f"it is not updating DNS yet: {status['gate']}"
     different = sorted(set(ours) ^ set(theirs))
     for zone in status["zones"]:
         if zone["error"] and any(change.zone == zone["name"] for change in different):
@@ -308,9 +304,9 @@ async def why_different(
     for name in names[:SHOWN_MAX]:
         if not await _knows(socket, config, name):
             return (
-                f"it has another configuration of {name}; dnslbctl reload puts this one into force"
+                f"it has a different configuration for {name}; run dnslbctl reload to load this one"
             )
-    return f"it may have other settings, or see endpoints otherwise: dnslbctl why {names[0]}"
+    return f"its settings or health check results may differ; see dnslbctl why {names[0]}"
 
 
 async def _knows(socket: Path, config: Config, name: str) -> bool:

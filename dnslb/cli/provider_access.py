@@ -30,7 +30,7 @@ CLOSE_S_MAX = 2.0
 def load_given(arguments: Sequence[str], environ: Mapping[str, str]) -> Config:
     """Load the configuration like `load_config`, but raise `DnslbError` if none was specified."""
     if not (arguments or environ.get("CFG") or environ.get("ELECTION")):
-        raise DnslbError("-cfg FILE is needed: the configuration of the daemon")
+        raise DnslbError("--config FILE is required: the daemon's configuration")
     return load_config(arguments, environ)
 
 
@@ -51,7 +51,7 @@ def load(arguments: Sequence[str], environ: Mapping[str, str] | None = None) -> 
 def each_provider(config: Config) -> tuple[Config, ...]:
     """Return one configuration per provider. Raises `DnslbError` if no provider is configured."""
     if not config.by_provider:
-        raise DnslbError("no -provider is configured, so there is nobody to ask")
+        raise DnslbError("this command needs a DNS provider, but no --provider is configured")
     return config.by_provider
 
 
@@ -62,7 +62,7 @@ def providers_of(config: Config, name: str) -> list[Config]:
     """
     each_provider(config)
     if not (found := config.keepers_of(name)):
-        raise DnslbError(f"{name} is in no zone of any provider: {config.provider_text}")
+        raise DnslbError(f"no provider has a zone for {name} (configured: {config.provider_text})")
     return found
 
 
@@ -74,7 +74,7 @@ def provider_of(config: Config, name: str) -> Config:
     found = providers_of(config, name)
     if len(found) > 1:
         names = ", ".join(at_provider(name, one.provider_name) for one in found)
-        raise DnslbError(f"several providers keep {name}; say which: {names}")
+        raise DnslbError(f"several providers host {name}; specify one of: {names}")
     return found[0]
 
 
@@ -109,9 +109,11 @@ def ask(question: str, instead: str) -> str:
     Without a terminal, raises a `DnslbError` that suggests the option ``instead``.
     """
     if not sys.stdin.isatty():
-        raise DnslbError(f"there is no terminal to ask at: give {instead}; nothing was changed")
+        raise DnslbError(
+            f"cannot ask for confirmation without a terminal: use {instead}; nothing was changed"
+        )
     try:
         return input(f"{question}: ").strip()
     except (EOFError, KeyboardInterrupt):
         print()
-        raise DnslbError("nothing was typed, and nothing was changed") from None
+        raise DnslbError("aborted; nothing was changed") from None

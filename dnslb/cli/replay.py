@@ -1,4 +1,4 @@
-"""``dnslb replay``: which changes of DNS another configuration would have made."""
+"""``dnslb replay``: shows which DNS changes another configuration would have made in the past."""
 
 from __future__ import annotations
 
@@ -29,16 +29,19 @@ from dnslb.net.clock import wall_s
 USAGE = REPLAY.usage
 _DEFAULT_SINCE = "24h"
 _WARM_UP_S = 600.0
-"""The replay begins this much earlier, since waiting times begin anew with it."""
+"""The replay starts this long before ``--since``, because damping timers start from zero."""
 
 
 def run(argv: Sequence[str]) -> int:
-    """0 if the same would have been done, 2 if not. Raises `DnslbError`."""
+    """Run ``dnslb replay``, and return 0 if the replay matches what really happened, else 2.
+
+    Raises `DnslbError` if the journal or the configuration is unusable.
+    """
     wanted = split(argv, (SINCE, JOURNAL, JSON, EXACT), USAGE)
     if wanted.words:
-        raise DnslbError(f"replay: {wanted.words[0][:80]!r} was not expected; usage: {USAGE}")
+        raise DnslbError(f"replay: unexpected argument {wanted.words[0][:80]!r}; usage: {USAGE}")
     if wanted[EXACT] and (wanted[SINCE] or wanted[JSON]):
-        raise DnslbError("replay: --exact goes with neither --since nor --json")
+        raise DnslbError("replay: --exact cannot be combined with --since or --json")
     with explained():
         directory, settings = _find(wanted)
         if wanted[EXACT]:
@@ -64,18 +67,18 @@ def _replay(directory: Path, settings: Settings | None, wanted: Arguments) -> in
         _tell(rows, since_wall)
     if unseen := len(real) - len(known):
         print(
-            f"dnslb: {plural(unseen, 'change')} cannot be compared: dnslb did not run here, or too "
-            "few agents had reported yet",
+            f"dnslb: {plural(unseen, 'change')} cannot be compared: this "
+            "instance was not running, or too few agents had reported yet",
             file=sys.stderr,
         )
     return 2 if any(row.later_s is None for row in rows) else 0
 
 
 def _find(wanted: Arguments) -> tuple[Path, Settings | None]:
-    """The journal, and the configuration to try; None: the one that the journal has."""
+    """Return the journal directory and the settings to replay with (None: the recorded ones)."""
     copy = wanted[JOURNAL]
     if copy is not None and not files_in(copy):
-        raise DnslbError(f"{copy} has no files of a journal, such as 00000001.jsonl.gz")
+        raise DnslbError(f"{copy} contains no journal files (such as 00000001.jsonl.gz)")
     if copy is not None and not wanted.flags:
         return copy, None
     config = load(wanted.flags)
@@ -90,7 +93,7 @@ def _instant(since: str) -> float:
 
 
 def _replay_exactly(directory: Path) -> int:
-    """Compares every decision, up to the first that differs."""
+    """Compare each replayed decision with the recorded one, and return 2 if one differs."""
     count, is_reworded = 0, False
     old, new = DecisionFilter(), DecisionFilter()
     left_out: list[LeftOut] = []
@@ -100,7 +103,10 @@ def _replay_exactly(directory: Path) -> int:
             continue
         recorded, again = old.decisions(part.recorded), new.decisions(part.again)
         if again != recorded:
-            print(f"{to_time(part.wall)}: differs, after {plural(count, 'decision')} alike")
+            print(
+                f"{to_time(part.wall)}: first difference, after "
+                f"{plural(count, 'identical decision')}"
+            )
             for line in part.recorded:
                 if line not in part.again:
                     print(f"- {line.decode()}")
@@ -111,11 +117,11 @@ def _replay_exactly(directory: Path) -> int:
         count += len(part.again)
         is_reworded |= part.again != part.recorded
     for file in left_out:
-        print(f"dnslb: left out: {file.path.name}: {file.why}", file=sys.stderr)
+        print(f"dnslb: skipped {file.path.name}: {file.why}", file=sys.stderr)
     if not count:
         raise DnslbError(
-            "the beginning of no process is in this journal; without --exact, its changes of DNS "
-            "are compared"
+            "--exact needs a journal that includes a daemon startup; omit it "
+            "to compare only the DNS changes"
         )
     how = "apart from their wording" if is_reworded else "byte for byte"
     print(f"{plural(count, 'decision')} would have been the same, {how}")

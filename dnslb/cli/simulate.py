@@ -26,7 +26,7 @@ def run(argv: Sequence[str]) -> int:
     wanted = split(argv, (DOWN,), USAGE)
     subjects = wanted[DOWN]
     if not subjects:
-        raise DnslbError(f"simulate: --down says what goes down; usage: {USAGE}")
+        raise DnslbError(f"simulate: --down is required; usage: {USAGE}")
     config = load(wanted.flags)
     wall = wall_s()
     with explained():
@@ -40,7 +40,7 @@ def run(argv: Sequence[str]) -> int:
     for head, sentence in rows:
         print(f"{head:{width}}  {sentence}")
     if not outage.changes:
-        print("DNS would stay as it is")
+        print("DNS would not change")
         return 0
     _tell_parts(outage, written)
     return 2
@@ -68,14 +68,14 @@ def _whole(noticing: Noticing | None, decided_s: float, written: Writing | None)
 
 def _tell_parts(outage: Outage, written: Writing | None) -> None:
     """Print the failover time broken down into detection, decision and write."""
-    print("\nFrom the failure until DNS follows:")
+    print("\nFailover time:")
     if (noticing := outage.noticing) is not None:
-        at_once = ", most often at once" if noticing.is_held else ""
-        print(f"  noticed  {noticing.ended} if a process ends{at_once}")
-        print(f"           {noticing.silent} if a host is silent")
-    print(f"  decided  {Span(min(outage.decided_s), max(outage.decided_s))}")
+        at_once = ", usually at once" if noticing.is_held else ""
+        print(f"  detection  {noticing.ended} if a process exits{at_once}")
+        print(f"             {noticing.silent} if a host stops responding")
+    print(f"  decision   {Span(min(outage.decided_s), max(outage.decided_s))}")
     if written is None:
-        print("  written  not counted: this instance has written nothing in the last day")
+        print("  DNS write  not included: this instance made no change in the last 24 hours")
     else:
         measured = plural(written.measured, "change")
-        print(f"  written  {written.span}, by the last {measured} without the slowest tenth")
+        print(f"  DNS write  {written.span}, based on the last {measured} without the slowest 10%")

@@ -139,9 +139,9 @@ def paused(scope: str) -> OperatorState:
     [
         ({"operator": paused("")}, None, "kim paused changes of everything (audit)"),
         ({"operator": paused("example.org")}, None, "dnslbctl resume example.org ends that"),
-        ({"operator": DROPPED}, None, f"dnslbctl approve {HELD.id} lets it go out"),
-        ({"dry_run": True}, None, "start it without -dry-run"),
-        ({}, LEADERLESS, "there is no leader now"),
+        ({"operator": DROPPED}, None, f"to apply it anyway: dnslbctl approve {HELD.id}"),
+        ({"dry_run": True}, None, "restart it without --dry-run"),
+        ({}, LEADERLESS, "there is no leader"),
         ({}, STANDBY, "other writes DNS"),
     ],
 )
@@ -171,14 +171,14 @@ async def test_what_fails_is_said(tmp_path: Path) -> None:
 
 async def test_without_a_daemon(tmp_path: Path) -> None:
     config = configured(tmp_path / "s")
-    with pytest.raises(LocalError, match=r"no dnslb runs at .*; start it"):
+    with pytest.raises(LocalError, match=r"dnslb is not running at .*; start it"):
         await carry_out(config, id_of(HELD))
     assert await advise(config, net_changes([change_message(HELD)])) is None
 
 
 @pytest.mark.parametrize("text", ["", "c0ffee01", "C0FFEE01C0FF", "c0ffee01c0ff0"])
 def test_an_id_of_something_else(text: str) -> None:
-    with pytest.raises(CommandRefused, match="the ID that dnslb plan shows") as refused:
+    with pytest.raises(CommandRefused, match="the ID that dnslb plan prints") as refused:
         check_id(text)
     assert ("dnslbctl approve c0ffee01" in str(refused.value)) == (text == "c0ffee01")
 
@@ -192,7 +192,7 @@ async def test_the_advice_is_what_helps(tmp_path: Path) -> None:
         assert "dnslbctl resume ends that" in (await advise(same, ours) or "")
         pending = replace(HELD, state="pending")
         daemon.show(picture(WWW, changes=(pending,)))
-        assert "makes these changes itself" in (await advise(same, ours) or "")
+        assert "applies these changes automatically" in (await advise(same, ours) or "")
         daemon.show(replace(daemon.status.value, changes=()))
         assert "dnslbctl reload" in (await advise(other, ours) or "")
         assert "dnslbctl why www.example.org" in await why_different(same, ours, ())
@@ -222,7 +222,7 @@ def test_where_others_check_the_running_dnslb_is_asked(
             "www.example.org A  (zone example.org)\n    192.0.2.1\n  - 192.0.2.2\n"
         )
         assert shown.endswith(f"add --apply {id_of(HELD)}\n")
-        with pytest.raises(DnslbError, match="is not 0123456789ab any more"):
+        with pytest.raises(DnslbError, match="plan 0123456789ab is out of date"):
             plan.run([*flags, "--apply", "0123456789ab"])
         assert plan.run([*flags, "--apply", id_of(HELD)]) == 0
         capsys.readouterr()

@@ -55,7 +55,7 @@ def test_the_example_of_the_readme_has_no_warning(file: Path, capsys: Captured) 
     assert run(["-cfg", "dnslb.toml", *places], {}) == 0
     captured = capsys.readouterr()
     assert captured.err == ""
-    assert " alone; of three, one may be wrong\n" in captured.out
+    assert " (no redundancy; three agents tolerate one faulty agent)\n" in captured.out
     assert captured.out.endswith("\n0 errors, 0 warnings\n")
 
 
@@ -117,7 +117,7 @@ def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Captur
     argv = configure(file, good, dead, f"exec://127.0.0.1:{web.port}/bin/false")
     assert main.run(argv, {}) == 0
     shown = capsys.readouterr()
-    assert "tried:           1 of 2 endpoints live, as seen from here" in shown.out.splitlines()
+    assert "health checks:   1 of 2 endpoints healthy from this machine" in shown.out.splitlines()
     assert f'warning: lb."www.example.org": {dead}: connection refused' in shown.err.splitlines()
     assert main.run([*argv, "--json"], {}) == 0
     assert json.loads(capsys.readouterr().out)["endpoints"] == {
@@ -141,10 +141,10 @@ def test_of_many_endpoints_some_are_tried(
     argv = configure(file, *(f"tcp://127.0.1.{i}:{web.port}" for i in range(1, 51)))
     assert main.run(argv, {}) == 0
     shown = capsys.readouterr()
-    told = "0 of 17 endpoints live, as seen from here; 33 more were not tried, or took too long"
-    assert f"tried:           {told}" in shown.out.splitlines()
+    told = "0 of 17 endpoints healthy from this machine; 33 more skipped or timed out"
+    assert f"health checks:   {told}" in shown.out.splitlines()
     assert shown.err.count("connection refused") == main.DEAD_MAX
-    assert "warning: 7 endpoints more did not answer well" in shown.err
+    assert "warning: 7 more endpoints failed the health check" in shown.err
 
 
 def test_a_silent_endpoint_costs_a_bounded_time(
@@ -156,7 +156,7 @@ def test_a_silent_endpoint_costs_a_bounded_time(
         port = server.getsockname()[1]
         argv = configure(file, f"http://127.0.0.1:{port}")
         assert main.run(argv, {}) == 0
-    assert "0 of 0 endpoints live, as seen from here; 1 more" in capsys.readouterr().out
+    assert "0 of 0 endpoints healthy from this machine; 1 more" in capsys.readouterr().out
 
 
 def test_plain_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured) -> None:

@@ -74,7 +74,7 @@ def test_a_file_has_all_that_its_host_needs(folder: Path, capsys: Captured) -> N
     for path in (*folder.glob("*.dnslb"), folder / "pki/ca.key", folder / "pki/cluster.json"):
         assert path.stat().st_mode & 0o777 == 0o600
     cluster("join", "b.dnslb", "-dir", "there")
-    assert "dnslb -cfg" in capsys.readouterr().out
+    assert "dnslb run --config" in capsys.readouterr().out
     there = folder / "there"
     text = (there / "dnslb.toml").read_text()
     assert "# ours" in text
@@ -106,7 +106,7 @@ token = "file:token"
 headers = { X-Key = "env:INTERN_KEY" }
 """)
     cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml", code=1)
-    assert "the environment variable INTERN_KEY is not set here" in capsys.readouterr().err
+    assert "the environment variable INTERN_KEY is unset or empty" in capsys.readouterr().err
     monkeypatch.setenv("INTERN_KEY", "k3y")
     cluster("new", "a=127.0.0.1", "-cfg", "dnslb.toml")
     monkeypatch.delenv("INTERN_KEY")
@@ -127,7 +127,7 @@ def test_it_can_be_repeated(folder: Path, capsys: Captured) -> None:
     capsys.readouterr()
     cluster("join", "a.dnslb", "-dir", "there")
     assert contents(folder) == before
-    assert "in its place already" in capsys.readouterr().out
+    assert "already up to date" in capsys.readouterr().out
 
 
 def test_agents(folder: Path, capsys: Captured) -> None:
@@ -142,7 +142,7 @@ def test_agents(folder: Path, capsys: Captured) -> None:
     assert flags.startswith("AGENT_FLAGS=-name waw-1 -upstream https://127.0.0.1:8443 ")
     assert (folder / "agent/agent/agent.key").stat().st_mode & 0o077 == 0
     cluster("add", "-agent", "fra-9")
-    assert "once `agents` names fra-9" in capsys.readouterr().out
+    assert "add fra-9 to `agents`" in capsys.readouterr().out
 
 
 def test_one_more_host_and_new_certificates(folder: Path, capsys: Captured) -> None:
@@ -178,14 +178,14 @@ def test_one_more_host_and_new_certificates(folder: Path, capsys: Captured) -> N
         ("new a -cfg dnslb.toml", "expected ID=HOST, such as fra-1=10.0.0.1, found 'a'"),
         ("new ../a=127.0.0.1 -cfg dnslb.toml", "expected ID=HOST"),
         ("new a=127.0.0.1 -cfg none.toml", "none.toml cannot be read: No such file"),
-        ("new a=127.0.0.1 -cfg keys/tsig.key", "is no TOML file"),
+        ("new a=127.0.0.1 -cfg keys/tsig.key", "is not valid TOML"),
         ("new a=127.0.0.1 -cfg dnslb.toml -debug", "unknown flag '-debug'"),
         ("nwe", "did you mean new?"),
-        ("add d=127.0.0.4", "pki has no cluster"),
-        ("renew", "pki has no cluster"),
+        ("add d=127.0.0.4", "no cluster inventory in pki"),
+        ("renew", "no cluster inventory in pki"),
         ("join", "expected one file, found nothing"),
         ("join none.dnslb", "none.dnslb cannot be read: No such file"),
-        ("join keys/tsig.key", "keys/tsig.key is no file of dnslb cluster new"),
+        ("join keys/tsig.key", "keys/tsig.key is truncated or not a host file"),
     ],
 )
 def test_wrong_input_is_one_sentence(folder: Path, words: str, told: str, capsys: Captured) -> None:
@@ -201,12 +201,12 @@ def test_wrong_input_is_one_sentence(folder: Path, words: str, told: str, capsys
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        ("new x=127.0.0.1 -cfg dnslb.toml", "pki is that of a cluster already (a, b, c)"),
-        ("new a=127.0.0.1 -cfg dnslb.toml -dir other", "a.dnslb exists and is not overwritten"),
-        ("add a=127.0.0.1", "a is there: dnslb cluster renew a makes its file"),
+        ("new x=127.0.0.1 -cfg dnslb.toml", "pki already belongs to a cluster (a, b, c)"),
+        ("new a=127.0.0.1 -cfg dnslb.toml -dir other", "a.dnslb already exists"),
+        ("add a=127.0.0.1", "a is already in the cluster: use dnslb cluster renew a"),
         ("add d=127.0.0.1", "a and d have the same address"),
-        ("add -agent d", "the members of this cluster listen for no agents"),
-        ("renew x", "'x' is no host of this cluster: a, b, c are"),
+        ("add -agent d", "members do not accept reports from agents"),
+        ("renew x", "unknown host 'x'; this cluster has a, b, c"),
     ],
 )
 def test_nothing_is_lost(folder: Path, words: str, told: str, capsys: Captured) -> None:
@@ -223,9 +223,9 @@ def test_nothing_is_lost(folder: Path, words: str, told: str, capsys: Captured) 
     [
         ('owner-id = "x"\nowner-idd = 1\n', "owner-idd"),
         (COMMON.replace("keys/tsig.key", "keys/none.key"), "keys/none.key cannot be read"),
-        (COMMON.replace("keys/tsig.key", "raft.key"), "every host has another file of that name"),
+        (COMMON.replace("keys/tsig.key", "raft.key"), "that file name is reserved"),
         ("instance-identifier = '''\na'''\n", "cannot rewrite the per-host settings"),
-        ('agents = ["alone"]\n' + COMMON, "alone is no member of this cluster"),
+        ('agents = ["alone"]\n' + COMMON, "alone is not a member of this cluster"),
     ],
 )
 def test_a_wrong_configuration_is_found_at_once(
@@ -263,12 +263,12 @@ def refused(folder: Path, name: str, capsys: Captured) -> str:
 def test_the_file_of_another_host(folder: Path, capsys: Captured) -> None:
     new()
     said = refused(folder, "c.dnslb", capsys)
-    assert "this host does not have the address 192.0.2.3: the file is for c" in said
+    assert "this host does not have the address 192.0.2.3: the host file is for c" in said
 
 
 def test_a_host_behind_nat(folder: Path, capsys: Captured) -> None:
     new("-agent", "waw-1")
-    assert "add -listen with its own address" in refused(folder, "c.dnslb", capsys)
+    assert "add --listen with its local address" in refused(folder, "c.dnslb", capsys)
     cluster("join", "c.dnslb", "-dir", "there", "-listen", "127.0.0.3")
     config = load_config(["-cfg", str(folder / "there/dnslb.toml")], {})
     assert config.raft is not None
@@ -277,7 +277,7 @@ def test_a_host_behind_nat(folder: Path, capsys: Captured) -> None:
     assert str(config.healthd.listen) == "127.0.0.3:8443"
     cluster("join", "c.dnslb", "-dir", "there", "-listen", "there:0:0", code=1)
     cluster("add", "-agent", "ams-1=192.0.2.9")
-    assert "add -listen with its own address" in refused(folder, "ams-1.dnslb", capsys)
+    assert "add --listen with its local address" in refused(folder, "ams-1.dnslb", capsys)
     cluster("join", "ams-1.dnslb", "-dir", "agent", "-listen", "127.0.0.4")
 
 
@@ -296,7 +296,7 @@ def test_a_port_that_is_in_use(
 
 
 @pytest.mark.parametrize(
-    ("wall", "told"), [(-7200.0, "the clock of this host is wrong"), (900 * 86400.0, "valid until")]
+    ("wall", "told"), [(-7200.0, "this host's clock is wrong"), (900 * 86400.0, "expired at")]
 )
 def test_a_wrong_clock(
     folder: Path, monkeypatch: pytest.MonkeyPatch, wall: float, told: str, capsys: Captured
@@ -315,17 +315,17 @@ def test_a_file_that_cannot_be_right(folder: Path, how: str, capsys: Captured) -
     match how:
         case "half":
             path.write_bytes(data[: len(data) // 2])
-            told = "or only a part of one: copy it again"
+            told = "truncated or not a host file from dnslb cluster: copy it again"
         case "one letter":
             path.write_bytes(data.replace(b"127.0.0.1", b"127.0.0.2", 1))
-            told = "a.dnslb is damaged: copy it again"
+            told = "a.dnslb is corrupt: copy it again"
         case "open":
             path.chmod(0o644)
             told = "chmod 600 a.dnslb"
         case _:
             file = msgspec.structs.replace(host_file.read(path), files={"../x": b""})
             path.write_bytes(host_file.to_bytes(file))
-            told = "made by another release"
+            told = "created by an incompatible release"
     assert told in refused(folder, "a.dnslb", capsys)
 
 
@@ -348,8 +348,10 @@ def test_a_file_of_another_cluster(folder: Path, member: Path, capsys: Captured)
     for name in "abc":
         (folder / f"{name}.dnslb").unlink()
     new("-dir", "other")
-    assert "a belongs to another cluster than the file" in refused(folder, "a.dnslb", capsys)
-    assert "is the directory of a, which belongs to a cluster" in refused(folder, "b.dnslb", capsys)
+    assert "a is a member of a different cluster" in refused(folder, "a.dnslb", capsys)
+    assert "contains the Raft state of a, but the host file is for b" in refused(
+        folder, "b.dnslb", capsys
+    )
     # What is there is not in the way of a file that came to the wrong host.
     said = refused(folder, "c.dnslb", capsys)
     assert "does not have the address 192.0.2.3" in said
@@ -363,7 +365,7 @@ def test_a_member_with_a_directory_elsewhere(folder: Path, member: Path, capsys:
     for name in "abc":
         (folder / f"{name}.dnslb").unlink()
     new("-dir", "other")
-    assert "a belongs to another cluster than the file" in refused(folder, "a.dnslb", capsys)
+    assert "a is a member of a different cluster" in refused(folder, "a.dnslb", capsys)
 
 
 def test_the_configuration_of_a_member_stays(folder: Path, member: Path) -> None:
@@ -390,7 +392,7 @@ def test_a_single_instance_that_runs(folder: Path, capsys: Captured) -> None:
     (folder / "there/dnslb.toml").write_text(f'state-dir = "{alone}"\n{COMMON}')
     directory = StateDirectory(alone)
     (alone / STATE_NAME).write_text("{}")
-    assert "a single instance of dnslb runs here" in refused(folder, "a.dnslb", capsys)
+    assert "a single dnslb instance is still running" in refused(folder, "a.dnslb", capsys)
     directory.close()
 
 

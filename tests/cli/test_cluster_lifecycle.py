@@ -111,7 +111,11 @@ def test_renewal_keeps_an_agent_port_certificate_of_another_ca(folder: Path) -> 
     [
         ('address = "127.0.0.1', 'address = "127.0.0.7', "dnslb cluster move a=127.0.0.7:3648"),
         ('identifier = "a"', 'identifier = "z"', "does not match instance-identifier"),
-        ("secrets/raft.key", "secrets/own.key", "names other certificate files"),
+        (
+            "secrets/raft.key",
+            "secrets/own.key",
+            "certificate files that dnslb cluster does not manage",
+        ),
         ("secrets/ca.crt", "secrets/gone.crt", "gone.crt does not exist"),
         ('address = "127.0.0.1:3648"', "address = 1", "must be HOST:PORT"),
         ("[lb]", "[lb", "is not valid TOML"),
@@ -218,10 +222,10 @@ def test_agent_port_is_still_renewed_after_all_original_hosts_are_replaced(folde
         ("add d=127.0.0.1", "first run dnslb cluster remove a"),
         ("add a=127.0.0.9", "dnslb cluster move a=HOST"),
         ("move", "no host was given"),
-        ("move x=127.0.0.9", "'x' is no host of this cluster"),
+        ("move x=127.0.0.9", "unknown host 'x'"),
         ("move c=127.0.0.1", "a and c have the same address"),
         ("remove", "no host was given"),
-        ("remove a x", "'x' is no host of this cluster"),
+        ("remove a x", "unknown host 'x'"),
         ("remove a b c", "needs at least one member"),
     ],
 )

@@ -65,7 +65,7 @@ def test_nothing_at_all_says_where_to_begin(capsys: Captured) -> None:
     assert run([]) == 1
     told = capsys.readouterr().err.splitlines()
     assert told[0] == "dnslb: -election: must be given: expected singleton, k8s or raft"
-    assert told[-1] == "dnslb: to see it work without any configuration: dnslb demo"
+    assert told[-1].endswith("try 'dnslb demo', which needs no configuration")
 
 
 def test_the_contract_of_verbs() -> None:

@@ -35,23 +35,23 @@ PLACE = Place("example.org", "named on this machine", (Server("127.0.0.1"),), BI
 @pytest.mark.parametrize(
     ("argv", "told"),
     [
-        ([], "which names?"),
-        (["https://www.example.org:80/x"], "is a URL: give the name alone, www.example.org"),
-        (["www.example.org/x"], "is a URL: give the name alone, www.example.org"),
-        (["www"], "write it with its domain, as www.example.org"),
-        (["192.0.2.1"], "192.0.2.1 is an address: give the name that leads to it"),
-        (["2001:db8::1"], "is an address: give the name that leads to it"),
+        ([], "expected at least one name"),
+        (["https://www.example.org:80/x"], "is a URL: give only the DNS name, www.example.org"),
+        (["www.example.org/x"], "is a URL: give only the DNS name, www.example.org"),
+        (["www"], "add its domain, as in www.example.org"),
+        (["192.0.2.1"], "192.0.2.1 is an IP address: give the DNS name that points to it"),
+        (["2001:db8::1"], "is an IP address: give the DNS name that points to it"),
         (["www.exa mple.org"], "'exa mple' is no valid label"),
-        (["www.example.org:http"], "a port from 1 to 65535 was expected"),
-        (["www.example.org:0"], "a port from 1 to 65535 was expected"),
-        (["www.example.org", "-port", "80"], "-port does not say where a zone is kept"),
-        (["www.example.org", "-bind-server=x"], "-bind-server=x needs -provider"),
+        (["www.example.org:http"], "expected a port from 1 to 65535"),
+        (["www.example.org:0"], "expected a port from 1 to 65535"),
+        (["www.example.org", "-port", "80"], "--port is not a provider flag"),
+        (["www.example.org", "-bind-server=x"], "-bind-server=x needs --provider"),
         (["www.example.org", "-o", "/no/f"], "/no/f cannot be written: there is no such directory"),
         (
             ["www.example.org", "-provider=autodns", "-autodns-password", "x"],
-            "-autodns-password: give env:NAME or file:PATH",
+            "--autodns-password: use env:NAME or file:PATH",
         ),
-        (["www.example.org", "-o", "."], ". is there already, and nothing is written over it"),
+        (["www.example.org", "-o", "."], ". already exists; refusing to overwrite it"),
         ([f"n{i}.example.org" for i in range(101)], "at most 100 names at once; 101 were given"),
     ],
 )
@@ -82,7 +82,7 @@ def test_each_name_says_who_answers() -> None:
         "www.example.org", Seen("http", A, 200), Seen("http", B, problem=Reason("timeout"))
     )
     text = text_of(site)
-    assert f"http://www.example.org/: answered by 1 of 2 servers; {B} does not" in text
+    assert f"http://www.example.org/: 1 of 2 servers healthy; {B} failed" in text
     assert f'"www.example.org" = ["{A}", "{B}"]' in text
 
 
@@ -92,11 +92,11 @@ def test_names_that_need_a_person() -> None:
         Site("new.example.org", PLACE, Standing()),
         visited("gone.example.org", Seen("http", A, problem=Reason("refused"))),
     )
-    assert "old.example.org is a CNAME for www.example.org, and dnslb writes no addresses" in text
-    assert "new.example.org is not in DNS yet: write the addresses of its servers" in text
+    assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
+    assert "new.example.org is not in DNS yet: enter the addresses of its servers" in text
     assert "no server shows gone.example.org to visitors" in text
     text = text_of(Site("www.example.org", PLACE, Standing(proxy="Cloudflare")))
-    assert "is behind the proxy of Cloudflare, whose addresses DNS answers: write those" in text
+    assert "is proxied by Cloudflare, so DNS shows only the proxy's addresses: enter" in text
 
 
 def test_services_of_other_kinds_have_their_port() -> None:
@@ -107,7 +107,7 @@ def test_services_of_other_kinds_have_their_port() -> None:
 def test_a_zone_that_another_dnslb_writes() -> None:
     site = replace(visited("www.example.org", Seen("http", A, 200)), owner_id="Others")
     text = text_of(site)
-    assert "another dnslb writes example.org with the owner id Others" in text
+    assert "another dnslb already manages example.org with owner id Others" in text
     assert 'owner-id = "Others"' in text
     assert 'owner-id = "mine"' in compose([site], "mine")
 
@@ -123,14 +123,16 @@ def test_zones_at_several_places_are_refused(monkeypatch: pytest.MonkeyPatch) ->
     wanted = [survey.Wanted("www.a.example"), survey.Wanted("www.b.example")]
     with pytest.raises(DnslbError) as raised:
         trio.run(survey.find_sites, wanted, Machine(), None)
-    told = "a.example is kept by named on this machine, and b.example by Cloudflare: run dnslb init"
+    told = (
+        "a.example is hosted by named on this machine, and b.example by Cloudflare: run dnslb init"
+    )
     assert told in str(raised.value)
 
 
 def test_autodns_needs_a_user() -> None:
     place = at_service("example.org", (), service_of(["a.ns14.net"]) or SERVICES[0])
     text = text_of(Site("www.example.org", place, Standing((A,)), 443))
-    assert "write your user there, and set the variable with its password" in text
+    assert "enter your user name below, and put the password in the environment" in text
     assert 'autodns-password = "env:AUTODNS_PASSWORD"' in text
 
 
@@ -211,13 +213,13 @@ def test_addresses_of_a_new_name(types: Types, capsys: pytest.CaptureFixture[str
 def test_a_server_that_has_lost_its_site(types: Types) -> None:
     seen = (Seen("http", A, 200), Seen("http", B, 200))
     site = visited("www.example.org", *seen, lost=(B,))
-    assert "this site may be gone there" in text_of(site)
+    assert "this site may no longer be hosted there" in text_of(site)
     types("")
     assert prompts.with_answers(site) == site
     types("y")
     text = text_of(prompts.with_answers(site))
     assert f'"www.example.org" = ["{A}"]' in text
-    assert "answered by 1 of 1 server" in text
+    assert "1 of 1 server healthy" in text
 
 
 def test_the_port_of_a_service(types: Types) -> None:
@@ -230,5 +232,5 @@ def test_the_port_of_a_service(types: Types) -> None:
 
 def test_the_end_of_the_input_writes_nothing(types: Types, tmp_path: Path) -> None:
     types()
-    with pytest.raises(DnslbError, match="nothing was written"):
+    with pytest.raises(DnslbError, match="no configuration was written"):
         prompts.with_addresses(Site("new.example.org", PLACE, Standing()))

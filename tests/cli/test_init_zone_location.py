@@ -229,4 +229,4 @@ def test_what_cannot_be_read_is_remembered(
     with pytest.raises(NotReadable):
         list(named_zones(path))
     (told,) = look_around(proc, tmp_path).troubles
-    assert told == f"{path} may not be read by this user: run sudo {sys.argv[0]} init"
+    assert told == f"permission denied for {path}: run sudo {sys.argv[0]} init"

@@ -195,14 +195,14 @@ def test_nothing_is_overwritten(pki: Path, left: str, capsys: Captured) -> None:
     (pki / left).write_text("precious")
     before = contents(pki)
     assert run(["pki", *words]) == 1
-    assert f"pki/{left} exists and is not overwritten" in capsys.readouterr().err
+    assert f"pki/{left} already exists" in capsys.readouterr().err
     assert contents(pki) == before
 
 
 def test_a_link_is_not_followed(pki: Path, capsys: Captured) -> None:
     (pki / "a.key").symlink_to(pki / "elsewhere")
     assert run(["pki", "issue", "a", "-role", "agent"]) == 1
-    assert "is not overwritten" in capsys.readouterr().err
+    assert "already exists" in capsys.readouterr().err
     assert not (pki / "elsewhere").exists()
 
 
@@ -242,7 +242,9 @@ def test_lifetimes(tmp_path: Path) -> None:
     # None outlives its CA.
     later = now + 900 * DAY_S
     assert days_of(Authority(tmp_path, later).issue(CertificateRequest("c", "agent")), later) == 100
-    with pytest.raises(DnslbError, match="-days 101 is longer than the CA lasts, until 20"):
+    with pytest.raises(
+        DnslbError, match="--days 101 exceeds the lifetime of the CA, which expires on 20"
+    ):
         Authority(tmp_path, later).issue(CertificateRequest("d", "agent", days=101))
 
 
@@ -255,7 +257,7 @@ def test_lifetimes(tmp_path: Path) -> None:
         ("", "expected pki init or pki issue, found nothing"),
         ("isue", "did you mean issue?"),
         ("init there", "pki init takes no name, found 'there'"),
-        ("init -role member", "pki init takes no -role"),
+        ("init -role member", "pki init does not take --role"),
         ("init -days 36500", "-days: expected a whole number from 1 to 3650, found '36500'"),
         ("init -dir", "-dir needs a value"),
         ("init -dir a -dir b", "-dir is given 2 times"),
@@ -264,18 +266,18 @@ def test_lifetimes(tmp_path: Path) -> None:
         ("issue a", "-role is missing: expected member, operator, viewer or agent"),
         ("issue a -role admin", "expected member, operator, viewer or agent, found 'admin'"),
         ("issue a -rol agent", "unknown flag '-rol'; did you mean --role?"),
-        ("issue ../a -role agent", "the name: expected 1 to 63 letters"),
-        ("issue CA -role agent", "the name 'CA' is that of the CA's own files"),
-        (f"issue {'a' * 64} -role agent", "the name: expected 1 to 63 letters"),
-        ("issue a -role member", "a member needs -host"),
+        ("issue ../a -role agent", "invalid name: expected 1 to 63 letters"),
+        ("issue CA -role agent", "the name 'CA' is reserved for the CA's own files"),
+        (f"issue {'a' * 64} -role agent", "invalid name: expected 1 to 63 letters"),
+        ("issue a -role member", "a member needs --host"),
         ("issue a -role member -host localhost:1", "-host: expected an IP address or a host"),
         ("issue a -role member -host *.example.org", "-host: expected an IP address or a host"),
         ("issue a -role member -host 10.0.0.256", "-host: expected an IP address or a host"),
         ("issue a -role member -host fe80::1%eth0", "-host: expected an IP address or a host"),
-        (f"issue a -role member {'-host b ' * 65}", "65 times -host: at most 64"),
-        ("issue a -role viewer -host b", "-host is for members"),
+        (f"issue a -role member {'-host b ' * 65}", "--host is given 65 times; the limit is 64"),
+        ("issue a -role viewer -host b", "--host is only for members"),
         ("issue a -role agent -days 0", "-days: expected a whole number from 1 to 3650"),
-        ("issue a -role agent -dir none", "there is no CA in none: make one with dnslb pki init"),
+        ("issue a -role agent -dir none", "there is no CA in none: create one with dnslb pki init"),
     ],
 )
 def test_wrong_input_is_one_sentence(pki: Path, words: str, told: str, capsys: Captured) -> None:
@@ -317,13 +319,13 @@ def damage(pki: Path, how: str) -> None:
     ("how", "told"),
     [
         ("no key", "pki/ca.key cannot be read: No such file or directory"),
-        ("a key of another CA", "pki/ca.key does not belong to pki/ca.crt"),
+        ("a key of another CA", "pki/ca.key does not match pki/ca.crt"),
         ("a key with a passphrase", "pki/ca.key is encrypted; store it without a passphrase"),
-        ("junk for a key", "pki/ca.key holds no PEM private key that can be read"),
-        ("junk for a certificate", "pki/ca.crt holds no PEM certificate that can be read"),
-        ("a huge file", "pki/ca.crt is larger than 65536 bytes: a PEM file was expected"),
+        ("junk for a key", "pki/ca.key contains no valid PEM private key"),
+        ("junk for a certificate", "pki/ca.crt contains no valid PEM certificate"),
+        ("a huge file", "pki/ca.crt is larger than 65536 bytes: expected a PEM file"),
         ("a directory", "pki/ca.crt cannot be read: Is a directory"),
-        ("no CA", "pki/ca.crt is no certificate of a CA"),
+        ("no CA", "pki/ca.crt is not a CA certificate"),
     ],
 )
 def test_a_ca_that_is_none(pki: Path, how: str, told: str, capsys: Captured) -> None:
@@ -337,13 +339,13 @@ def test_a_ca_that_is_none(pki: Path, how: str, told: str, capsys: Captured) -> 
 def test_a_ca_that_has_expired(tmp_path: Path, capsys: Captured) -> None:
     make_authority(tmp_path, 1, wall_s() - 2 * DAY_S)
     assert run(["pki", "issue", "a", "-role", "agent", "-dir", str(tmp_path)]) == 1
-    assert "ca.crt has expired, on 20" in capsys.readouterr().err
+    assert "ca.crt expired on 20" in capsys.readouterr().err
 
 
 def test_a_directory_that_cannot_be_made(tmp_path: Path, capsys: Captured) -> None:
     (tmp_path / "file").touch()
     assert run(["pki", "init", "-dir", str(tmp_path / "file" / "pki")]) == 1
-    assert "cannot be made: Not a directory" in capsys.readouterr().err
+    assert "file/pki: Not a directory" in capsys.readouterr().err
 
 
 def test_a_key_that_everybody_can_read_is_warned_of(pki: Path, capsys: Captured) -> None:
@@ -357,10 +359,13 @@ def test_a_key_that_everybody_can_read_is_warned_of(pki: Path, capsys: Captured)
 
 def test_it_says_which_flags_use_the_files(pki: Path, capsys: Captured) -> None:
     for words, said in (
-        (("fra-1", *MEMBER), "-raft-ca pki/ca.crt -raft-crt pki/fra-1.crt -raft-key pki/fra-1.key"),
+        (
+            ("fra-1", *MEMBER),
+            "--raft-ca pki/ca.crt --raft-crt pki/fra-1.crt --raft-key pki/fra-1.key",
+        ),
         (("fra-2", *MEMBER), "-healthd-key pki/fra-2.key"),
         (("alice", "-role", "operator"), "--ca pki/ca.crt --crt pki/alice.crt --key pki/alice.key"),
-        (("agent1", "-role", "agent"), "dnslb agent -name agent1 -upstream"),
+        (("agent1", "-role", "agent"), "dnslb agent --name agent1 --upstream"),
     ):
         issue(*words)
         captured = capsys.readouterr()

@@ -363,10 +363,10 @@ def test_it_writes_for_the_owner_alone_and_over_nothing(tmp_path: Path, capsys: 
     finally:
         os.umask(old)
     assert stat.S_IMODE(target.stat().st_mode) == 0o600
-    assert f"dnslb check -cfg {target}" in capsys.readouterr().out
+    assert f"dnslb check --config {target}" in capsys.readouterr().out
     before = target.read_text()
     assert run(["config", "convert", str(source), "-o", str(target)]) == 1
-    assert "is there already; nothing is written over it" in capsys.readouterr().err
+    assert "already exists; refusing to overwrite it" in capsys.readouterr().err
     assert target.read_text() == before
     assert run(["config", "convert", str(source), "-o", str(tmp_path / "no" / "f")]) == 1
     assert "cannot be written: No such file" in capsys.readouterr().err

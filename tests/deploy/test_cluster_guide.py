@@ -81,13 +81,13 @@ def test_a_cluster_from_one_file_for_each_host(
 
     [commands] = section(PAGE, "Set it up")
     said = admin.shell.run(commands)
-    assert f"{ZONE} can be taken by the cluster" in said
-    assert "fra-3 leads" in said or "fra-3 belongs to the cluster" in said
+    assert f"the cluster can now claim {ZONE}" in said
+    assert "fra-3 is the leader" in said or "fra-3 has joined the cluster" in said
     wait(lambda: are_voters(MEMBERS, hosts["fra-1"].run("dnslbctl members || true")))
     wait(lambda: ground.markers() not in ([], [alone]))
     web[0].down()
     wait(lambda: ground.values(f"www.{ZONE}") == {WEB[1]})
     # It can be repeated, also while dnslb runs.
     said = admin.shell.run("ssh fra-2 sudo dnslb cluster join fra-2.dnslb")
-    assert "Everything was in its place already" in said
+    assert "are already up to date" in said
     admin.shell.close()

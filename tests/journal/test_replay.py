@@ -60,7 +60,7 @@ def test_what_lacks_its_beginning_is_named_and_compared_by_its_changes(tmp_path,
         one.controller.begin(one.now.wall)
     files_in(tmp_path)[0].unlink()
     assert [type(part) for part in replay(tmp_path)] == [LeftOut] * 4
-    with pytest.raises(DnslbError, match="the beginning of no process"):
+    with pytest.raises(DnslbError, match="includes a daemon startup"):
         command.run(["--journal", str(tmp_path), "--exact"])
     assert command.run(["--journal", str(tmp_path)]) == 0
     assert capsys.readouterr().out.count("  both  ") == 2
@@ -70,7 +70,7 @@ def test_what_lacks_its_beginning_is_named_and_compared_by_its_changes(tmp_path,
     assert command.run(["--journal", str(tmp_path), "--exact"]) == 0
     shown = capsys.readouterr()
     assert "would have been the same, byte for byte" in shown.out
-    assert shown.err.count("left out: ") == 4
+    assert shown.err.count("dnslb: skipped ") == 4
 
     newest = files_in(tmp_path)[-1]
     with pytest.raises(DnslbError, match=f"cannot be read.*{newest}"):

@@ -120,14 +120,14 @@ def test_time_goes_on_however_soon_something_is_due(world, run, monkeypatch) -> 
 def test_agents_that_fall_silent_change_nothing(run) -> None:
     code, text = run(simulate, "--down", "agent:a1", "--down=agent:a2")
     assert code == 0
-    assert "DNS would stay as it is" in text
+    assert "DNS would not change" in text
     assert "1 of 3 agents report and 2 must" in text
 
 
 @pytest.mark.parametrize(
     ("words", "sentence"),
     [
-        ([], "--down says what"),
+        ([], "--down is required"),
         (["--down"], "down needs a value"),
         (["--down", "192.0.2.99"], "no endpoint is called 192.0.2.99"),
         (["--down", "agent:a9"], "a9 is no agent; there are a1, a2, a3"),
@@ -151,7 +151,7 @@ def test_a_replay_begins_with_the_journal_at_the_earliest(world, run) -> None:
 def test_without_a_configuration_the_flag_for_it_is_named(command, monkeypatch) -> None:
     for name in ("CFG", "ELECTION"):
         monkeypatch.delenv(name, raising=False)
-    with pytest.raises(DnslbError, match="-cfg FILE is needed"):
+    with pytest.raises(DnslbError, match="--config FILE is required"):
         command.run(["--down", "x"] if command is simulate else [])
 
 

@@ -79,8 +79,8 @@ def test_a_sound_one_is_looked_at_and_left_alone(check: Check) -> None:
     code, out = check.text()
     assert code == 0, out + check.err
     assert re.search(rf"ok +{WWW}: in {ZONE}: A 192.0.2.1, 192.0.2.2 \(TTL 60\)", out)
-    assert re.search(rf"ok +{ZONE}: the marker is ours \(epoch 1700000000, term 0\)", out)
-    assert re.search(r"its clock and ours are within 2 s", out)
+    assert re.search(rf"ok +{ZONE}: the ownership marker is ours \(epoch 1700000000, term 0\)", out)
+    assert re.search(r"clock skew is within 2 s", out)
     is_bind = isinstance(ground, BindGround)
     assert ("the server lets the key 'dnslb-key' change" in out) == is_bind
     assert ("unfenced" in out) != is_bind
@@ -98,7 +98,7 @@ def test_what_is_wrong_is_told_all_at_once(
     assert any("www.example.com and 1 more: the provider has no zone for it" in e for e in errors)
     assert f"ftp.{ZONE}: is a CNAME to mail.{ZONE} in {ZONE}" in errors[1]
     assert "belongs to owner id 'them'" in errors[2]
-    assert f"'dnslb adopt {ZONE} -cfg FILE'" in errors[2]
+    assert f"'dnslb adopt {ZONE} --config FILE'" in errors[2]
     assert ground.version() == before
 
 
@@ -160,7 +160,7 @@ def test_a_clock_that_is_wrong_is_seen(check: Check) -> None:
     code, out = check.text()
     assert code == 0
     assert re.search(
-        r"warning +autodns: its clock is (89|90|91) s behind ours: set both by NTP", out
+        r"warning +autodns: its clock is (89|90|91) s behind ours: synchronize both with NTP", out
     )
 
 
@@ -188,18 +188,18 @@ def test_a_canary_is_written_measured_and_removed(check: Check, held: str | None
     assert ground.values(CANARY) == set()
     assert ground.foreign() == foreign
     assert ground.markers() == ([held] if held else [])
-    assert shown["findings"][-1]["sentence"] == "nothing of the canary is left"
+    assert shown["findings"][-1]["sentence"] == "the canary was cleaned up"
 
 
 @pytest.mark.parametrize(
     ("name", "told"),
     [
-        (WWW, "is configured; name one that nobody needs"),
-        (f"mail.{ZONE}", "is there already"),
-        (f"ftp.{ZONE}", "is there already"),
-        (ZONE, "is a zone itself"),
-        (f"_dnslb.{ZONE}", "has a meaning of its own"),
-        (f"*.{ZONE}", "has a meaning of its own"),
+        (WWW, "is a configured load balancer; choose an unused name"),
+        (f"mail.{ZONE}", "already exists"),
+        (f"ftp.{ZONE}", "already exists"),
+        (ZONE, "is a zone apex"),
+        (f"_dnslb.{ZONE}", "is a wildcard or reserved"),
+        (f"*.{ZONE}", "is a wildcard or reserved"),
         ("canary.example.com", "the provider has no zone for canary.example.com"),
         ("a..b", "is no DNS name"),
     ],
@@ -216,7 +216,7 @@ def test_what_a_killed_canary_left_is_named(check: Check) -> None:
     check.ground.set_values(CANARY, "192.0.2.1")
     code, _ = check.text("--canary", CANARY)
     assert code == 1
-    assert "what a canary that was killed left: remove it by hand" in check.err
+    assert "left over from a killed canary test: remove it by hand" in check.err
     check.ground.set_values(CANARY, "192.0.2.9")
     check.text("--canary", CANARY)
     assert "remove it" not in check.err
@@ -232,7 +232,7 @@ def test_a_foreign_zone_and_a_dry_run_get_no_canary(check: Check) -> None:
     assert code == 1
     assert "-dry-run is set" in check.err
     (error,) = check.errors("--canary", CANARY, "-dry-run", "-owner-id=them")
-    assert error.startswith(f"{CANARY}: -dry-run is set")
+    assert error.startswith(f"{CANARY}: --dry-run is set")
     assert ground.version() == before
 
 
@@ -254,7 +254,7 @@ def test_an_interrupted_canary_is_removed(
 
     monkeypatch.setattr(Canary, step, interrupted)
     errors = check.errors("--canary", CANARY)
-    assert errors == [f"{CANARY}: the canary was interrupted before everything was measured"]
+    assert errors == [f"{CANARY}: the canary test was interrupted before it finished"]
     assert check.ground.values(CANARY) == set()
     assert check.ground.markers() == []
     assert check.ground.foreign() == foreign
@@ -302,7 +302,7 @@ def test_a_canary_that_takes_too_long_is_removed(
     code, out = check.text("--canary", CANARY)
     assert code == 1
     assert "took longer than 1 s" in check.err
-    assert "nothing of the canary is left" in out
+    assert "the canary was cleaned up" in out
     assert check.ground.values(CANARY) == set()
     assert check.ground.markers() == []
 
@@ -319,7 +319,7 @@ def test_what_cannot_be_removed_is_named(check: Check, monkeypatch: pytest.Monke
     assert sentences[0] == "the disk is full"
     assert f"{CANARY} A 192.0.2.1 may be left in {ZONE}" in sentences[1]
     assert "(the disk is full): remove it by hand" in sentences[1]
-    assert f"'dnslb fence reset {ZONE} -cfg FILE'" in sentences[2]
+    assert f"'dnslb fence reset {ZONE} --config FILE'" in sentences[2]
     assert check.ground.values(CANARY) == {"192.0.2.1"}
 
 
@@ -332,7 +332,7 @@ def test_an_address_that_somebody_else_put_there_stays(
     monkeypatch.setattr(Canary, "_try_fence", meddle)
     monkeypatch.setattr(canary, "CLEAN_S_MAX", 0.5)
     errors = check.errors("--canary", CANARY)
-    assert f"somebody else writes {CANARY} A" in errors[0]
+    assert f"another writer changed {CANARY} A" in errors[0]
     assert check.ground.values(CANARY) == {"198.51.100.9"}
 
 
@@ -345,7 +345,7 @@ def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
     monkeypatch.setattr(Canary, "_try_fence", take)
     code, shown = check.json("--canary", CANARY)
     assert (code, shown["canary"]["left"]) == (1, None)
-    assert "an instance took the marker" in shown["findings"][-2]["sentence"]
+    assert "a running dnslb has claimed the marker" in shown["findings"][-2]["sentence"]
     assert check.ground.markers() == [OURS]
     assert check.ground.values(CANARY) == set()
 
@@ -372,7 +372,7 @@ def test_a_canary_in_zone_files(tmp_path: Path, capsys: Captured) -> None:
     )
     assert run(["check", "provider", "-cfg", str(config), "--canary", CANARY]) == 0
     out = capsys.readouterr().out
-    assert "no marker is kept" in out
-    assert "nothing of the canary is left" in out
+    assert "no ownership marker is used" in out
+    assert "the canary was cleaned up" in out
     assert CANARY not in zone.read_text()
     assert "; nobody touches this\n" in zone.read_text()

@@ -78,8 +78,8 @@ def test_a_leader_dies_and_dns_stays_right(tmp_path: Path) -> None:
     # In whichever round of the demo it comes in time.
     story = re.compile(
         r"""->\ www\.demo\.test\ A\ \ 192\.0\.2\.1\ \ 192\.0\.2\.3\ \ 192\.0\.2\.4
-        .*the\ leader,\ (\w+),\ dies\ \(kill\ -9\),\ and\ 192\.0\.2\.3\ crashes
-        .*?\b(?!\1\b)(\w+)\ leads\ now""",
+        .*the\ leader,\ (\w+),\ is\ killed\ \(kill\ -9\),\ and\ 192\.0\.2\.3\ crashes
+        .*?\b(?!\1\b)(\w+)\ is\ the\ new\ leader""",
         re.DOTALL | re.VERBOSE,
     )
 
@@ -155,7 +155,7 @@ async def test_a_member_that_cannot_start_is_told_at_once_with_its_reason(tmp_pa
     member = Member(DemoFiles(tmp_path), "frankfurt", 1)
     (tmp_path / "frankfurt.toml").write_text("election = \n")
     member.start()
-    with pytest.raises(DnslbError, match=r"^frankfurt ended at its start: .*frankfurt.toml"):
+    with pytest.raises(DnslbError, match=r"^frankfurt exited during startup: .*frankfurt.toml"):
         await member.wait_ready()
 
 

@@ -62,17 +62,17 @@ def test_a_zone_is_adopted_from_whom_was_named(verbs: Verbs) -> None:
     ground.set_marker(THEIRS)
     foreign, before = ground.foreign(), ground.version()
     assert verbs.run("adopt", ZONE) == 1
-    assert "names owner id 'them', epoch 1700000000, term 3" in verbs.out
-    assert "no terminal to ask at: give --from OWNER; nothing was changed" in verbs.err
+    assert "has owner id 'them', epoch 1700000000, term 3" in verbs.out
+    assert "without a terminal: use --from OWNER; nothing was changed" in verbs.err
     assert verbs.run("adopt", ZONE, "--from", "someone") == 1
-    assert "'someone' is not the owner id in the marker; nothing was changed" in verbs.err
+    assert "'someone' is not the zone's current owner id; nothing was changed" in verbs.err
     assert ground.version() == before
     assert verbs.run("adopt", ZONE, "--from=them") == 0
-    assert "example.org belongs to 'tests' now." in verbs.out
+    assert "example.org now belongs to 'tests'." in verbs.out
     assert token(ground)[:3] == ("tests", 0, 0)
     assert ground.foreign() == foreign
     assert verbs.run("adopt", ZONE) == 0
-    assert "nothing in example.org is to be adopted" in verbs.out
+    assert "example.org already has the owner id of this configuration" in verbs.out
 
 
 def test_the_owner_is_typed_at_a_terminal(verbs: Verbs, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -81,7 +81,7 @@ def test_the_owner_is_typed_at_a_terminal(verbs: Verbs, monkeypatch: pytest.Monk
     assert verbs.run("adopt", ZONE) == 1
     typed("", monkeypatch)
     assert verbs.run("adopt", ZONE) == 1
-    assert "nothing was typed, and nothing was changed" in verbs.err
+    assert "aborted; nothing was changed" in verbs.err
     assert verbs.ground.markers() == [THEIRS]
     typed("them\n", monkeypatch)
     assert verbs.run("adopt", ZONE) == 0
@@ -90,7 +90,7 @@ def test_the_owner_is_typed_at_a_terminal(verbs: Verbs, monkeypatch: pytest.Monk
 
 def test_a_zone_of_nobody_needs_no_adoption(verbs: Verbs) -> None:
     assert verbs.run("adopt", ZONE) == 0
-    assert "has no marker, so it is nobody's" in verbs.out
+    assert "has no ownership marker, so there is nothing to adopt" in verbs.out
     assert verbs.ground.markers() == []
 
 
@@ -101,19 +101,22 @@ def test_a_marker_is_removed_after_its_zone_was_named(
     ground.set_marker(OURS)
     foreign, before = ground.foreign(), ground.version()
     assert verbs.run("fence", "reset", ZONE) == 1
-    assert "names owner id 'tests'" in verbs.out
-    assert "resigns at its next write; a single one stays so until it is restarted" in verbs.out
-    assert "give --yes; nothing was changed" in verbs.err
+    assert "has owner id 'tests'" in verbs.out
+    assert (
+        "fenced out at its next write; a single instance stays fenced out until it is restarted"
+        in verbs.out
+    )
+    assert "use --yes; nothing was changed" in verbs.err
     typed("example.com\n", monkeypatch)
     assert verbs.run("fence", "reset", ZONE) == 1
     assert ground.version() == before
     typed("Example.org.\n", monkeypatch)
     assert verbs.run("fence", "reset", "Example.ORG.") == 0
-    assert "The marker of example.org is removed." in verbs.out
+    assert "Removed the ownership marker of example.org." in verbs.out
     assert ground.markers() == []
     assert ground.foreign() == foreign
     assert verbs.run("fence", "reset", ZONE, "--yes") == 0
-    assert "has no marker: there is nothing to reset" in verbs.out
+    assert "has no ownership marker: there is nothing to reset" in verbs.out
 
 
 def test_what_is_no_marker_is_shown_and_only_reset(verbs: Verbs) -> None:
@@ -133,12 +136,15 @@ def test_what_is_no_marker_is_shown_and_only_reset(verbs: Verbs) -> None:
         (["adopt", ZONE, "--all"], "expected a zone or --all, found both"),
         (["adopt", "--all"], "no load balancer is configured"),
         (["adopt", "a..b"], "'a..b' is no DNS name"),
-        (["adopt", "www.example.org"], "is no zone there: that name lies in example.org"),
-        (["adopt", "example.com"], "is no zone there: the provider knows nothing of it"),
+        (
+            ["adopt", "www.example.org"],
+            "is not a zone at the provider: that name is in the zone example.org",
+        ),
+        (["adopt", "example.com"], "is not a zone at the provider: no zone contains that name"),
         (["adopt", ZONE, "--form", "x"], "unknown flag '--form'; did you mean --from?"),
         (["fence"], "expected fence reset; usage: dnslb fence reset ZONE"),
         (["fence", "rest", ZONE], "expected fence reset"),
-        (["fence", "reset", "example.com", "--yes"], "is no zone there"),
+        (["fence", "reset", "example.com", "--yes"], "is not a zone at the provider"),
     ],
 )
 def test_wrong_input_is_a_sentence(verbs: Verbs, argv: list[str], told: str) -> None:
@@ -152,10 +158,10 @@ def test_wrong_input_is_a_sentence(verbs: Verbs, argv: list[str], told: str) -> 
 def test_where_no_marker_is_kept(named: StartNamed, tmp_path: Path, capsys: Captured) -> None:
     verbs = Verbs(BindGround(tmp_path, named, POLICY), tmp_path, capsys)
     assert verbs.run("adopt", ZONE, "-bind-ownership=off") == 1
-    assert "provider bind keeps no marker with -bind-ownership off" in verbs.err
+    assert "provider bind uses no ownership marker with --bind-ownership off" in verbs.err
     files = ["-provider=file", f"-file-dir={tmp_path}"]
     assert verbs.run("fence", "reset", ZONE, *files) == 1
-    assert "provider file keeps no marker: nothing to change" in verbs.err
+    assert "provider file uses no ownership marker: nothing to change" in verbs.err
 
 
 ZONES = (ZONE, "example.net", "example.com")
@@ -198,15 +204,15 @@ def test_all_zones_of_one_owner_are_adopted_at_once(many: Verbs) -> None:
     other = THEIRS.replace("them", "others")
     before = marked(many, org=THEIRS, net=THEIRS, com=other)
     assert many.run("adopt", "--all") == 1
-    assert "'them' is the owner id in the marker of 2 zones: example.net, example.org" in many.out
-    assert "give --from OWNER; nothing was changed" in many.err
+    assert "Owner id 'them' holds 2 zones: example.net, example.org" in many.out
+    assert "use --from OWNER; nothing was changed" in many.err
     assert marked(many) == before
     assert many.run("adopt", "--all", "--from", "them") == 1
-    assert "1 more belong to others" in many.out
+    assert "Zones left with other owner ids: 1." in many.out
     assert many.run("adopt", "--all", "--from", "others") == 0
     assert {str(text).split()[1] for text in marked(many).values()} == {"owner=tests"}
     assert many.run("adopt", "--all") == 0
-    assert "None of 3 zones belongs to another owner id." in many.out
+    assert "No zone belongs to another owner id (3 zones checked)." in many.out
 
 
 def test_the_markers_of_ours_are_removed_at_once(
@@ -239,7 +245,7 @@ def test_unread_zones_are_not_reported_as_needing_no_change(
 ) -> None:
     many.cfg.write_text(f'{many.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n')
     assert many.run(*command, "--all") == 1
-    assert "None of" not in many.out
+    assert "No zone" not in many.out
     assert "not all markers could be read; nothing was changed" in many.err
 
 

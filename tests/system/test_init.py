@@ -185,14 +185,14 @@ def test_a_zone_in_a_file(sites: tuple[Site, Site]) -> None:
     written = tomllib.loads(path.read_text())
     assert (written["provider"], written["file-dir"]) == ("file", str(here.directory))
     assert "nothing would change" in done.stderr
-    assert "2 of 2 endpoints live, as seen from here" in here.run("check", str(path)).stdout
+    assert "2 of 2 endpoints healthy from this machine" in here.run("check", str(path)).stdout
     here.close_web("192.0.2.2")
     checked = here.run("check", str(path))
     assert checked.returncode == 0
     assert '"www.example.org": 192.0.2.2: http connection refused' in checked.stderr
     again = here.init("www.example.org", "-o", str(path))
     assert again.returncode == 1
-    assert f"{path} is there already, and nothing is written over it" in again.stderr
+    assert f"{path} already exists; refusing to overwrite it" in again.stderr
 
 
 def test_a_zone_at_a_service(sites: tuple[Site, Site]) -> None:
@@ -210,7 +210,7 @@ def test_a_zone_at_a_service(sites: tuple[Site, Site]) -> None:
     choosy.server_close()
     given = parsed(done)
     # The other one shows the same page to everybody.
-    assert "gets the same page from 192.0.2.2:" in " ".join(done.stdout.replace("# ", "").split())
+    assert "for any host name by 192.0.2.2," in " ".join(done.stdout.replace("# ", "").split())
     assert given["octodns-class"] == "octodns_cloudflare.CloudflareProvider"
     assert given["octodns"] == {"token": "env:CLOUDFLARE_TOKEN"}
     assert given["lb"] == {"www.example.org": ["192.0.2.1", "192.0.2.2"]}
@@ -226,7 +226,7 @@ def test_a_zone_at_servers_that_nobody_knows(sites: tuple[Site, Site]) -> None:
     done = here.init("www.example.org")
     assert "provider" not in parsed(done)
     assert (
-        "the name servers of example.org are ns.example.org: run dnslb init on the one"
+        "the name servers of example.org are ns.example.org: run dnslb init on the primary"
         in done.stderr
     )
     assert done.returncode == 1

@@ -58,7 +58,7 @@ def test_a_plan_takes_no_marker_and_writes_nothing(
     assert f"{WWW} A  (zone {ZONE})" in done.stdout
     assert "  - 192.0.2.9\n" in done.stdout
     assert "  + 192.0.2.2\n" in done.stdout
-    assert "held for a person" in done.stdout
+    assert "held for approval" in done.stdout
     foreign = f"critical: {ZONE}: belongs to owner id 'them'"
     assert (foreign in done.stdout) == (held == THEIRS)
     assert ground.version() == before
@@ -85,7 +85,7 @@ def test_who_cannot_ask_does_not_say_that_nothing_would_change(
         ground.named.stop()
         done = run(stage, "plan")
         assert done.returncode == 1, done.stdout + done.stderr
-        assert f"it is not known what would change at {WWW}" in done.stderr
+        assert f"cannot determine what would change at {WWW}" in done.stderr
         assert "nothing would change" not in done.stdout
         assert "cannot be reached" in done.stdout
     finally:
@@ -127,7 +127,7 @@ def test_a_plan_is_applied_as_it_was_shown(tmp_path: Path) -> None:
         assert stage.answer() == {"9"}
         done = run(stage, "plan", "--apply", shown["id"])
         assert done.returncode == 0, done.stdout + done.stderr
-        assert done.stdout == f"{WWW} A is 192.0.2.1, 192.0.2.2 now\n"
+        assert done.stdout == f"{WWW} A is now 192.0.2.1, 192.0.2.2\n"
         assert stage.answer() == {"1", "2"}
     finally:
         stage.close()
@@ -145,7 +145,7 @@ def test_a_canary_beside_a_daemon_disturbs_nobody(named: StartNamed, tmp_path: P
         markers = ground.markers()
         done = run(stage, "check", "provider", "--canary", f"canary.{ZONE}")
         assert done.returncode == 0, done.stdout + done.stderr
-        assert "a write with a wrong token was refused" in done.stdout
+        assert "a write with a wrong fencing token was refused" in done.stdout
         assert "served by 127.0.0.1" in done.stdout
         assert ground.markers() == markers
         stage.endpoints[0].down()

@@ -87,7 +87,7 @@ def _dead_endpoints(trial: Trial) -> Iterator[str]:
     for one in trial.failed[:DEAD_MAX]:
         yield str(Problem(key_text(("lb", one.name)), str(one)))
     if (more := len(trial.failed) - DEAD_MAX) > 0:
-        yield f"{_count(more, 'endpoint')} more did not answer well"
+        yield f"{_count(more, 'more endpoint')} failed the health check"
 
 
 def _unservable_names(config: Config) -> tuple[Problem, ...]:
@@ -162,15 +162,18 @@ def _summary(config: Config, trial: Trial | None) -> list[tuple[str, str]]:
     lbs = len(config.loadbalancers)
     checks = {e.monitor for lb in config.loadbalancers for e in lb.as_written}
     counted = (
-        f"{lbs} with {_count(config.endpoints_total, 'endpoint')} "
-        f"and {_count(len(checks), 'different check')}"
+        f"{lbs} with {_count(config.endpoints_total, 'endpoint')} and "
+        f"{_count(len(checks), 'distinct check')}"
     )
     rows = [
         ("instance", f"{config.instance_id}, election {config.election}"),
         ("load balancers", counted),
         *_sites(config),
         ("agents", _agents(config)),
-        ("built-in prober", "on" if config.local_agent else "off: this instance is no agent"),
+        (
+            "built-in checks",
+            "on" if config.local_agent else "off: this instance is not listed in agents",
+        ),
         *_providers(config),
         ("guard", _guard(config)),
         ("metrics", f"http://{_host(config.listen)}:{config.port}/metrics"),
@@ -178,25 +181,25 @@ def _summary(config: Config, trial: Trial | None) -> list[tuple[str, str]]:
         ("state", str(config.state_dir.absolute())),
     ]
     if trial is not None:
-        rows.insert(2, ("tried", _tried(trial)))
+        rows.insert(2, ("health checks", _tried(trial)))
     if places := sorted(places_of(config.loadbalancers)):
-        rows.insert(2, ("more endpoints", f"from {listed(places, PLACES_SHOWN_MAX)}"))
+        rows.insert(2, ("discovery", f"from {listed(places, PLACES_SHOWN_MAX)}"))
     delayed = [
         lb.name
         for lb in config.loadbalancers
         if not lb.policy.returns_at_once and lb.policy.up_after_s == UP_AFTER_S
     ]
     if delayed:
-        rows.append(("return to DNS", _delay(delayed)))
+        rows.append(("recovery delay", _delay(delayed)))
     if config.healthd:
         rows.append(("healthd", f"https://{config.healthd.listen}/"))
     if config.raft:
         bound = config.raft.bind if config.raft.bind.host else "all addresses"
-        rows.append(("raft", f"{config.raft.address}, bound at {bound}"))
+        rows.append(("raft", f"{config.raft.address}, listening on {bound}"))
     if config.notify and config.notify.receiver:
-        rows.append(("people are told", f"by {config.notify.receiver}"))
+        rows.append(("alerts", f"sent to {config.notify.receiver}"))
     if config.notify and config.notify.heartbeat_receiver:
-        rows.append(("once a minute", f"{config.notify.heartbeat_receiver} is called"))
+        rows.append(("heartbeat", f"sent to {config.notify.heartbeat_receiver} once a minute"))
     if config.dry_run:
         rows.append(("dry run", "nothing outside the state directory is written"))
     return [(title, _printable(text)) for title, text in rows]
@@ -204,8 +207,8 @@ def _summary(config: Config, trial: Trial | None) -> list[tuple[str, str]]:
 
 def _tried(trial: Trial) -> str:
     left = trial.total - trial.tried
-    more = f"; {left} more were not tried, or took too long" if left else ""
-    return f"{trial.living} of {_count(trial.tried, 'endpoint')} live, as seen from here{more}"
+    more = f"; {left} more skipped or timed out" if left else ""
+    return f"{trial.living} of {_count(trial.tried, 'endpoint')} healthy from this machine{more}"
 
 
 def _delay(names: Sequence[str]) -> str:
@@ -214,15 +217,15 @@ def _delay(names: Sequence[str]) -> str:
     Older documentation set it in an example, so some configurations have it unintentionally.
     """
     return (
-        f"after {UP_AFTER_S:g} s, as up-after says for {listed(names, PLACES_SHOWN_MAX)}; "
-        "without up-after, a server that was steady returns at once"
+        f"{UP_AFTER_S:g} s, set by up-after for {listed(names, PLACES_SHOWN_MAX)}; without "
+        "up-after, a stable server is published as soon as it recovers"
     )
 
 
 def _agents(config: Config) -> str:
     if config.agents == (config.instance_id,):
-        return f"{config.instance_id} alone; of three, one may be wrong"
-    return ", ".join(config.agents) or "the voters"
+        return f"{config.instance_id} (no redundancy; three agents tolerate one faulty agent)"
+    return ", ".join(config.agents) or "all Raft voters"
 
 
 def _sites(config: Config) -> list[tuple[str, str]]:
@@ -248,7 +251,7 @@ def _provider(config: Config) -> str:
     if config.file:
         return f"file, zone files in {config.file.directory.absolute()}"
     if config.bind:
-        marker = "" if config.bind.ownership else ", without a marker"
+        marker = "" if config.bind.ownership else ", without an ownership marker"
         return f"bind, updates to {config.bind.server} with the key {config.bind.key.name}{marker}"
     if config.powerdns:
         return f"powerdns at {config.powerdns.url}"
@@ -262,16 +265,17 @@ def _verification(config: Config) -> str:
     if not config.verify.enabled or config.provider is None:
         return "off"
     if servers := config.verify.servers:
-        return f"asks {', '.join(map(str, servers))}"
+        return f"queries {', '.join(map(str, servers))}"
     here = ", and one on this machine" if config.file else ""
-    return f"asks the name servers of each zone{here}"
+    return f"queries the name servers of each zone{here}"
 
 
 def _guard(config: Config) -> str:
     guard = config.guard
     return (
-        f"at most {guard.max_withdraw_total:.0%} of all addresses withdrawn in "
-        f"{format_duration(guard.window_s)}, from {guard.total_from} addresses up"
+        f"withdraws at most {guard.max_withdraw_total:.0%} of all addresses per "
+        f"{format_duration(guard.window_s)} without approval (applies from {guard.total_from} "
+        "addresses)"
     )
 
 

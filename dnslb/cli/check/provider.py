@@ -1,6 +1,6 @@
-"""``dnslb check provider``: checks credentials, reachability and permissions.
+"""``dnslb check provider``: tests the DNS provider's reachability, credentials and permissions.
 
-With ``--canary`` it also writes a test record. It does not disturb a running daemon.
+With ``--canary`` it also writes a test record. It is safe to run beside the daemon.
 """
 
 from __future__ import annotations
@@ -27,17 +27,24 @@ CANARY: Flag[str | None] = Flag("canary", TEXT.called("NAME"), None, "a test rec
 JSON: Flag[bool] = Flag("json", SWITCH, False, "for programs")
 USAGE = "dnslb check provider -cfg F [--canary NAME] [--json] [flags of the daemon]"
 LOOK_S_MAX = 1800.0
-"""With AutoDNS, one call in two seconds is left for commands beside a daemon."""
+"""The time limit per provider.
+
+It is long because commands may make only one AutoDNS call every two seconds, to leave the rest of
+the rate limit to the daemon.
+"""
 
 
 def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
-    """0 when nothing is wrong. Raises `DnslbError`."""
+    """Run ``dnslb check provider``, and return 1 if it found errors, else 0.
+
+    Raises `DnslbError`.
+    """
     if asks_for_help(argv):
         print(f"usage: {USAGE}")
         return 0
     wanted = split(argv, (CANARY, JSON), USAGE)
     if wanted.words:
-        raise DnslbError(f"{wanted.words[0]!r} was not expected; usage: {USAGE}")
+        raise DnslbError(f"unexpected argument {wanted.words[0]!r}; usage: {USAGE}")
     canary = wanted[CANARY]
     name = None if canary is None else _name(canary)
     config = load(wanted.flags, environ)

@@ -1,9 +1,9 @@
-"""Tries a provider with a test record: writes it, reads it, asks the servers, deletes it, and
-measures each step.
+"""The ``--canary`` test: writes a test record, reads it back, queries the name servers, and deletes
+it.
 
-It does not disturb a running daemon: it uses the zone's fencing marker as it is, and writes one
-only where there is none. It writes only a name that has no records, and removes only what it
-wrote, also when it is interrupted. What it could not remove, it reports.
+Each step is timed. The test is safe to run beside the daemon: it reuses the zone's ownership
+marker, and creates one only if there is none. It writes only to a name without records, and removes
+only what it wrote, even when interrupted. Anything that it cannot remove is reported.
 """
 
 from __future__ import annotations
@@ -29,21 +29,29 @@ from dnslb.verify.dns_query import Exchange, Question, Records, Server
 from dnslb.verify.servers import NotKnown
 
 ADDRESS, ANOTHER = "192.0.2.1", "192.0.2.2"
-"""For documentation (RFC 5737): nobody is reached by them. The other one is never to be seen."""
+"""Documentation addresses (RFC 5737), which reach no host.
+
+`ANOTHER` is only written with a wrong fencing token, and so should never appear in DNS.
+"""
 TTL_S, TTL_S_USUAL = 1, 60
-"""What is asked for at first, and where that is refused."""
+"""The TTL to try first, and the fallback if the provider rejects it."""
 READABLE_S_MAX = 60.0
 ANSWER_S_MAX = 2.0
 CLEAN_S_MAX = 90.0
 CLOSE_S_MAX = 1.0
 SETTLE_S = 1.0
-"""How long a write of unknown outcome may still land, at the least."""
+"""The minimum time to wait for a write with an unknown outcome to take effect."""
 _PACE = Backoff(first_s=0.02, max_s=1.0, factor=1.5, jitter=0.0)
 _AGAIN = Backoff(first_s=0.5, max_s=10.0, jitter=0.0)
 
 
 class Canary:
-    """``measured``: the results for JSON, in seconds."""
+    """One canary test against one provider.
+
+    `run` obtains a fencing token, creates the record, measures it, and always cleans up. Every
+    write sets `_stands`, which is cleared only once the record is known to be gone, so cleanup also
+    covers writes with an unknown outcome.
+    """
 
     def __init__(
         self, config: Config, publication: Publication, clock: Clock, name: str, tell: Tell
@@ -57,18 +65,24 @@ class Canary:
         self._zone = ""
         self._tell_finding = tell
         self._token = FencingToken(config.owner_id or "", NOBODYS_EPOCH, 0, secrets.token_hex(8))
+        # The marker that this test created and must remove, if any.
         self._taken: FencingToken | None = None
+        # Whether the test record may exist.
         self._stands = False
+        # Whether the outcome of the last write is unknown.
         self._unsure = False
         self._is_zone_served = False
         self._why_left = "it was interrupted"
         self._work = trio.CancelScope()
         self._cleaning = trio.CancelScope(shield=True)
+        # The results for the JSON output; times are in seconds.
         self.measured: dict[str, Any] = {"name": name, "left": None}
 
     async def run(self) -> None:
-        """Raises `DnslbError` for a name that cannot be used. After the first write, every failure
-        is a finding."""
+        """Run the test, and clean up. Raises `DnslbError` if the name cannot be used as a canary.
+
+        Once writing has begun, failures are reported as findings instead.
+        """
         self._zone = await self._find_zone()
         async with trio.open_nursery() as nursery:
             await nursery.start(self._heed_signals)
@@ -85,13 +99,14 @@ class Canary:
                 self._tell_end()
             nursery.cancel_scope.cancel()
         if self._work.cancelled_caught:
-            self._tell("error", "the canary was interrupted before everything was measured")
+            self._tell("error", "the canary test was interrupted before it finished")
 
     async def _heed_signals(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """The first signal ends the test, and what was written is removed. The second one ends
-        that, too."""
+        """Cancel the test on the first signal, which starts the cleanup, and the cleanup on the
+        second.
+        """
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             task_status.started()
             async for _ in signals:
@@ -102,27 +117,34 @@ class Canary:
     async def _find_zone(self) -> str:
         name, config = self._name, self._config
         if config.dry_run:
-            raise DnslbError("-dry-run is set, so no canary is written")
+            raise DnslbError("--dry-run is set, so no canary is written")
         if name in {plain_name(lb.name) for lb in config.loadbalancers}:
-            raise DnslbError(f"--canary: {name} is configured; name one that nobody needs")
+            raise DnslbError(
+                f"--canary: {name} is a configured load balancer; choose an unused name"
+            )
         if name.startswith(("*.", f"{MARKER_LABEL}.")):
-            raise DnslbError(f"--canary: {name} has a meaning of its own; name an ordinary one")
+            raise DnslbError(
+                f"--canary: {name} is a wildcard or reserved for the ownership marker; choose "
+                "another name"
+            )
         zone = await self._provider.find_zone(name)
         if zone is None:
             raise DnslbError(f"--canary: the provider has no zone for {name}")
         if name == zone:
-            raise DnslbError(f"--canary: {name} is a zone itself; name one in it")
+            raise DnslbError(f"--canary: {name} is a zone apex; choose a name inside the zone")
         reading = await self._provider.read(zone, frozenset({name}))
         if reading.rrsets or reading.cnames:
             hint = ""
             if any(rrset.values == (ADDRESS,) for rrset in reading.rrsets.values()):
-                hint = f" ({ADDRESS} may be what a canary that was killed left: remove it by hand)"
-            raise DnslbError(f"--canary: {name} is there already; name one that is not{hint}")
+                hint = f" ({ADDRESS} may be left over from a killed canary test: remove it by hand)"
+            raise DnslbError(f"--canary: {name} already exists; choose an unused name{hint}")
         self.measured["zone"] = zone
         return zone
 
     async def _take_token(self) -> None:
-        """The present one, so that its writer is not disturbed."""
+        """Reuse the token in the zone's marker, so that its writer is not fenced out, or create a
+        marker.
+        """
         fence = self._publication.fence
         if fence is None:
             return
@@ -156,7 +178,7 @@ class Canary:
             return await self._write(self._wanted(ADDRESS, TTL_S))
         except ProviderRefusal as error:
             refusal = error
-        # If it is refused again, the reason is not its TTL.
+        # If the write is rejected with the usual TTL too, the TTL was not the reason.
         took_s = await self._write(self._wanted(ADDRESS, TTL_S_USUAL))
         self._tell("warning", f"a TTL of {TTL_S} s was refused: {refusal}")
         return took_s
@@ -168,33 +190,43 @@ class Canary:
                 attempt += 1
                 await trio.sleep(_PACE.delay_s(attempt, 0.0))
         if rrset is None:
-            self._tell("error", f"is not readable {READABLE_S_MAX:g} s after it was written")
+            self._tell("error", f"still cannot be read back {READABLE_S_MAX:g} s after the write")
             return
         took_s = self._mono() - began_mono
         self._note("readable_seconds", took_s, f"readable {_ms(took_s)} later")
         asked = self.measured["ttl_asked"]
-        sentence = f"a TTL of {asked} s was asked for and {rrset.ttl} s stands"
+        sentence = f"requested a TTL of {asked} s; the provider stored {rrset.ttl} s"
         level: Level = "ok" if rrset.ttl == asked else "warning"
         self._note("ttl_stands", rrset.ttl, sentence, level)
 
     async def _try_fence(self) -> None:
-        """Writes with a token that no instance has. The server must refuse it."""
+        """Write with a token that no instance holds, and report whether the write was rejected."""
         capabilities = self._provider.capabilities
         if not capabilities.marked:
-            self._note("fence", "none", "no marker is kept: any writer is as good", "warning")
+            self._note(
+                "fence",
+                "none",
+                "no ownership marker is used, so stale writers are not fenced out",
+                "warning",
+            )
             return
         stranger = self._token._replace(nonce=secrets.token_hex(8))
         try:
             await self._write(self._wanted(ANOTHER, self.measured["ttl_asked"]), stranger)
         except FenceLost:
             how = "holds" if capabilities.fenced else "compared"
-            when = "" if capabilities.fenced else " (compared before writing, not at its instant)"
-            self._note("fence", how, f"a write with a wrong token was refused{when}")
+            when = "" if capabilities.fenced else " (by a check before the write, not atomically)"
+            self._note("fence", how, f"a write with a wrong fencing token was refused{when}")
         except ProviderError as error:
-            sentence = f"whether the fence holds is not known: {error}"
+            sentence = f"cannot tell whether fencing works: {error}"
             self._note("fence", "unknown", sentence, "error")
         else:
-            self._note("fence", "broken", "a write with a wrong token went through", "error")
+            self._note(
+                "fence",
+                "broken",
+                "fencing does not work: a write with a wrong token was accepted",
+                "error",
+            )
 
     async def _ask_servers(self, began_mono: float, asked: trio.Event) -> None:
         self.measured["served"] = []
@@ -205,16 +237,16 @@ class Canary:
 
     async def _ask_all(self, began_mono: float, served: list[dict[str, Any]]) -> None:
         if not self._config.verify.enabled:
-            self._tell("ok", "no server is asked, since -verify-servers is off")
+            self._tell("ok", "name servers were not queried, since --verify-servers is off")
             return
         exchange, finder = factory.make_questions(self._config, self._publication)
         try:
             found = await finder.find(self._zone)
         except NotKnown as why:
-            self._tell("warning", f"nobody can be asked whether it is served: {why}")
+            self._tell("warning", f"cannot check whether name servers serve it: {why}")
             return
         for sentence in found.left_out:
-            self._tell("warning", f"a server is left out: {sentence}")
+            self._tell("warning", f"skipped a name server: {sentence}")
 
         async def ask(server: Server) -> None:
             took_s, last = await self._wait_served(exchange, server, began_mono)
@@ -237,7 +269,10 @@ class Canary:
     async def _wait_served(
         self, exchange: Exchange, server: Server, began_mono: float
     ) -> tuple[float | None, str]:
-        """The seconds until it answered the record, or None; and its last answer."""
+        """Query a server until it returns the record.
+
+        Returns the elapsed seconds, or None on timeout, and a description of its last response.
+        """
         attempt, last = 0, "was not asked"
         with trio.move_on_after(self._config.verify.timeout_s):
             while True:
@@ -266,14 +301,18 @@ class Canary:
         return took_s
 
     async def _write(self, wanted: RRset | None, token: FencingToken | None = None) -> float:
-        """Compares with the present records, and returns the seconds that the write itself took."""
+        """Create, replace or delete (None) the test record, and return how many seconds the write
+        took.
+
+        Raises `ProviderConflict` if another writer has changed the record.
+        """
         token = token or self._token
         reading = await self._provider.read(self._zone, frozenset({self._name}))
         before = reading.rrsets.get(self._key)
         if before is not None and not {ADDRESS, ANOTHER}.issuperset(before.values):
-            raise ProviderConflict(f"somebody else writes {self._key}")
+            raise ProviderConflict(f"another writer changed {self._key}")
         if before is None and wanted is None:
-            raise ProviderConflict(f"somebody else removed {self._key}")
+            raise ProviderConflict(f"another writer removed {self._key}")
         why = "the canary is over" if wanted is None else None
         change = Change(self._key, before, wanted, "a canary", "operator", why)
         plan = Plan(self._zone, (change,), token.term, reading.basis)
@@ -292,7 +331,9 @@ class Canary:
 
     @contextmanager
     def _sending(self) -> Iterator[None]:
-        """From here on a record may exist, until it is known that none does."""
+        """Mark the record as possibly existing while a write is in flight, so that cleanup checks
+        for it.
+        """
         self._stands = self._unsure = True
         try:
             yield
@@ -304,7 +345,9 @@ class Canary:
     # -------------------------------------------------------------------------------- cleaning
 
     async def _clean(self) -> None:
-        """Tries until the record is removed, or `_cleaning` ends."""
+        """Remove the test record and our marker, retrying until that succeeds or `_cleaning` is
+        cancelled.
+        """
         attempt = 0
         while self._stands or self._taken is not None:
             try:
@@ -318,7 +361,7 @@ class Canary:
 
     async def _remove(self) -> None:
         if (rrset := await self._read()) is None and self._unsure:
-            # A write that was cut off may still take effect.
+            # An interrupted write may still take effect.
             await trio.sleep(max(SETTLE_S, self._provider.capabilities.write_s_max))
             rrset = await self._read()
         if rrset is None:
@@ -338,8 +381,10 @@ class Canary:
         try:
             await fence.reset(self._zone, only=self._taken)
         except ProviderConflict:
-            # An instance took it meanwhile, so it must not be removed.
-            self._tell("ok", f"an instance took the marker of {self._zone} meanwhile; it stays")
+            # A daemon has claimed the marker in the meantime, so it must stay.
+            self._tell(
+                "ok", f"a running dnslb has claimed the marker of {self._zone}, so the marker stays"
+            )
         self._taken = None
 
     def _tell_end(self) -> None:
@@ -353,12 +398,12 @@ class Canary:
         if self._taken is not None:
             self._tell(
                 "error",
-                f"the marker of {self._zone} may be left, with epoch {NOBODYS_EPOCH}: 'dnslb "
-                f"fence reset {self._zone} -cfg FILE' removes it, and any instance of "
-                "ours takes it",
+                f"the canary's ownership marker (epoch {NOBODYS_EPOCH}) may be left in "
+                f"{self._zone}: dnslb claims it automatically, or remove it with 'dnslb fence "
+                f"reset {self._zone} --config FILE'",
             )
         if not self._stands and self._taken is None:
-            self._tell("ok", "nothing of the canary is left")
+            self._tell("ok", "the canary was cleaned up")
 
     # -------------------------------------------------------------------------------- telling
 

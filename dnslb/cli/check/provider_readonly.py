@@ -1,6 +1,6 @@
-"""Finds out what it can about a provider without writing: a finding for each check.
+"""The read-only checks of ``dnslb check provider``, each of which produces a finding.
 
-Errors are reported as they are, and nothing else is concluded from them.
+A provider error is reported as such, and never taken as evidence about the records.
 """
 
 from __future__ import annotations
@@ -20,14 +20,17 @@ from dnslb.ports import Fence
 
 Level = Literal["ok", "info", "warning", "error"]
 SKEW_S_MAX = 2.0
-"""HTTP and TSIG have times in whole seconds."""
+"""The tolerated clock skew. HTTP and TSIG timestamps have a resolution of one second."""
 _NOBODYS_NAME = "canary.invalid"
-"""Asked for where no name is configured: it is in no zone (RFC 6761 6.4)."""
+"""The name to look up if none is configured. It is in no zone (RFC 6761 6.4)."""
 _NO_ZONE = "the provider has no zone for it"
 
 
 class Finding(NamedTuple):
-    """``subject``: a name, a zone or the provider."""
+    """The result of one provider check.
+
+    ``subject`` is the name, zone or provider that it concerns.
+    """
 
     level: Level
     subject: str
@@ -38,6 +41,8 @@ Tell = Callable[[Finding], None]
 
 
 class Examination:
+    """Checks a provider's zones, records, markers, permissions and clock, read-only."""
+
     def __init__(self, config: Config, publication: Publication, tell: Tell) -> None:
         self._config = config
         self._publication = publication
@@ -46,7 +51,7 @@ class Examination:
         self._policies = {lb.name: lb.policy for lb in config.loadbalancers}
 
     async def run(self) -> None:
-        """Checks the provider, then each zone with its names."""
+        """Check the provider, and then each zone and its names, reporting every finding."""
         zones = await self._find_zones([lb.name for lb in self._config.loadbalancers])
         self._tell_capabilities(self._provider.capabilities)
         for zone, names in sorted(zones.items()):
@@ -55,7 +60,10 @@ class Examination:
             self._tell_skew(skew_s)
 
     async def _find_zones(self, names: list[str]) -> dict[str, list[str]]:
-        """Zone → names. If several names have the same problem, it is reported once."""
+        """Return the names grouped by zone.
+
+        A problem that affects several names is reported once.
+        """
         zones: dict[str, list[str]] = {}
         troubled: dict[str, list[str]] = {}
         for name in names or [_NOBODYS_NAME]:
@@ -77,20 +85,21 @@ class Examination:
             elif sentence != _NO_ZONE:
                 self._tell(Finding("error", self._config.provider_text, sentence))
         if not names:
-            sentence = "no load balancer is configured, so there is no zone to look at"
+            sentence = "no load balancer is configured, so there are no zones to check"
             self._tell(Finding("warning", self._config.provider_text, sentence))
         return zones
 
     def _tell_capabilities(self, capabilities: Capabilities) -> None:
         provider = self._config.provider_text
         if capabilities.fenced:
-            sentence = "each write compares the marker at its instant: fenced"
+            sentence = "fenced: each write checks the ownership marker atomically"
             self._tell(Finding("ok", provider, sentence))
         elif capabilities.shared:
-            marker = "is compared only before a write" if capabilities.marked else "is not kept"
+            marker = "is checked only before each write" if capabilities.marked else "is not used"
             sentence = (
-                f"the marker {marker}, so a writer that was stopped in the middle can still write "
-                "once after another took over: unfenced"
+                f"unfenced: the ownership marker {marker}, so a stalled "
+                "former leader can still write once after another has taken "
+                "over"
             )
             self._tell(Finding("warning", provider, sentence))
 
@@ -138,11 +147,11 @@ class Examination:
     def _tell_skew(self, skew_s: float) -> None:
         provider = self._config.provider_text
         if abs(skew_s) <= SKEW_S_MAX:
-            sentence = f"its clock and ours are within {SKEW_S_MAX:g} s of each other"
+            sentence = f"clock skew is within {SKEW_S_MAX:g} s"
             self._tell(Finding("ok", provider, sentence))
             return
         way = "ahead of" if skew_s > 0 else "behind"
-        sentence = f"its clock is {abs(skew_s):.0f} s {way} ours: set both by NTP"
+        sentence = f"its clock is {abs(skew_s):.0f} s {way} ours: synchronize both with NTP"
         self._tell(Finding("warning", provider, sentence))
 
 
@@ -158,26 +167,27 @@ async def look_at_caveat(publication: Publication, zone: str) -> Finding | None:
 
 
 async def look_at_marker(fence: Fence, zone: str, owner_id: str | None) -> Finding:
-    """Whose ``zone`` is."""
+    """Read a zone's ownership marker, and return a finding that says who owns the zone."""
     try:
         held = await fence.read(zone)
     except ProviderError as error:
         return Finding("error", zone, str(error))
     if held is None:
-        sentence = "has no marker yet, so it is nobody's: the first instance takes it"
+        sentence = "has no ownership marker yet; dnslb creates one automatically"
         return Finding("ok", zone, sentence)
     if held.owner_id == owner_id:
-        sentence = f"the marker is ours (epoch {held.epoch}, term {held.term})"
+        sentence = f"the ownership marker is ours (epoch {held.epoch}, term {held.term})"
         return Finding("ok", zone, sentence)
     sentence = (
-        f"belongs to owner id {held.owner_id!r} (epoch {held.epoch}, term {held.term}), ours is "
-        f"{owner_id!r}: nothing is written here until 'dnslb adopt {zone} -cfg FILE' takes it over"
+        f"belongs to owner id {held.owner_id!r} (epoch {held.epoch}, term "
+        f"{held.term}), but ours is {owner_id!r}: dnslb will not write here "
+        f"until you run 'dnslb adopt {zone} --config FILE'"
     )
     return Finding("error", zone, sentence)
 
 
 def _unproven(zone: str, *, is_marked: bool) -> Finding:
-    """Report that only a write can show the permission to write."""
+    """Return the finding that write permission cannot be tested without writing."""
     untested = "write permission was not tested: use --canary NAME"
     if is_marked:
         return Finding("ok", zone, f"{untested}; a running dnslb tests it by writing the marker")
@@ -188,22 +198,23 @@ def _unproven(zone: str, *, is_marked: bool) -> Finding:
 def _standing(reading: ZoneReading, name: str) -> Finding:
     if (target := reading.cnames.get(name)) is not None:
         sentence = (
-            f"is a CNAME to {target} in {reading.zone}: dnslb writes no addresses beside it; "
-            "remove it, or take the name out of the configuration"
+            f"is a CNAME to {target} in {reading.zone}, so it cannot have "
+            "address records; remove the CNAME, or remove the name from the "
+            "configuration"
         )
         return Finding("error", name, sentence)
     if (wildcard := reading.wildcards.get(name)) is not None:
         sentence = (
-            f"is answered by the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}), which a "
-            "record of its own would end: dnslb holds its first record until you run 'dnslbctl "
-            "approve', and it cannot fail over before that; 'dnslb plan' shows what would be lost"
+            f"is answered by the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}), which "
+            "stops applying once the name has its own record: dnslb holds that record, and cannot "
+            "fail over, until you run 'dnslbctl approve'; 'dnslb plan' shows what would be lost"
         )
         return Finding("warning", name, sentence)
     found = [reading.rrsets.get(RRsetKey(name, rtype)) for rtype in ("A", "AAAA")]
     shown = "; ".join(
         f"{rrset.key.rtype} {', '.join(rrset.values)} (TTL {rrset.ttl})" for rrset in found if rrset
     )
-    return Finding("ok", name, f"in {reading.zone}: {shown or 'no address stands there yet'}")
+    return Finding("ok", name, f"in {reading.zone}: {shown or 'no address records yet'}")
 
 
 def _subject(names: Iterable[str]) -> str:

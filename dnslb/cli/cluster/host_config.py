@@ -51,17 +51,18 @@ def read_common(path: Path) -> tuple[str, dict[str, bytes]]:
         text = to_text(_read(path))
         document = tomllib.loads(text)
     except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise DnslbError(f"{path} is no TOML file: {error}") from error
+        raise DnslbError(f"{path} is not valid TOML: {error}") from error
     files: dict[str, bytes] = {}
     for value, prefix in dict.fromkeys(_files_in(document)):
         name = Path(value).name
         content = _variable(path, value) if prefix == ENV else _read_beside(path, value)
         if name in OURS:
             raise DnslbError(
-                f"{path}: {value}: every host has another file of that name: rename it"
+                f"{path}: {value}: that file name is reserved for the cluster's certificates: "
+                "rename it"
             )
         if files.get(name, content) != content:
-            raise DnslbError(f"{path}: {value}: another file is called {name}, too: rename one")
+            raise DnslbError(f"{path}: {value}: another secret is also named {name}: rename one")
         files[name] = content
         there = json.dumps(f"{FILE if prefix else ''}{ETC}/{SECRETS}/{name}")
         for quote in "\"'":
@@ -87,8 +88,8 @@ def check_settings(path: Path, ours: Settings, members: Iterable[str]) -> None:
     silent = set(config.agents).difference(members)
     if silent and not ours.get("agents") and config.healthd is None:
         raise DnslbError(
-            f"{path}: agents: {min(silent)} is no member of this cluster, and could not report to "
-            "it: remove that line, and the checks of all members count"
+            f"{path}: agents: {min(silent)} is not a member of this cluster, and could not "
+            "report to it: remove the agents key to let all members vote"
         )
 
 
@@ -109,8 +110,8 @@ def _read_beside(settings: Path, value: str) -> bytes:
     """
     if not Path(value).exists() and (settings.parent / value).exists():
         raise DnslbError(
-            f"{value} is not in this folder, but beside {settings}: go there, and repeat the "
-            "command"
+            f"{value} is not in the current directory, but next to {settings}: run the command "
+            "from there"
         )
     return _read(Path(value))
 
@@ -122,8 +123,8 @@ def _variable(settings: Path, name: str) -> bytes:
     """
     if not (value := os.environ.get(name, "")):
         raise DnslbError(
-            f"{settings}: the environment variable {name} is not set here, or empty: its value "
-            "belongs into the files of the hosts"
+            f"{settings}: the environment variable {name} is unset or empty: set it, since its "
+            "value is copied into the host files"
         )
     return value.encode()
 

@@ -69,21 +69,25 @@ def read(path: Path) -> HostFile:
         sealed = msgspec.json.decode(data, type=_Sealed)
     except (msgspec.MsgspecError, ValueError) as error:
         raise DnslbError(
-            f"{path} is no file of dnslb cluster new, or only a part of one: copy it again"
+            f"{path} is truncated or not a host file from dnslb cluster: copy it again"
         ) from error
     content = bytes(sealed.content)
     if _digest(content) != sealed.digest:
-        raise DnslbError(f"{path} is damaged: copy it again")
+        raise DnslbError(f"{path} is corrupt: copy it again")
     try:
         file = msgspec.json.decode(content, type=HostFile)
     except (msgspec.MsgspecError, ValueError) as error:
-        raise DnslbError(f"{path} was made by another release of dnslb: {error}") from error
+        raise DnslbError(
+            f"{path} was created by an incompatible release of dnslb: {error}"
+        ) from error
     if file.format != FORMAT or not all(map(_NAME.fullmatch, file.files)):
-        raise DnslbError(f"{path} was made by another release of dnslb: install that one here")
+        raise DnslbError(
+            f"{path} was created by an incompatible release of dnslb: install that release here"
+        )
     if is_open_to_all(path):
         raise DnslbError(
-            f"everybody on this host can read {path}, which has keys: chmod 600 {path}, and repeat "
-            "the command"
+            f"{path} contains private keys and is world-readable: run chmod 600 {path}, and "
+            "try again"
         )
     return file
 

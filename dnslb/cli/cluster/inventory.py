@@ -60,9 +60,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
         """Raise `DnslbError` unless all of ``names`` are hosts of the cluster."""
         for name in names:
             if name not in self.names:
-                raise DnslbError(
-                    f"{name!r} is no host of this cluster: {', '.join(self.names)} are"
-                )
+                raise DnslbError(f"unknown host {name!r}; this cluster has {', '.join(self.names)}")
 
     def bootstraps(self, name: str) -> bool:
         """Return whether a member with an empty directory may take part in the bootstrap."""
@@ -119,13 +117,13 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
             return msgspec.json.decode(read_file(path, LIST_BYTES_MAX), type=cls)
         except FileNotFoundError as error:
             raise DnslbError(
-                f"{directory} has no cluster: go to the folder of dnslb cluster new, or name the "
-                "directory with -dir"
+                f"no cluster inventory in {directory}: change to the directory where you ran "
+                "dnslb cluster new, or use --dir"
             ) from error
         except OSError as error:
             raise LocalError(f"{path} cannot be read: {error.strerror}") from error
         except (msgspec.MsgspecError, ValueError) as error:
-            raise DnslbError(f"{path} is damaged: {error}") from error
+            raise DnslbError(f"{path} is corrupt: {error}") from error
 
     def write(self, directory: Path) -> None:
         content = msgspec.json.format(msgspec.json.encode(self), indent=2)

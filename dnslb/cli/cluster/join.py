@@ -83,14 +83,14 @@ def _check_clock(file: HostFile, path: Path) -> None:
     now = wall_s()
     if now < file.made_wall - CLOCK_S_MAX:
         raise DnslbError(
-            f"the clock of this host is wrong: it shows {to_time(now)}, and {path} was made at "
-            f"{to_time(file.made_wall)}. Set it (timedatectl): certificates and TSIG need it. "
+            f"this host's clock is wrong: it shows {to_time(now)}, but {path} was created at "
+            f"{to_time(file.made_wall)}. Correct it (timedatectl): TLS and TSIG depend on it. "
             "Nothing was changed."
         )
     if now >= file.ends_wall:
         raise DnslbError(
-            f"the certificate in {path} was valid until {to_time(file.ends_wall)}: dnslb cluster "
-            f"renew {file.id} makes a new file. Nothing was changed."
+            f"the certificate in {path} expired at {to_time(file.ends_wall)}: create a new "
+            f"host file with dnslb cluster renew {file.id}. Nothing was changed."
         )
 
 
@@ -98,7 +98,7 @@ def _check_writable(etc: Path) -> None:
     try:
         check_makeable(etc)
     except PermissionError as error:
-        raise LocalError(f"you may not write to {etc}: run it with sudo") from error
+        raise LocalError(f"permission denied for {etc}: run the command with sudo") from error
     except OSError as error:
         raise LocalError(f"{etc} cannot be used: {error.strerror}") from error
 
@@ -112,7 +112,7 @@ def _listening(file: HostFile, listen: str) -> HostFile:
     try:
         place = host_port(split_address(file.address)[1] if is_member else 0).read(listen)
     except ValueError:
-        raise DnslbError(f"-listen: expected a host or HOST:PORT, {found(listen)}") from None
+        raise DnslbError(f"--listen: expected a host or HOST:PORT, {found(listen)}") from None
     if not is_member:  # An agent opens no port.
         return msgspec.structs.replace(file, address=place.host)
     text = file.files[SETTINGS].decode()
@@ -137,9 +137,9 @@ def _check_alone(file: HostFile, there: dict[str, Neighbour]) -> None:
     if others := there.keys() - {file.id}:
         other = there[min(others)]
         raise DnslbError(
-            f"{other.directory} is the directory of {other.id}, which belongs to a cluster, and "
-            f"the file is for {file.id}. If {other.id} is gone for good, move it away. Nothing was "
-            "changed."
+            f"{other.directory} contains the Raft state of {other.id}, but the host file is "
+            f"for {file.id}. If {other.id} is permanently gone, move that directory away. "
+            "Nothing was changed."
         )
 
 
@@ -158,19 +158,19 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: Neighbour |
         return is_trusted and is_ours and settings.get("instance-identifier") == file.id
     if not ca_file.exists():
         raise DnslbError(
-            f"{ca_file} does not exist: copy ca.crt from the directory of the cluster's CA there. "
+            f"{ca_file} does not exist: copy ca.crt there from the cluster's CA directory. "
             "Nothing was changed."
         )
     if not is_trusted:
         raise DnslbError(
-            f"{file.id} belongs to another cluster than the file: its CA is another one. If that "
-            f"cluster is gone for good, stop dnslb here and move {state.directory} away. "
-            "Nothing was changed."
+            f"{file.id} is a member of a different cluster: its CA is not the one in the host "
+            "file. If that cluster is permanently gone, stop dnslb here and move "
+            f"{state.directory} away. Nothing was changed."
         )
     if not is_ours:
         raise DnslbError(
-            f"{etc / SETTINGS} names other certificate files than dnslb cluster does: renew "
-            "them by hand (docs/tls.md). Nothing was changed."
+            f"{etc / SETTINGS} uses certificate files that dnslb cluster does not manage: "
+            "renew them by hand (docs/tls.md). Nothing was changed."
         )
     return True
 
@@ -234,15 +234,15 @@ def _start_member(member_id: str, places: Places, changed: list[Path]) -> None:
     if service is None:
         is_running = is_in_use(places.state / member_id)
         if is_running and path in changed:
-            print(f"{member_id} runs here already. Start it anew, so that it uses {path}.")
+            print(f"{member_id} is already running. Restart it to load {path}.")
         elif is_running:
-            print(f"{member_id} runs here already. It uses new certificates within a minute.")
+            print(f"{member_id} is already running. It picks up new certificates within a minute.")
         else:
-            print(f"Next, start it: dnslb -cfg {path}")
+            print(f"Next, start it: dnslb run --config {path}")
         return
     if changed or not service.is_running:
         service.start()
-        print(f"{service.unit} is started, and will be at each boot.")
+        print(f"Started {service.unit}, and enabled it at boot.")
     _tell_state(member_id)
 
 
@@ -276,8 +276,8 @@ def _keep_copies(update: Update, etc: Path) -> None:
         try:
             kept.hardlink_to(path)
         except OSError as error:
-            raise LocalError(f"{kept} cannot be made: {error.strerror}") from error
-        print(f"The previous {path.name} is kept as {kept}.")
+            raise LocalError(f"cannot create {kept}: {error.strerror}") from error
+        print(f"Saved the previous {path.name} as {kept}.")
 
 
 def _put(update: Update, etc: Path, readers: Readers) -> list[Path]:
@@ -313,7 +313,7 @@ def _make(directory: Path, mode: int) -> None:
         if (before := directory.stat().st_mode & 0o777) | mode != before:
             directory.chmod(before | mode)
     except OSError as error:
-        raise LocalError(f"{directory} cannot be made: {error.strerror}") from error
+        raise LocalError(f"cannot create {directory}: {error.strerror}") from error
 
 
 # ---------------------------------------------------------------------------------------- agents
@@ -331,12 +331,12 @@ def _join_agent(file: HostFile, places: Places) -> None:
     _tell(changed, update, places.etc)
     service = places.service
     if service is None:
-        flags = " ".join(f"-{one} {places.etc}/agent/{name}" for one, name in AGENT_FILES.items())
+        flags = " ".join(f"--{one} {places.etc}/agent/{name}" for one, name in AGENT_FILES.items())
         words = renewal.agent_flags(places.etc)
         print(f"Next, start it: dnslb agent {flags} {words}")
     elif changed or not service.is_running:
         service.start()
-        print(f"{service.unit} is started, and will be at each boot.")
+        print(f"Started {service.unit}, and enabled it at boot.")
 
 
 # ------------------------------------------------------------------------------------- sentences
@@ -345,9 +345,9 @@ def _join_agent(file: HostFile, places: Places) -> None:
 def _tell(changed: list[Path], update: Update, etc: Path) -> None:
     if changed:
         names = ", ".join(path.name for path in changed)
-        print(f"In {etc} are new: {names}.")
+        print(f"Installed in {etc}: {names}.")
     else:
-        print(f"Everything was in its place already, in {etc}.")
+        print(f"All files in {etc} are already up to date.")
     if update.kept:
         print(f"Kept, although the host file has another version: {', '.join(update.kept)}.")
         print("To install that version of a file, move the file away and run join again.")
@@ -361,8 +361,8 @@ def _tell_state(member_id: str) -> None:
     status = trio.run(_first_status, socket)
     leader = status["leader"]
     if leader is not None:
-        others = "" if leader["id"] == member_id else f"belongs to the cluster, and {leader['id']} "
-        print(f"{member_id} {others}leads.")
+        others = "" if leader["id"] == member_id else f"has joined the cluster, and {leader['id']} "
+        print(f"{member_id} {others}is the leader.")
     for row in status["attention"]:
         if row["kind"] == WAITING:
             print(f"State: {row['sentence']}.")

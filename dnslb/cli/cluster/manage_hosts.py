@@ -40,8 +40,8 @@ def new(words: Sequence[str], agents: Sequence[str], settings: Path, directory: 
     if (directory / HOSTS_NAME).exists():
         there = ", ".join(Hosts.read(directory).members)
         raise DnslbError(
-            f"{directory} is that of a cluster already ({there}): dnslb cluster add makes the file "
-            "of one more host; for another cluster, name another directory with -dir"
+            f"{directory} already belongs to a cluster ({there}): use dnslb cluster add to add "
+            "a host, or --dir to create a separate cluster"
         )
     members, more = read_members(words), read_agents(agents)
     if not members:
@@ -58,11 +58,13 @@ def new(words: Sequence[str], agents: Sequence[str], settings: Path, directory: 
     if not (directory / "ca.crt").exists():
         make_authority(directory, CA_DAYS, wall_s())
     maker.write_new(hosts.names)
-    print(f"{directory}/ca.key stays here: anybody who has it can make members.")
+    print(f"Keep {directory}/ca.key private: anyone who has it can issue member certificates.")
     if len(members) > 1:
-        print("The cluster begins when all of its members have joined, in any order.")
+        print("The cluster starts once all members have joined, in any order.")
     if len(members) == 2:
-        print("Two members are worse than one, because both are needed. Better take three.")
+        print(
+            "A two-member cluster tolerates no failure, since its quorum is 2. Use three members."
+        )
 
 
 def add(
@@ -79,8 +81,8 @@ def add(
     if known := set(before.names) & {*members, *more}:
         name = min(known)
         raise DnslbError(
-            f"{name} is there: dnslb cluster renew {name} makes its file, and dnslb cluster move "
-            f"{name}=HOST gives it another address"
+            f"{name} is already in the cluster: use dnslb cluster renew {name} to recreate its "
+            f"host file, or dnslb cluster move {name}=HOST to change its address"
         )
     for other, address in before.members.items():
         if name := next((one for one in members if members[one] == address), ""):
@@ -90,7 +92,8 @@ def add(
             )
     if more and not before.voting:
         raise DnslbError(
-            "the members of this cluster listen for no agents; docs/tutorial.md says how they do"
+            "this cluster's members do not accept reports from agents; see docs/tutorial.md "
+            "to enable that"
         )
     hosts = replace(
         before,
@@ -105,7 +108,7 @@ def add(
         print(f"Then, on another member: dnslbctl raft add_voter {one} {address}")
     if before.voting:
         names = " and ".join((*members, *more))
-        print(f"Their checks have a vote once `agents` names {names} on all members.")
+        print(f"To count their health checks, add {names} to `agents` on all members.")
     if members:
         _tell_agents(hosts)
 
@@ -115,7 +118,7 @@ def renew(names: Sequence[str], settings: Path | None, directory: Path) -> None:
     hosts = Hosts.read(directory)
     hosts.require(names)
     _make_again(hosts, tuple(dict.fromkeys(names)) or hosts.names, settings, directory)
-    print("The certificates that the hosts have now stay valid until their own end.")
+    print("The current certificates remain valid until they expire.")
     print("On a host that is already set up, join replaces only the certificates.")
 
 
@@ -137,7 +140,10 @@ def move(words: Sequence[str], settings: Path | None, directory: Path) -> None:
         print("top of dnslb.toml on every member, and restart them:")
         print(f"  raft-moved = {json.dumps(moves)}")
     for one, address in members.items():
-        print(f"Then, on any member with a leader: dnslbctl raft add_voter {one} {address}")
+        print(
+            f"Then, on any member that can reach the leader: dnslbctl raft add_voter {one} "
+            f"{address}"
+        )
     if moves:
         _tell_agents(hosts)
 
@@ -201,7 +207,7 @@ class _Maker:
         """
         for name in names:
             if (path := _path(name)).exists() or path.is_symlink():
-                raise DnslbError(f"{path} exists and is not overwritten: move it away first")
+                raise DnslbError(f"{path} already exists: move it away first")
         own = self._own(next(iter(self._hosts.members)))
         check_settings(Path(self._hosts.settings), own, self._hosts.members)
         compose(self._text, own)
@@ -229,7 +235,10 @@ class _Maker:
             name = path.stem
             where = self._hosts.members.get(name) or self._hosts.agents[name] or "any address"
             print(f"  {path}  for {name} at {where}")
-        print(f"Each has the keys of its host. The certificates are valid until {self._ends:%F}.")
+        print(
+            "Each file contains its host's private keys. The certificates expire on "
+            f"{self._ends:%F}."
+        )
 
     def _member(self, name: str, authority: Authority) -> HostFile:
         address = self._hosts.members[name]

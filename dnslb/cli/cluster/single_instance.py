@@ -34,8 +34,8 @@ def release_zones(settings: Path, state: Path, service: Service | None) -> None:
     if was_running:
         if service is None or not service.is_running:
             raise DnslbError(
-                "a single instance of dnslb runs here, which the cluster is to replace: stop it, "
-                "then repeat this command. Nothing was changed."
+                "a single dnslb instance is still running on this host: stop it so that the "
+                "cluster can replace it, then repeat this command. Nothing was changed."
             )
         service.stop()
     try:
@@ -44,8 +44,11 @@ def release_zones(settings: Path, state: Path, service: Service | None) -> None:
         if was_running and service is not None:
             service.start()
         raise
-    zones = f", and {', '.join(done)} can be taken by the cluster" if done else ""
-    print(f"The single instance that ran here has ended{zones}. DNS stays as it is until then.")
+    zones = f", and the cluster can now claim {', '.join(done)}" if done else ""
+    print(
+        f"The single instance on this host is stopped{zones}. DNS stays unchanged until the "
+        "cluster has a leader."
+    )
 
 
 def _remove_markers(settings: Path) -> list[str]:
@@ -65,8 +68,8 @@ def _remove_markers(settings: Path) -> list[str]:
     if survey.troubles or done < len(ours):
         why = "; ".join(survey.troubles) or "not all markers could be removed"
         raise DnslbError(
-            f"the zones of the single instance cannot be handed over: {why}. It goes on, and "
-            "nothing was changed."
+            f"cannot hand the single instance's zones over to the cluster: {why}. The single "
+            "instance remains in charge, and the host file was not installed."
         )
     return sorted(ours)
 

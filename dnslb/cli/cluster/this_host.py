@@ -27,7 +27,9 @@ def check_address(address: str, name: str, *, port_is_ours: bool) -> None:
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError as error:
-        raise DnslbError(f"{host}, the address of {name}, is not known: {error.strerror}") from None
+        raise DnslbError(
+            f"cannot resolve {host}, the address of {name}: {error.strerror}"
+        ) from None
     for family, kind, protocol, _, place in found:
         with socket.socket(family, kind, protocol) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -46,9 +48,9 @@ def check_address(address: str, name: str, *, port_is_ours: bool) -> None:
             else:
                 return
     raise DnslbError(
-        f"this host does not have the address {host}: the file is for {name}. Copy it there, and "
-        f"here that of this host. If this is {name}, and others reach it through NAT, add -listen "
-        "with its own address. Nothing was changed."
+        f"this host does not have the address {host}: the host file is for {name}. Use this "
+        f"host's own file. If this is {name} behind NAT, add --listen with its local address. "
+        "Nothing was changed."
     )
 
 

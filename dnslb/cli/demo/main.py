@@ -1,7 +1,7 @@
-"""``dnslb demo``: see endpoints die and return, on this machine alone.
+"""``dnslb demo``: shows endpoints failing and recovering, entirely on this machine.
 
-Three real daemons write one zone file, in a temporary directory and without privileges. With
---cluster it is the daemons that die.
+Three real daemons manage one zone file in a temporary directory, without privileges. With
+--cluster, the daemons themselves fail too.
 """
 
 from __future__ import annotations
@@ -46,20 +46,20 @@ _LOOK_S = 0.02
 REMOVALS_MAX = 40
 _TOLD = frozenset({"applied", "held", "write-failed", "zone-error", "frozen"})
 _SEEN = frozenset({"verdict", "agent"})
-"""What of the event log belongs into the story."""
+"""The event kinds to print: `_TOLD` from every member, `_SEEN` from the first only."""
 USAGE = DEMO.usage
 
 
 def run(argv: Sequence[str]) -> int:
-    """Exit code 0 at the end of the demo, or after Ctrl-C. Raises `DnslbError`."""
-    # Releases up to 0.2.0 parsed this command, and no other, with argparse.
+    """Run ``dnslb demo``, and return 0 when it finishes or is interrupted. Raises `DnslbError`."""
+    # Accept abbreviated options, since releases up to 0.2.0 parsed this one command with argparse.
     argv = expand_abbreviations(argv, ["help", *(option.name for option in DEMO.options)])
     if asks_for_help(argv):
         print(DEMO.render())
         return 0
     given = split(argv, DEMO.options, USAGE, of_daemon=False)
     if given.words:
-        raise DnslbError(f"demo: {given.words[0][:80]!r} was not expected; usage: {USAGE}")
+        raise DnslbError(f"demo: unexpected argument {given.words[0][:80]!r}; usage: {USAGE}")
     script = OF_MEMBERS if given[CLUSTER] else OF_ENDPOINTS
     duration_s, plain = given[DURATION_S], given[PLAIN] or not sys.stdout.isatty()
     ports = iter(free_ports(len(ADDRESSES) + len(AGENTS)))
@@ -75,12 +75,14 @@ def run(argv: Sequence[str]) -> int:
 
 @contextlib.contextmanager
 def temporary_directory() -> Iterator[Path]:
-    """Removed at the end, more than once if need be: a thread may still write the journal when the
-    daemon has stopped."""
+    """Provide a temporary directory, also as TMPDIR, and remove it afterwards.
+
+    Removal is retried, since a thread may still write to the journal after the daemon has stopped.
+    """
     path = Path(tempfile.mkdtemp(prefix="dnslb-demo-"))
     before = {"TMPDIR": os.environ["TMPDIR"]} if "TMPDIR" in os.environ else {}
     try:
-        # A member that is killed cannot remove what it has made for a moment.
+        # A killed member cannot delete its temporary files, so keep them in this directory.
         tempfile.tempdir = os.environ["TMPDIR"] = str(path)
         yield path
     finally:
@@ -111,7 +113,7 @@ async def _play(
         addresses = [member.address for member in cluster.all]
         screen.opening(addresses, script.advice, cluster.all[0].config, places.zone)
         demo = Demo(cluster, endpoints, nursery, screen, places.zone)
-        demo.note("all four endpoints are up; one member founds the cluster, two are added")
+        demo.note("all four endpoints are up; one member bootstraps the cluster, and two join")
         audience = _Audience(demo)
         nursery.start_soon(audience.watch_zone)
         for member in cluster.all:
@@ -130,7 +132,7 @@ async def _cancel_on_signal(scope: trio.CancelScope) -> None:
 
 
 class _Audience:
-    """Shows what the zone file answers, and what the members say."""
+    """Prints the changes to the zone file and the members' log events as they happen."""
 
     def __init__(self, demo: Demo) -> None:
         self._demo = demo
@@ -155,7 +157,10 @@ class _Audience:
                 self._demo.screen.answer(addresses, None if noted is None else mono_s() - noted)
 
     async def follow_log(self, member: Member) -> None:
-        """What it says of writes. All see the same, so the first one alone tells what it sees."""
+        """Print a member's events about DNS writes, and the first member's events about health.
+
+        All members see the same health changes, so printing each member's would repeat them.
+        """
         told = _TOLD | _SEEN if member is self._demo.members.all[0] else _TOLD
         async for entry in member.follow_log():
             fields = entry.get("fields")
@@ -168,7 +173,7 @@ class _Audience:
 
 
 def _answer(path: Path) -> tuple[str, ...]:
-    """What a name server would answer from this file."""
+    """Return the addresses of the demo's name in the zone file."""
     zone = dns.zone.from_file(str(path), origin=f"{ZONE}.", relativize=False)
     rdataset = zone.get_rdataset(f"{NAME}.", dns.rdatatype.A)
     return tuple(sorted(rdata.to_text() for rdata in rdataset)) if rdataset else ()

@@ -134,7 +134,7 @@ class Member:
         with trio.move_on_after(START_S_MAX):
             while not (role := await self.role()):
                 if not self.is_running:
-                    raise DnslbError(f"{self.name} ended at its start: {self._last_words()}")
+                    raise DnslbError(f"{self.name} exited during startup: {self._last_words()}")
                 await trio.sleep(0.05)
             return role
         raise DnslbError(f"{self.name} did not start within {START_S_MAX:g} s")
@@ -146,7 +146,7 @@ class Member:
         except (ValueError, KeyError, TypeError):
             return lines[-1]
         except IndexError:
-            return "it said nothing"
+            return "its log is empty"
 
 
 def _to_entry(line: bytes) -> dict[str, Any]:
@@ -225,4 +225,4 @@ def free_ports(count: int) -> list[int]:
             found.append(port)
         if len(found) == count:
             return found
-    raise DnslbError(f"demo: too few ports from {_PORTS[0]} to {_PORTS[-1]} are free")
+    raise DnslbError(f"demo: not enough free ports between {_PORTS[0]} and {_PORTS[-1]}")

@@ -73,48 +73,48 @@ async def crash(demo: Demo) -> None:
 
 async def recover(demo: Demo) -> None:
     victim = demo.endpoints[1]
-    await demo.start(f"{victim.address} is started again", victim)
+    await demo.start(f"{victim.address} is restarted", victim)
 
 
 async def cut_link(demo: Demo) -> None:
     far = demo.members.all[2]
-    demo.screen.act(f"the network of the agent {far.name} breaks: it sees everything down")
+    demo.screen.act(f"agent {far.name} loses its network, and sees all endpoints as down")
     for endpoint in demo.endpoints:
         endpoint.unreached_by.add(far.number)
     await trio.sleep(2)
-    demo.screen.reply("one agent of three never decides alone: nothing changes in DNS")
+    demo.screen.reply("the other two agents outvote it: DNS does not change")
 
 
 async def mend_link(demo: Demo) -> None:
-    demo.screen.act(f"the network of {demo.members.all[2].name} is mended")
+    demo.screen.act(f"the network of {demo.members.all[2].name} is restored")
     for endpoint in demo.endpoints:
         endpoint.unreached_by.clear()
 
 
 async def drain(demo: Demo) -> None:
     address = demo.endpoints[0].address
-    title = f'an operator: dnslbctl drain {address} --reason "new disk"'
+    title = f'the operator runs: dnslbctl drain {address} --reason "new disk"'
     await demo.order(title, "drain", address, reason="new disk")
 
 
 async def clear(demo: Demo) -> None:
     address = demo.endpoints[0].address
-    await demo.order(f"an operator: dnslbctl clear {address}", "clear", address)
+    await demo.order(f"the operator runs: dnslbctl clear {address}", "clear", address)
 
 
 async def power_cut(demo: Demo) -> None:
-    demo.kill("a power cut: three of the four endpoints die at once", *demo.endpoints[1:])
+    demo.kill("power outage: three of the four endpoints fail at once", *demo.endpoints[1:])
 
 
 async def approve(demo: Demo) -> None:
     changes = await (await demo.members.leader()).ask("/changes")
     if ids := [change["id"] for change in changes if change["state"] == "held"]:
-        title = f"an operator has looked: dnslbctl approve {' '.join(ids)}"
+        title = f"the operator runs: dnslbctl approve {' '.join(ids)}"
         await demo.order(title, "approve", *ids)
 
 
 async def power_back(demo: Demo) -> None:
-    await demo.start("the power is back", *demo.endpoints[1:])
+    await demo.start("power is restored", *demo.endpoints[1:])
 
 
 # ----------------------------------------------------------------------------------------- members
@@ -122,20 +122,22 @@ async def power_back(demo: Demo) -> None:
 
 async def kill_leader(demo: Demo) -> None:
     leader, victim = await demo.members.leader(), demo.endpoints[2]
-    demo.kill(f"the leader, {leader.name}, dies (kill -9), and {victim.address} crashes", victim)
+    demo.kill(
+        f"the leader, {leader.name}, is killed (kill -9), and {victim.address} crashes", victim
+    )
     leader.kill()
     demo.gone = leader
     heir = await demo.members.leader()
-    demo.screen.reply(f"{heir.name} leads now")
+    demo.screen.reply(f"{heir.name} is the new leader")
 
 
 async def mend(demo: Demo) -> None:
-    await demo.start("both endpoints are started again", *demo.endpoints[1:3])
+    await demo.start("both endpoints are restarted", *demo.endpoints[1:3])
 
 
 async def start_again(demo: Demo) -> None:
     if (gone := demo.gone) is not None:
-        demo.screen.act(f"{gone.name} is started again")
+        demo.screen.act(f"{gone.name} is restarted")
         gone.start()
         demo.screen.reply(f"{gone.name} is a {await gone.wait_ready()}")
         demo.gone = None
@@ -146,23 +148,23 @@ async def freeze_leader(demo: Demo) -> None:
     resuming.
     """
     leader, victim = await demo.members.leader(), demo.endpoints[3]
-    demo.kill(f"the leader, {leader.name}, stands still; {victim.address} crashes", victim)
+    demo.kill(f"the leader, {leader.name}, freezes (SIGSTOP), and {victim.address} crashes", victim)
     leader.send_signal(signal.SIGSTOP)
     heir = await demo.members.leader(but=leader)
-    demo.screen.reply(f"{heir.name} leads now")
+    demo.screen.reply(f"{heir.name} is the new leader")
     await trio.sleep(6)
-    demo.screen.act(f"{leader.name} goes on, and believes that it still leads")
+    demo.screen.act(f"{leader.name} resumes, unaware that it is no longer the leader")
     before = demo.zone.read_bytes()
     leader.send_signal(signal.SIGCONT)
     await trio.sleep(1)
-    wrote = "nothing" if demo.zone.read_bytes() == before else "something, which is a defect"
+    wrote = "nothing" if demo.zone.read_bytes() == before else "to the zone, which is a bug"
     demo.screen.reply(f"it is a {await leader.wait_ready()} now, and has written {wrote}")
-    await demo.start(f"{victim.address} is started again", victim)
+    await demo.start(f"{victim.address} is restarted", victim)
 
 
 async def hand_over(demo: Demo) -> None:
     leader = await demo.members.leader()
-    demo.screen.act("an operator: dnslbctl raft leadership_transfer")
+    demo.screen.act("the operator runs: dnslbctl raft leadership_transfer")
     demo.screen.reply(await demo.members.raft(leader, "leadership_transfer"))
 
 
@@ -194,7 +196,7 @@ OF_ENDPOINTS = Script(
     ),
     60.0,
     "50%",
-    "The power cut is seen best there: most endpoints die at once, and a person decides.",
+    "Watch the power outage there: most endpoints fail at once, so the change needs approval.",
 )
 OF_MEMBERS = Script(
     (
@@ -207,7 +209,7 @@ OF_MEMBERS = Script(
     ),
     50.0,
     "100%",
-    "It goes on with another member when the one that it watches dies.",
+    "The console switches to another member if the one that it is connected to fails.",
 )
 
 

@@ -25,10 +25,10 @@ def check_file(file: Path) -> None:
     service = Service("dnslb")
     if file.parent.stat().st_uid != service.readers().user:
         raise LocalError(
-            f"the service dnslb cannot change {file}: allow a key to change the zone, as "
-            "docs/bind.md says, or move the file to a directory of the user dnslb, such as "
-            "/var/lib/bind/dnslb, and let that user reload it, as docs/zone-files.md says; then "
-            "run this again"
+            f"the dnslb service has no permission to replace {file}. Either allow a TSIG key "
+            "to update the zone (docs/bind.md), or move the file to a directory owned by the "
+            "user dnslb, such as /var/lib/bind/dnslb, and let that user reload the zone "
+            "(docs/zone-files.md). Then run this again"
         )
 
 
@@ -43,14 +43,14 @@ def with_copied_keys(text: str, keys: Iterable[Path], secrets: Path) -> str:
         # In a chroot, named's session key is not under /run, so match its file name too.
         if key.is_relative_to(VOLATILE) or key.name == SESSION_KEY.name:
             raise LocalError(
-                f"{key} is a new key after each start of the name server: make one that stays as "
-                "docs/bind.md says, and run this again"
+                f"{key} is a session key, which changes whenever the name server restarts: "
+                "create a permanent TSIG key (docs/bind.md), and run this again"
             )
         copy = secrets / key.name
         try:
             content = key.read_bytes()
             if copy.exists() and copy.read_bytes() != content:
-                raise LocalError(f"{copy} is another key than {key}: move it away")
+                raise LocalError(f"{copy} already exists and differs from {key}: move it away")
             with open(os.open(copy, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
                 file.write(content)
         except OSError as error:
@@ -63,4 +63,4 @@ def next_command(path: Path | None) -> str:
     """Return the shell command that starts dnslb with the configuration at ``path``."""
     if path is not None and is_for_service(path):
         return "systemctl enable --now dnslb"
-    return f"dnslb -cfg {path or 'FILE'}"
+    return f"dnslb run --config {path or 'FILE'}"

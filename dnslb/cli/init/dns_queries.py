@@ -64,13 +64,13 @@ class ZoneQuestions:
 
         Raises `DnslbError` if there is none.
         """
-        silence = "has no name server that could be asked"
+        silence = "cannot be looked up: its zone has no usable name server"
         for server in self._servers:
             response = await self._exchange.exchange(server, Question(name, rtype), ASK_S_MAX)
             if not isinstance(response, Silence) and counts(response):
                 return response
-            why = response if isinstance(response, Silence) else "answers without authority"
-            silence = f"cannot be asked for: {server} {why}"
+            why = response if isinstance(response, Silence) else "is not authoritative"
+            silence = f"cannot be looked up: {server} {why}"
         raise DnslbError(f"{name} {silence}")
 
     async def find(self, name: str) -> Standing:

@@ -56,7 +56,7 @@ def read_text(path: Path) -> str:
     try:
         data = read_file(path, BYTES_MAX)
     except PermissionError as error:
-        raise NotReadable(f"{path} may not be read by this user") from error
+        raise NotReadable(f"permission denied for {path}") from error
     except OSError as error:
         raise DnslbError(f"{path} cannot be read: {error.strerror}") from error
     if len(data) > BYTES_MAX:

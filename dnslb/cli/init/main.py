@@ -59,13 +59,15 @@ def run(argv: Sequence[str]) -> int:
     """
     given = split(argv, INIT.options, USAGE)
     if not given.words:
-        raise DnslbError(f"which names? For example dnslb init www.example.org; usage: {USAGE}")
+        raise DnslbError(
+            f"expected at least one name, as in dnslb init www.example.org; usage: {USAGE}"
+        )
     if len(given.words) > NAMES_MAX:
         raise DnslbError(f"at most {NAMES_MAX} names at once; {len(given.words)} were given")
     wanted = tuple(dict.fromkeys(map(_read, given.words)))
     path = given[OUTPUT]
     if path is not None and os.path.lexists(path) and not is_unwritten(path):
-        raise DnslbError(f"{path} is there already, and nothing is written over it")
+        raise DnslbError(f"{path} already exists; refusing to overwrite it")
     if path is not None and not path.absolute().parent.is_dir():
         raise DnslbError(f"{path} cannot be written: there is no such directory")
     sites = run_verb(partial(find_sites, wanted, look_around(), _choose(given.flags)))
@@ -87,11 +89,11 @@ def run(argv: Sequence[str]) -> int:
             keys = {site.place.settings.get("bind-key-file") for site in sites}
             text = with_copied_keys(text, map(Path, filter(None, keys)), path.parent / SECRETS)
         _write(path, text)
-        _say(*(remark(site) for site in sites if site.is_odd), f"{path} is written")
+        _say(*(remark(site) for site in sites if site.is_odd), f"Wrote {path}")
     if missing := sites[0].place.missing:
-        raise DnslbError(f"it is not complete: {missing}")
+        raise DnslbError(f"the configuration is incomplete: {missing}")
     if not any(site.standing.addresses for site in sites):
-        raise DnslbError(f"it is not complete: {remark(sites[0])}")
+        raise DnslbError(f"the configuration is incomplete: {remark(sites[0])}")
     code = _plan(text)
     other = next((site for site in sites if site.owner_id), None)
     _say(f"Next: {next_command(path)}" if other is None else about_owner(other))
@@ -101,19 +103,21 @@ def run(argv: Sequence[str]) -> int:
 def _read(word: str) -> Wanted:
     if "://" in word or "/" in word:
         host = word.partition("://")[2].partition("/")[0] or word.partition("/")[0]
-        raise DnslbError(f"{word[:80]!r} is a URL: give the name alone, {host.rpartition('@')[2]}")
+        raise DnslbError(
+            f"{word[:80]!r} is a URL: give only the DNS name, {host.rpartition('@')[2]}"
+        )
     if is_address(word):
-        raise DnslbError(f"{word} is an address: give the name that leads to it")
+        raise DnslbError(f"{word} is an IP address: give the DNS name that points to it")
     name, colon, port = word.partition(":")
     if colon and not is_port(port):
-        raise DnslbError(f"{word[:80]!r}: a port from 1 to 65535 was expected after the colon")
+        raise DnslbError(f"{word[:80]!r}: expected a port from 1 to 65535 after the colon")
     try:
         name = to_name(name)
     except InvalidValue as error:
         raise DnslbError(str(error)) from error
     if "." not in name:
         raise DnslbError(
-            f"{name} is no whole name: write it with its domain, as {name}.example.org"
+            f"{name} is not a fully qualified name: add its domain, as in {name}.example.org"
         )
     return Wanted(name, int(port or 0))
 
@@ -128,18 +132,19 @@ def _choose(flags: Sequence[str]) -> Chosen | None:
         flag, value = FLAGS_BY_NAME[argument.name], argument.value or ""
         if flag is not Config.provider and not flag.is_of_provider:
             raise DnslbError(
-                f"-{flag.name} does not say where a zone is kept: add it to the file later"
+                f"--{flag.name} is not a provider flag, so init does not take it: add it to "
+                "the configuration afterwards"
             )
         if flag.kind is SECRET and not value.startswith(("env:", "file:")):
             raise DnslbError(
-                f"-{flag.name}: give env:NAME or file:PATH, since the configuration is printed"
+                f"--{flag.name}: use env:NAME or file:PATH, so that the secret is not printed"
             )
         # Make paths absolute, since the daemon may start in another directory.
         settings[flag.key] = str(Path(value).absolute()) if flag.kind is PATH else value
     if not settings:
         return None
     if "provider" not in settings:
-        raise DnslbError(f"{flags[0]} needs -provider, such as -provider bind")
+        raise DnslbError(f"{flags[0]} needs --provider, such as --provider bind")
     return Chosen(load_config([*FOR_NOW, *flags], os.environ), settings)
 
 
@@ -148,7 +153,7 @@ def _write(path: Path, text: str) -> None:
         with open(path, "w" if is_unwritten(path) else "x", encoding="utf-8") as file:
             file.write(text)
     except FileExistsError:
-        raise DnslbError(f"{path} is there already, and nothing is written over it") from None
+        raise DnslbError(f"{path} already exists; refusing to overwrite it") from None
     except OSError as error:
         raise DnslbError(f"{path} cannot be written: {error.strerror}") from error
 
@@ -168,7 +173,9 @@ def _plan(text: str) -> int:
             return plan.run(["-cfg", str(file), f"-state-dir={directory}"], requires_readiness=True)
         except ConfigProblems as problems:
             told = [str(problem).removeprefix(f"{file}:") for problem in problems.problems]
-            raise DnslbError(f"it is not complete: line {'; line '.join(told)}") from problems
+            raise DnslbError(
+                f"the configuration is incomplete: line {'; line '.join(told)}"
+            ) from problems
 
 
 def _say(*lines: str) -> None:

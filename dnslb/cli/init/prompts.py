@@ -24,7 +24,7 @@ def _ask(question: str) -> str:
     """
     print(f"{question} ", end="", file=sys.stderr, flush=True)
     if not (line := sys.stdin.readline()):
-        raise DnslbError("nothing was typed, and nothing was written")
+        raise DnslbError("aborted; no configuration was written")
     return line.strip()
 
 
@@ -54,15 +54,15 @@ def with_answers(site: Site) -> Site:
     site.
     """
     if site.port_is == "open" and site.port:
-        question = f"{site.name} is no web site. The port that its clients use [{site.port}]:"
+        question = f"{site.name} serves no website. Port that its clients use [{site.port}]:"
         while (text := _ask(question)) and not is_port(text):
-            print("a number from 1 to 65535 was expected", file=sys.stderr)
+            print("expected a number from 1 to 65535", file=sys.stderr)
         return replace(site, port=int(text or site.port), port_is="given")
     if site.visit is not None and (lost := site.visit.lost):
         left = tuple(one for one in site.standing.addresses if one not in lost)
         question = (
-            f"Any name gets the same page from {listed(lost, 5)}: {site.name} may be gone there. "
-            "Take it out of DNS?"
+            f"The same page is served for any host name by {listed(lost, 5)}, so {site.name} "
+            "may no longer be hosted there. Withdraw from DNS?"
         )
         if left and _confirms(question):
             standing = replace(site.standing, addresses=left)

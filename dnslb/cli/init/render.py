@@ -20,8 +20,8 @@ COLUMNS = 100
 USUAL_TTL = Policy().ttl
 _WHY_PORT = {
     "given": "",
-    "mail": ", since an MX record leads to it",
-    "open": ", since there is no web site, and it is open; write another one if clients use that",
+    "mail": ", since an MX record points to it",
+    "open": ", since it is open and no website was found; change it if clients use another port",
 }
 
 
@@ -32,11 +32,13 @@ def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
     """
     place = sites[0].place
     zones = list(dict.fromkeys(site.place.zone for site in sites))
-    lines = ['election = "singleton"  # one instance; docs/cluster.md has three']
+    lines = ['election = "singleton"  # a single instance; for a cluster, see docs/cluster.md']
     if place.keeper:
-        lines += _comment(f"{listed(zones, 5)}: kept by {place.keeper}")
+        lines += _comment(f"{listed(zones, 5)}: hosted by {place.keeper}")
     if place.service is not None and not place.octodns:
-        lines += _comment("write your user there, and set the variable with its password:")
+        lines += _comment(
+            "enter your user name below, and put the password in the environment variable:"
+        )
     if place.missing:
         lines += _comment(place.missing)
     else:
@@ -49,11 +51,13 @@ def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
         install = f"pip install {octodns} {place.service.package}"
         lines += ["", *_comment(f"{install}, and set these variables:"), *octodns_lines(place)]
         if (kind := place.service.wants_acceptance) and ACCEPTS not in place.octodns:
-            lines += _comment(f"needed, but read {HOW_CLASSES_WRITE} first:")
+            lines += _comment(f"required, but read {HOW_CLASSES_WRITE} first:")
             lines.append(f'# {ACCEPTS} = "{kind}"')
     lines += ["", "[lb]"]
     if (ttl := max(site.standing.ttl for site in sites)) > USUAL_TTL:
-        text = f"resolvers keep a dead address for up to {ttl} s, its TTL; the key ttl lowers it"
+        text = (
+            f"resolvers may cache a failed address for up to {ttl} s (the TTL); set ttl to lower it"
+        )
         lines += _comment(text)
     for site in sites:
         lines += _comment(remark(site))
@@ -71,15 +75,15 @@ def _owner(sites: Sequence[Site], chosen: str | None) -> Iterator[str]:
     if known is not None:
         yield from _comment(about_owner(known))
     owner_id = known.owner_id if known else chosen or sites[0].place.zone[:63].strip("-_.")
-    yield f"owner-id = {json.dumps(owner_id)}  # marks what is ours in the zone"
+    yield f"owner-id = {json.dumps(owner_id)}  # identifies this installation in the zone"
 
 
 def about_owner(site: Site) -> str:
     """Return the warning that another dnslb already manages the site's zone."""
     return (
-        f"another dnslb writes {site.place.zone} with the owner id {site.owner_id}: if it is to go "
-        "on, add the names to its configuration, and do not run this one; addresses that it has "
-        "withdrawn are missing here"
+        f"another dnslb already manages {site.place.zone} with owner id {site.owner_id}: if it "
+        "stays in use, add the names to its configuration instead of running this one; "
+        "addresses that it has withdrawn are missing here"
     )
 
 
@@ -106,16 +110,17 @@ def remark(site: Site) -> str:
     standing, name, visit = site.standing, site.name, site.visit
     if standing.alias:
         return (
-            f"{name} is a CNAME for {standing.alias}, and dnslb writes no addresses beside it: run "
-            f"dnslb init {standing.alias} if that is yours, or replace the CNAME by addresses"
+            f"{name} is a CNAME for {standing.alias}, so it cannot have address records: run "
+            f"dnslb init {standing.alias} if you own that name, or replace the CNAME with "
+            "address records"
         )
     if standing.proxy:
         return (
-            f"{name} is behind the proxy of {standing.proxy}, whose addresses DNS answers: write "
-            f"those of its servers, as {standing.proxy} has them"
+            f"{name} is proxied by {standing.proxy}, so DNS shows only the proxy's addresses: "
+            f"enter the origin servers' addresses as configured at {standing.proxy}"
         )
     if not standing.addresses:
-        return f"{name} is not in DNS yet: write the addresses of its servers"
+        return f"{name} is not in DNS yet: enter the addresses of its servers"
     if site.port:
         return f"{name}: port {site.port} is checked{_WHY_PORT[site.port_is]}"
     assert visit is not None
@@ -125,12 +130,15 @@ def remark(site: Site) -> str:
     living = [one for one in own if one.lives]
     host = to_visit(name, own[0].host).monitor.host_header
     url = f"{visit.way.protocol}://{host}/"
-    text = f"{url}: answered by {len(living)} of {plural(len(own), 'server')}"
-    dead = [f"{one.host} does not ({one})" for one in own if not one.lives]
+    text = f"{url}: {len(living)} of {plural(len(own), 'server')} healthy"
+    dead = [f"{one.host} failed ({one})" for one in own if not one.lives]
     text = "; ".join([text, *dead[:3]])
     if visit.lost:
         lost = listed(visit.lost, 3)
-        text += f"; any name gets the same page from {lost}: this site may be gone there"
+        text += (
+            f"; the same page is served for any host name by {lost}, so this site may no longer be "
+            "hosted there"
+        )
     if standing.wildcard:
-        text += f"; so far {standing.wildcard} answers for it, and it gets records of its own"
+        text += f"; it currently resolves through {standing.wildcard}, and will get its own records"
     return text

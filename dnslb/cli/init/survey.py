@@ -78,7 +78,7 @@ async def find_sites(
         for names in groups.values():
             found |= await _read(places[names[0]], names)
         return [replace(found[one.name], port=one.port) for one in wanted]
-    raise DnslbError(f"not all could be found out within {FIND_S_MAX:g} s")
+    raise DnslbError(f"looking up the zones and records timed out after {FIND_S_MAX:g} s")
 
 
 def _check_one_writer(places: Sequence[Place]) -> None:
@@ -87,9 +87,9 @@ def _check_one_writer(places: Sequence[Place]) -> None:
         if other.writer != first.writer:
             another = " with another key" * (other.keeper == first.keeper)
             raise DnslbError(
-                f"{first.zone} is kept by {first.keeper}, and {other.zone} by {other.keeper}"
-                f"{another}: run dnslb init once for each, and join the files as "
-                "docs/reference/configuration.md says under Several providers"
+                f"{first.zone} is hosted by {first.keeper}, and {other.zone} by "
+                f"{other.keeper}{another}: run dnslb init once for each, and merge the files "
+                "(see Several providers in docs/reference/configuration.md)"
             )
 
 

@@ -29,7 +29,7 @@ from dnslb.net.dns.resolver import SystemResolver
 from dnslb.verify.dns_query import Server
 from dnslb.verify.servers import HERE
 
-_HOW_TO_UPDATE = "-provider bind -bind-server HOST -bind-key-file FILE"
+_HOW_TO_UPDATE = "--provider bind --bind-server HOST --bind-key-file FILE"
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,20 +98,21 @@ async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
     if len({one.server for one in keepers}) > 1:
         both = " and ".join(sorted({one.server for one in keepers}))
         raise DnslbError(
-            f"{both} on this machine both keep {first.zone}: say which one dnslb is to change, "
-            f"with {_HOW_TO_UPDATE}, or -provider file -file-dir DIRECTORY"
+            f"{both} on this machine both serve {first.zone}: choose the one to update with "
+            f"{_HOW_TO_UPDATE}, or --provider file --file-dir DIRECTORY"
         )
     if len(keepers) > 1:
         views = listed([one.view for one in keepers])
         raise DnslbError(
-            f"{first.server} keeps {first.zone} in several views ({views}): name the key of the "
-            f"one that dnslb is to change, with {_HOW_TO_UPDATE}"
+            f"{first.server} serves {first.zone} in several views ({views}): choose one by "
+            f"giving its TSIG key, with {_HOW_TO_UPDATE}"
         )
     if first.copied_from:
         raise DnslbError(
-            f"{first.server} on this machine only copies {first.zone} from "
-            f"{listed(first.copied_from, 3)}: run dnslb init there, or name its key with "
-            f"-provider bind -bind-server {first.copied_from[0]} -bind-key-file FILE"
+            f"{first.server} on this machine is only a secondary for {first.zone}, whose "
+            f"primary is {listed(first.copied_from, 3)}: run dnslb init there, or give the "
+            f"primary's TSIG key with --provider bind --bind-server {first.copied_from[0]} "
+            "--bind-key-file FILE"
         )
     for path in first.keys or [first.file or Path()]:
         if not str(path).isprintable():
@@ -121,10 +122,10 @@ async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
     if first.keys:
         return await _with_key(name, Place(first.zone, keeper, (server,)), first.keys)
     if first.file is None or first.is_dynamic:
-        why = "changes its file itself" if first.is_dynamic else "has no file for it"
+        why = "rewrites the zone file itself" if first.is_dynamic else "has no zone file for it"
         raise DnslbError(
-            f"no key may change {first.zone}, and {first.server} {why}: allow a key as "
-            "docs/bind.md says, and run this again"
+            f"no TSIG key may update {first.zone}, and {first.server} {why}: allow a key "
+            "(docs/bind.md), and run this again"
         )
     settings = {
         "provider": "file",
@@ -178,23 +179,23 @@ def _in_database(zone: str, server: Server, database: PowerDns) -> Place:
     """
     if database.takes_updates and not database.has_api:
         missing = (
-            f"PowerDNS keeps {zone} in a database, which dnslb changes by signed updates: make a "
-            f"key as docs/bind.md says, and name it with -provider bind -bind-server {server} "
-            "-bind-key-file FILE"
+            f"PowerDNS stores {zone} in a database, which dnslb changes by signed DNS updates: "
+            "create a TSIG key (docs/bind.md), and run dnslb init again with --provider bind "
+            f"--bind-server {server} --bind-key-file FILE"
         )
     else:
         steps = "" if database.has_api else "set api=yes and api-key in pdns.conf, restart it, "
         url = ""
         if database.api_address is None:
             steps += "put an HTTPS proxy in front of the API, which does not listen on loopback, "
-            url = " -powerdns-url https://HOST"
+            url = " --powerdns-url https://HOST"
         elif database.api_address != DEFAULT_API:
             host, port = database.api_address
-            url = f" -powerdns-url http://{f'[{host}]' if ':' in host else host}:{port}"
+            url = f" --powerdns-url http://{f'[{host}]' if ':' in host else host}:{port}"
         missing = (
-            f"PowerDNS keeps {zone} in a database, which dnslb changes through its API "
+            f"PowerDNS stores {zone} in a database, which dnslb changes through its API "
             f"(docs/powerdns.md): {steps}write the API key to a file, and run dnslb init again "
-            f"with -provider powerdns -powerdns-key file:FILE{url}"
+            f"with --provider powerdns --powerdns-key file:FILE{url}"
         )
     return Place(zone, "PowerDNS on this machine", (server,), missing=missing)
 
@@ -202,11 +203,15 @@ def _in_database(zone: str, server: Server, database: PowerDns) -> Place:
 async def _elsewhere(name: str, machine: Machine) -> Place:
     if machine.is_serving and (zone := await zone_at(HERE, name)):
         if machine.troubles:
-            raise DnslbError(f"{zone} is kept on this machine, but {machine.troubles[0]}")
+            raise DnslbError(
+                f"{zone} is served by this machine, but its configuration is unreadable: "
+                f"{machine.troubles[0]}"
+            )
         # The zone was added at run time or by a catalog zone, so no file lists it.
         missing = (
-            f"{zone} is kept on this machine, but no configuration shows how: name a key that may "
-            "change it with -provider bind -bind-server 127.0.0.1 -bind-key-file FILE"
+            f"{zone} is served by this machine, but no configuration file lists it: give a "
+            "TSIG key that may update it, with --provider bind --bind-server 127.0.0.1 "
+            "--bind-key-file FILE"
         )
         return Place(zone, "a name server on this machine", (HERE,), missing=missing)
     # Mention unreadable configurations: the zone may belong to a server that is down because of
@@ -220,14 +225,15 @@ async def _elsewhere(name: str, machine: Machine) -> Place:
         return at_service(zone, servers, service)
     if all(is_within(host, zone) for host in hosts):
         missing = (
-            f"the name servers of {zone} are {listed(hosts, 3)}: run dnslb init on the one where "
-            f"the zone is kept, or name it with {_HOW_TO_UPDATE}"
+            f"the name servers of {zone} are {listed(hosts, 3)}: run dnslb init on the "
+            f"primary, or specify the primary with {_HOW_TO_UPDATE}"
         )
     else:
         missing = (
-            f"the name servers of {zone} are {listed(hosts, 3)}: if that is a service, look for a "
-            "provider in docs/octodns.md; if there is none, let it delegate a part of the zone to "
-            f"a name server of yours; if they are your own, name one with {_HOW_TO_UPDATE}"
+            f"the name servers of {zone} are {listed(hosts, 3)}. If they belong to a hosted "
+            "DNS service, look for its provider in docs/octodns.md, or else delegate a "
+            "subzone to your own name server. If they are your own, specify the primary with "
+            f"{_HOW_TO_UPDATE}"
         )
     return Place(zone, listed(hosts, 3), servers, missing=missing + unread)
 
@@ -252,7 +258,9 @@ async def _look_up(name: str) -> tuple[str, tuple[Server, ...], tuple[str, ...]]
     try:
         zone, hosts = await SystemResolver().find_zone(name.removeprefix("*."))
         if "." not in zone:
-            raise DnslbError(f"there is no zone for {name}: is it spelled right, and registered?")
+            raise DnslbError(
+                f"no zone was found for {name}: check that it is spelled correctly and registered"
+            )
         servers: list[Server] = []
         for host in hosts:
             try:
@@ -262,7 +270,7 @@ async def _look_up(name: str) -> tuple[str, tuple[Server, ...], tuple[str, ...]]
                     raise
     except LookupFailed as error:
         raise DnslbError(
-            f"{name} {error}: look at the network, or say with -provider where its zone is"
+            f"{name} {error}: check the network, or specify the zone's provider with --provider"
         ) from error
     return zone, tuple(sorted(servers, key=lambda one: ":" in one.address)), hosts
 
