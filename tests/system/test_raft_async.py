@@ -70,7 +70,7 @@ def what_comes_to_nothing(typed: Typed) -> None:
 
 def what_is_typed_wrong(typed: Typed) -> None:
     for word in ("await", "forget"):
-        assert UNKNOWN[:13] in typed.refused("m1", word, "0123456789abcdef")
+        assert "unknown operation token" in typed.refused("m1", word, "0123456789abcdef")
         assert "unknown operation token ''" in typed.refused("m1", word, "")
         assert "without control characters" in typed.refused("m1", word, "\x1b[31m")
         assert "at most 1000 characters" in typed.refused("m1", word, "f" * 5000)
