@@ -56,8 +56,8 @@ def test_a_key_file_that_was_saved_on_windows(
 @pytest.mark.parametrize(
     ("text", "told"),
     [
-        ("", "a statement 'key NAME { ... };' was expected"),
-        (KEY.replace("hmac-sha256", "hmac-md5"), "the algorithm 'hmac-md5'"),
+        ("", "expected a statement 'key NAME { ... };'"),
+        (KEY.replace("hmac-sha256", "hmac-md5"), "unsupported algorithm 'hmac-md5'"),
         (KEY.replace(SECRET, f"{SECRET}?"), "is not base64"),
     ],
 )

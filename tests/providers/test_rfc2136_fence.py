@@ -190,10 +190,10 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
         fence, theirs = fence_of(provider), fence_of(rival)
         with monkeypatch.context() as once:
             gatecrash(fence, partial(theirs.take, ZONE, NEXT), once)
-            with pytest.raises(FenceLost, match="at the same moment"):
+            with pytest.raises(FenceLost, match="at the same time"):
                 await fence.take(ZONE, later)
         gatecrash(fence, partial(theirs.take, ZONE, later), monkeypatch)
-        with pytest.raises(ProviderConflict, match="left as it is"):
+        with pytest.raises(ProviderConflict, match="was not removed"):
             await fence.reset(ZONE)
     assert await markers(server) == shown(later)
 
@@ -328,7 +328,9 @@ async def test_an_alias_or_a_cut_at_the_marker_is_refused(named: StartNamed) -> 
         fence = fence_of(provider)
         with pytest.raises(ProviderRefusal, match=r"alias of elsewhere\.test.*remove the CNAME"):
             await fence.take(ZONE, TOKEN)
-        with pytest.raises(ProviderRefusal, match=r"No marker can be kept in example\.net"):
+        with pytest.raises(
+            ProviderRefusal, match=r"Cannot store an ownership marker in example\.net"
+        ):
             await fence.take("example.net", TOKEN)
         # A wildcard makes the answers, and stands in nobody's way.
         await fence.take("example.com", TOKEN)
@@ -368,7 +370,7 @@ async def test_a_server_that_ends_while_the_fence_is_taken_leaves_it_open(
             await stream.send_all(answer)
 
     link = Peer(nursery, behave).link(KEY)
-    with pytest.raises(OutcomeUnknown, match="has to be read again"):
+    with pytest.raises(OutcomeUnknown, match="will be read again"):
         await Rfc2136Fence(link, ZoneReader(link)).take(ZONE, TOKEN)
     assert await markers(server) == shown(TOKEN)
 

@@ -67,12 +67,12 @@ def test_slashes_within_a_secret_are_no_comment() -> None:
         ("};", "}", "does not end in '};'"),
         (f'secret "{SECRET}";', "", "no algorithm or no secret"),
         ("algorithm hmac-sha256;", "", "no algorithm or no secret"),
-        ("hmac-sha256", "hmac-md5", "is none of hmac-sha256, hmac-sha384, hmac-sha512"),
-        ("hmac-sha256", "hmac-sha1", "is none of hmac-sha256"),
+        ("hmac-sha256", "hmac-md5", "supported: hmac-sha256, hmac-sha384, hmac-sha512"),
+        ("hmac-sha256", "hmac-sha1", "supported: hmac-sha256"),
         (SECRET, SECRET[:-3] + "!", "is not base64"),
         (SECRET, "", "is empty"),
-        (f'{SECRET}"', SECRET, "never closed"),
-        ("dnslb-key.", "dnslb key.", "is no DNS name"),
+        (f'{SECRET}"', SECRET, "unclosed quotation mark"),
+        ("dnslb-key.", "dnslb key.", "is not a valid DNS name"),
         ("algorithm", "algorhythm", "exactly one key"),
         (WRITTEN, WRITTEN + WRITTEN, "exactly one key"),
         ("algorithm", "algorithm hmac-sha256; algorithm", "exactly one key"),
@@ -145,8 +145,8 @@ def test_knot_has_keys_in_its_own_form(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new", "told"),
     [
-        ("acl:", "key:\n  - id: other\nacl:", "exactly one key.* was expected"),
-        ("    algorithm: hmac-sha512\n", "", "exactly one key.* was expected"),
+        ("acl:", "key:\n  - id: other\nacl:", "expected exactly one key"),
+        ("    algorithm: hmac-sha512\n", "", "expected exactly one key"),
         (SECRET, f"{SECRET}?", "is not base64"),
     ],
 )

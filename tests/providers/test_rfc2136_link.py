@@ -124,7 +124,7 @@ async def test_an_update_is_never_sent_twice(peer: Peer, worn: bool) -> None:
         await link.ask(ASK)
     peer.behave = close
     async with link.checkout() as checkout:
-        with pytest.raises(OutcomeUnknown, match="no answer came"):
+        with pytest.raises(OutcomeUnknown, match="did not respond to an update"):
             await checkout.send(link.sign(UPDATE))
     assert (peer.updates, peer.connects, link.idle) == (1, 1, 0)
 
@@ -134,7 +134,7 @@ async def test_an_update_without_an_answer_is_unknown_after_its_time(peer: Peer)
     link = peer.link()
     began = trio.current_time()
     async with link.checkout() as checkout:
-        with pytest.raises(OutcomeUnknown, match=r"within 10 s.*has to be read again"):
+        with pytest.raises(OutcomeUnknown, match=r"after 10 s.*will be read again"):
             await checkout.send(link.sign(UPDATE))
     assert trio.current_time() - began == pytest.approx(UPDATE_S_MAX)
     assert (peer.updates, link.idle) == (1, 0)
@@ -144,7 +144,7 @@ async def test_a_question_without_an_answer_ends_in_time(peer: Peer) -> None:
     peer.behave = keep_silent
     link = peer.link()
     began = trio.current_time()
-    with pytest.raises(ProviderTemporary, match="nothing came within 5 s"):
+    with pytest.raises(ProviderTemporary, match="timed out after 5 s"):
         await link.ask(ASK)
     assert trio.current_time() - began == pytest.approx(ANSWER_S_MAX)
     assert link.idle == 0
@@ -205,7 +205,7 @@ async def raw(data: bytes, peer: Peer, stream: trio.abc.Stream, wire: bytes) -> 
 async def test_garbage_is_no_answer(peer: Peer, data: bytes) -> None:
     peer.behave = partial(raw, data)
     link = peer.link()
-    with pytest.raises(ProviderTemporary, match="was dropped"):
+    with pytest.raises(ProviderTemporary, match="Discarded an untrusted response"):
         await link.ask(ASK)
     async with link.checkout() as checkout:
         with pytest.raises(OutcomeUnknown):
@@ -241,8 +241,8 @@ async def test_an_answer_counts_only_with_the_keys_signature(peer: Peer) -> None
     link, peer.key = peer.link(KEY), KEY
     assert (await link.ask(ASK)).signed_at
     for behave, why in (
-        (unsigned, r"not signed \(and says REFUSED"),
-        (of_nsd, r"says NOTIMP: .* -provider file"),
+        (unsigned, r"not signed \(rcode REFUSED"),
+        (of_nsd, r"rcode NOTIMP: .* --provider file"),
         (signed_for_another_request, "fails to verify|answers something else"),
     ):
         peer.behave = behave
@@ -259,7 +259,7 @@ async def test_a_signature_by_another_secret_is_none(peer: Peer) -> None:
         await stream.send_all(response(wire, KEY, signed_by=OTHER))
 
     peer.behave = forge
-    with pytest.raises(ProviderTemporary, match="was dropped"):
+    with pytest.raises(ProviderTemporary, match="Discarded an untrusted response"):
         await peer.link(KEY).ask(ASK)
 
 
@@ -281,13 +281,13 @@ async def test_a_server_that_takes_no_connection_is_unreachable_in_time(mock_tim
 
     link = ServerLink(Server(HOST, PORT, None), connect=connect)
     began = trio.current_time()
-    with pytest.raises(ProviderTemporary, match=r"ns\.test:53 cannot be reached.*within 3 s"):
+    with pytest.raises(ProviderTemporary, match=r"ns\.test:53 cannot be reached.*after 3 s"):
         await link.ask(ASK)
     assert trio.current_time() - began == pytest.approx(CONNECT_S_MAX)
 
 
 async def test_a_closed_port_is_unreachable() -> None:
-    with pytest.raises(ProviderTemporary, match=r"Connection refused; look whether named runs"):
+    with pytest.raises(ProviderTemporary, match=r"Connection refused; check that named is running"):
         await ServerLink(Server("127.0.0.1", free_port(), None)).ask(ASK)
 
 

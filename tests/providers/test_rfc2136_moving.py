@@ -59,9 +59,9 @@ async def test_what_ends_after_the_change_is_not_known(
             await moving.read(ZONE, frozenset({WWW}))
             moving.move(server.address, key)
 
-    with pytest.raises(ProviderTemporary, match="By a reload the name server is 127"):
+    with pytest.raises(ProviderTemporary, match=r"A reload changed the name server from .* to 127"):
         await read_during(servers[1], KEY)
-    with pytest.raises(ProviderTemporary, match=r"The key of the name server .* has changed"):
+    with pytest.raises(ProviderTemporary, match=r"The TSIG key for the name server .* has changed"):
         await read_during(servers[1], replace(KEY, secret=b"x" * 32))
 
 
@@ -74,17 +74,19 @@ async def test_a_refused_key_is_read_again(named: StartNamed, tmp_path: Path) ->
     provider = Rfc2136Provider(
         server.address, load_key(file), TOKEN.owner_id, read_key=lambda: load_key(file)
     )
-    refused = rf"from {file} \(last changed .*, but with another secret"
+    refused = rf"a different secret for .* from {file} \(last changed "
     with pytest.raises(ProviderRefusal, match=refused):
         await values(provider)
     file.write_text("half of a")
-    with pytest.raises(ProviderRefusal, match=r"The key cannot be read again: the key file"):
+    with pytest.raises(ProviderRefusal, match=r"Rereading the key file failed: the key file"):
         await values(provider)
     file.write_text(key_statement(replace(KEY, name="other-key")))
-    with pytest.raises(ProviderRefusal, match=r"has the key 'other-key' by now: 'dnslbctl reload'"):
+    with pytest.raises(
+        ProviderRefusal, match=r"contains the key 'other-key': run 'dnslbctl reload'"
+    ):
         await values(provider)
     file.write_text(key_statement(KEY))
-    with pytest.raises(ProviderTemporary, match="has changed: everything is read again"):
+    with pytest.raises(ProviderTemporary, match="has changed: all zones will be read again"):
         await values(provider)
     assert await values(provider) == ["192.0.2.1"]
     await provider.aclose()
@@ -111,7 +113,7 @@ async def test_a_key_without_a_right_is_compared_with_its_file(
     await write.aclose()
     file.write_text(key_statement(new))
     write = await provider.prepare(plan(reading, a(WWW, "192.0.2.2")), TOKEN)
-    with pytest.raises(ProviderRefusal, match=r"the key 'new-key' by now: 'dnslbctl reload'"):
+    with pytest.raises(ProviderRefusal, match=r"the key 'new-key': run 'dnslbctl reload'"):
         await write.send()
     await write.aclose()
     await provider.aclose()
@@ -143,7 +145,7 @@ async def test_an_update_that_is_answered_after_the_change_is_unknown(
     provider = Rfc2136Provider((HOST, PORT), None, "", ownership=False, connect=peer.connect)
     reading = ZoneReading(ZONE, frozenset({WWW}), {}, {})
     prepared = await provider.prepare(plan(reading, a(WWW, "192.0.2.2")), TOKEN)
-    with pytest.raises(OutcomeUnknown, match="By a reload the name server is 192"):
+    with pytest.raises(OutcomeUnknown, match=r"A reload changed the name server from .* to 192"):
         await prepared.send()
     await prepared.aclose()
     assert peer.updates == 2

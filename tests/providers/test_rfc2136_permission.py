@@ -30,7 +30,7 @@ async def test_hundreds_of_names_are_judged_and_nothing_changes(named: StartName
     sentence = await provider.rehearse(ZONE, NAMES)
     assert sentence.startswith(
         "the server lets the key 'dnslb-key' change the A and AAAA records of all names and the "
-        "marker (BIND before 9.18.11"
+        "ownership marker (BIND before 9.18.11"
     )
     assert (server.serial(ZONE), server.records(ZONE)) == before
     await provider.aclose()
@@ -54,7 +54,7 @@ async def test_what_is_asked_is_void_twice(nursery: trio.Nursery) -> None:
 
     peer = Peer(nursery, behave)
     provider = Rfc2136Provider((HOST, PORT), None, "tests", connect=peer.connect)
-    with pytest.raises(ProviderError, match="nothing should be written by it"):
+    with pytest.raises(ProviderError, match="not safe to use"):
         await provider.rehearse(ZONE, NAMES[:3])
     assert peer.updates
     for wire in peer.seen:

@@ -175,7 +175,7 @@ async def test_inline_signed_zone_is_read_as_it_is_and_not_as_it_was(named: Star
 @pytest.mark.parametrize(
     ("key", "error", "sentence"),
     [
-        (TsigKey("dnslb-key", "hmac-sha256", b"wrong"), ProviderRefusal, "another secret"),
+        (TsigKey("dnslb-key", "hmac-sha256", b"wrong"), ProviderRefusal, "different secret"),
         (
             TsigKey("nobody", "hmac-sha256", b"wrong"),
             ProviderRefusal,

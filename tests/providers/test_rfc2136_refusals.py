@@ -76,7 +76,11 @@ async def test_no_key_where_one_is_wanted(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, None, ownership=False) as provider:
         await assert_refused(
-            server, write(provider, AFTER), ProviderRefusal, "for no key", "-bind-key-file"
+            server,
+            write(provider, AFTER),
+            ProviderRefusal,
+            "for unsigned requests",
+            "-bind-key-file",
         )
 
 
@@ -102,7 +106,11 @@ async def test_a_name_that_is_not_granted(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD, options))
     async with provider_on(server, takes=TOKEN) as provider:
         await assert_refused(
-            server, write(provider, AFTER), ProviderRefusal, "though it takes updates", "is denied"
+            server,
+            write(provider, AFTER),
+            ProviderRefusal,
+            "although it accepts updates",
+            "a rule denies",
         )
         right = f'update-policy {{ grant "dnslb-key." name {WWW}. A AAAA; }}'
         await assert_refused(server, write(provider, AFTER), ProviderRefusal, right)
@@ -119,7 +127,7 @@ async def test_a_name_that_is_no_host(named: StartNamed, ignores: bool) -> None:
             await write(provider, odd)
             return
         await assert_refused(
-            server, write(provider, odd), ProviderRefusal, "lets the key", "'check-names ignore;'"
+            server, write(provider, odd), ProviderRefusal, "allows the key", "'check-names ignore;'"
         )
 
 
@@ -177,7 +185,7 @@ async def test_a_name_outside_the_zone(named: StartNamed) -> None:
     await link.aclose()
     assert rcode == dns.rcode.NOTZONE
     error = update_error(link.server, ZONE, rcode, marked=True)
-    assert "lies outside example.org (NOTZONE)" in str(error)
+    assert "is outside example.org (NOTZONE)" in str(error)
 
 
 async def wait_served(provider: Rfc2136Provider) -> None:
@@ -230,7 +238,7 @@ KEYS = [
     (TsigKey(KEY.name, "hmac-sha512", KEY.secret), "'dnslb-key' (hmac-sha512)"),
     (
         TsigKey(KEY.name, KEY.algorithm, b"wrong"),
-        "'dnslb-key' (hmac-sha256), but with another secret",
+        "different secret for the key 'dnslb-key' (hmac-sha256)",
     ),
 ]
 
@@ -317,7 +325,7 @@ async def test_an_answer_that_is_lost_leaves_the_outcome_open(
     provider = Rfc2136Provider(
         ("ns.test", 53), None, "tests", ownership=False, connect=peer.connect
     )
-    with pytest.raises(OutcomeUnknown, match="has to be read again"):
+    with pytest.raises(OutcomeUnknown, match="will be read again"):
         await carry_out(provider, blind_plan())
     assert peer.updates == 2
     await provider.aclose()

@@ -186,10 +186,10 @@ HOST = f"n1.{ZONE}. A 192.0.2.1"
     ("sections", "why"),
     [
         ([[HOST], [SOA]], "did not begin with the SOA"),
-        ([[SOA, HOST, LATER]], "changed meanwhile"),
-        ([[SOA, HOST], [LATER]], "changed meanwhile"),
-        ([[SOA, HOST, SOA, HOST]], "after its end"),
-        ([[SOA, HOST, SOA], [HOST]], "after its end"),
+        ([[SOA, HOST, LATER]], "changed during the transfer"),
+        ([[SOA, HOST], [LATER]], "changed during the transfer"),
+        ([[SOA, HOST, SOA, HOST]], "followed the final SOA"),
+        ([[SOA, HOST, SOA], [HOST]], "followed the final SOA"),
     ],
 )
 def test_what_is_no_transfer_of_one_version_is_refused(sections: list[list[str]], why: str) -> None:
@@ -250,7 +250,7 @@ async def test_a_transfer_that_is_cut_off_says_so(mock_time: None, nursery: trio
         await stream.aclose()
 
     link = Peer(nursery, behave).link()
-    with pytest.raises(ProviderTemporary, match="dropped, since it closed the connection"):
+    with pytest.raises(ProviderTemporary, match="failed: it closed the connection"):
         await transfer(link, ZONE, asked_for([NAMES[1]]))
 
 
@@ -346,7 +346,7 @@ async def test_a_refused_transfer_is_said_once_and_done_without(
             assert transfers(server) == 2
     (said,) = caplog.messages
     assert "allow-transfer" in said
-    assert "one by one" in said
+    assert "queried individually" in said
 
 
 async def test_a_zone_too_large_for_the_names_is_asked_instead(named: StartNamed) -> None:

@@ -64,7 +64,7 @@ async def test_two_hundred_changes_are_one_update(named: StartNamed, options: st
 async def test_more_than_a_batch_is_refused_before_anything_is_sent(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     async with provider_on(server, takes=TOKEN) as provider:
-        with pytest.raises(ProviderRefusal, match="201 changes; at most 200"):
+        with pytest.raises(ProviderRefusal, match="201 changes; the limit is 200"):
             await write(provider, *(a(name, "192.0.2.1") for name in names(BATCH_MAX + 1)))
 
 
@@ -91,7 +91,7 @@ async def test_several_messages_of_which_one_fails_are_not_called_undone(named: 
         reading = await provider.read(ZONE, frozenset(names(40)))
         prepared = await provider.prepare(plan(reading, *wanted), TOKEN)
         await change(server, lambda update: update.add(f"n39.{ZONE}.", 60, "AAAA", "2001:db8::f"))
-        with pytest.raises(OutcomeUnknown, match=r"Of 2 messages for example\.org 1 took effect"):
+        with pytest.raises(OutcomeUnknown, match=r"example\.org failed after 1 of 2 messages"):
             await prepared.send()
         await prepared.aclose()
         after = await provider.read(ZONE, frozenset(names(40)))
@@ -127,7 +127,7 @@ async def test_an_alias_that_appears_at_the_last_moment_is_a_conflict(named: Sta
         wanted = plan(reading, a(WWW, "192.0.2.1"), a(WWW, "2001:db8::1"))
         prepared = await provider.prepare(wanted, TOKEN)
         await change(server, lambda update: update.add(f"{WWW}.", 60, "CNAME", "x.test."))
-        with pytest.raises(ProviderConflict, match="somebody else changed it"):
+        with pytest.raises(ProviderConflict, match="another writer modified it"):
             await prepared.send()
         await prepared.aclose()
         with pytest.raises(ProviderConflict):
@@ -153,9 +153,9 @@ async def test_addresses_that_the_policy_has_no_room_for_are_missed(named: Start
     three = a(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
     async with provider_on(server, takes=TOKEN) as provider:
         assert (await write(provider, a(WWW, "192.0.2.9"))).notices == ()
-        with pytest.raises(ProviderRefusal, match=rf"{WWW} A does not have all .* A\(1\)"):
+        with pytest.raises(ProviderRefusal, match=rf"{WWW} A is missing addresses.* A\(1\)"):
             await write(provider, three)
-        with pytest.raises(ProviderRefusal, match="one of 2 RRsets does not have all"):
+        with pytest.raises(ProviderRefusal, match="one of 2 RRsets is missing addresses"):
             await write(provider, three, a(f"new.{ZONE}", "2001:db8::1", "2001:db8::2"))
         assert (await write(provider, a(WWW, "2001:db8::1", "2001:db8::2"))).notices == ()
 
@@ -168,7 +168,7 @@ async def test_a_ttl_beyond_the_zones_limit_is_noticed(named: StartNamed) -> Non
         assert (await write(provider, a(WWW, "192.0.2.2", ttl=100))).notices == ()
         api = a(f"api.{ZONE}", "192.0.2.3", ttl=119)
         (notice,) = (await write(provider, a(WWW, "192.0.2.2", ttl=600), api)).notices
-    assert "600 s and has 120 s" in notice
+    assert "from 600 s to 120 s" in notice
     assert "'max-zone-ttl' of example.org" in notice
 
 
@@ -180,7 +180,7 @@ async def test_a_ttl_that_cannot_be_read_back_does_not_undo_the_write(
     receipt = await prepared.send()
     await prepared.aclose()
     assert [rrset.key for rrset in receipt.rrsets] == [KEY_A]
-    assert "could not be read back" in receipt.notices[0]
+    assert "Could not verify the new TTL" in receipt.notices[0]
     await provider.aclose()
 
 

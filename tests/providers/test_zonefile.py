@@ -393,7 +393,7 @@ async def test_file_that_somebody_is_writing_is_left_alone_until_it_is_quiet(fil
     await provider.read(ZONE, NAMES)
     file.write_text("\n".join(TEXT.splitlines()[:3]) + "\n")  # half a file, yet a valid zone
     os.utime(file, (1_000_000.0, 1_000_000.0))
-    with pytest.raises(ProviderTemporary, match="changed less than 1 s ago") as caught:
+    with pytest.raises(ProviderTemporary, match="modified less than 1 s ago") as caught:
         await provider.read(ZONE, NAMES)
     assert caught.value.retry_after_s == 1.0
     with pytest.raises(ProviderTemporary):
@@ -645,7 +645,10 @@ async def test_reload_that_fails_is_a_critical_row_until_it_goes_well(
         nursery.start_soon(provider.run, board)
         await trio.testing.wait_all_tasks_blocked()
         (notice,) = await write(provider)
-        assert "failed (1) for example.org; the new file stands: the door is shut" in notice
+        assert (
+            "failed (exit code 1) for example.org; the new file is in place: the door is shut"
+            in notice
+        )
         await until(lambda: bool(board.rows))
         assert list(board.rows.values()) == [("critical", notice)]
         await until(lambda: len(runs.read_text()) > 1)
@@ -891,7 +894,7 @@ async def test_reload_command_that_is_missing_is_a_notice(file: Path) -> None:
 async def test_reload_command_has_a_time_limit(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(reload_module, "TIMEOUT_S", 0.05)
     (notice,) = await write(provider_of(file, "sleep 60"))
-    assert "was ended after 0.05 s" in notice
+    assert "timed out after 0.05 s" in notice
 
 
 @pytest.mark.parametrize("text", ["", "  ", "rndc 'reload"])

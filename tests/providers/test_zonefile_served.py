@@ -133,7 +133,7 @@ async def test_new_names_and_ttls_are_taken_back_and_other_addresses_stay(
     )
     assert found is not None
     assert found.sentence.endswith(
-        "with the change of new.example.org, ttl.example.org, so that is taken back: "
+        "after the change to new.example.org, ttl.example.org, so dnslb rolls that change back: "
         "127.0.0.1 answers serial 7 instead of 8."
     )
     expected = TEXT.replace("192.0.2.1\n", "192.0.2.9\n").replace(" 7 ", " 9 ")

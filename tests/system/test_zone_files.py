@@ -111,7 +111,7 @@ def test_change_that_named_refuses_is_taken_back(stage: Stage, named: StartNamed
     stage.start()
     stage.wait(lambda: rows(stage, "not-loaded") == ["critical"])
     row = stage.wait_row("not-loaded")
-    assert "the change of www.example.org" in row["sentence"]
+    assert "the change to www.example.org" in row["sentence"]
     assert "answers serial 7 instead of 8" in row["sentence"]
     stage.wait(lambda: stage.zone.read_text() == before.replace(" 7 ", " 9 "))
     assert stage.stop() == 0

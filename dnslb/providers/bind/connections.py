@@ -140,10 +140,10 @@ class _Limited:
     ) -> None:
         self._scope.__exit__(kind, error, traceback)
         if self._scope.cancelled_caught:
-            raise BrokenOff(f"nothing came within {self._limit_s:g} s") from error
+            raise BrokenOff(f"timed out after {self._limit_s:g} s") from error
         if isinstance(error, trio.BrokenResourceError | trio.ClosedResourceError):
             in_order = isinstance(error, ClosedByServer)
-            raise BrokenOff(str(error) if in_order else "the connection broke") from error
+            raise BrokenOff(str(error) if in_order else "the connection was lost") from error
 
 
 class ServerLink:
@@ -208,11 +208,12 @@ class ServerLink:
             return
         if (now.host, now.port) == (server.host, server.port):
             raise error(
-                f"The key of the name server {now.host} has changed: everything is read again."
+                f"The TSIG key for the name server {now.host} has changed: all zones will be "
+                "read again."
             )
         raise error(
-            f"By a reload the name server is {now.host} port {now.port}, no longer {server.host} "
-            f"port {server.port}: everything is read again."
+            f"A reload changed the name server from {server.host} port {server.port} to "
+            f"{now.host} port {now.port}: all zones will be read again."
         )
 
     async def _renew_key(self, server: Server, refusal: KeyRefused) -> None:
@@ -227,14 +228,14 @@ class ServerLink:
         try:
             found = await trio.to_thread.run_sync(self._read_key)
         except ConfigError as error:
-            raise ProviderRefusal(f"{refusal} The key cannot be read again: {error}.") from refusal
+            raise ProviderRefusal(f"{refusal} Rereading the key file failed: {error}.") from refusal
         if found == server.key or self.server is not server:
             return
         if found.name != server.key.name:
             # A key with another name may select another view, with different records.
             raise ProviderRefusal(
-                f"The key's file has the key {found.name!r} by now: 'dnslbctl reload' uses it. "
-                f"{refusal}"
+                f"The key file now contains the key {found.name!r}: run 'dnslbctl reload' to "
+                f"use it. {refusal}"
             ) from refusal
         self.move(replace(server, key=found))
         self.check_is(server)
@@ -277,7 +278,7 @@ class ServerLink:
             with trio.fail_after(CONNECT_S_MAX):
                 return Connection(await self._connect(server.host, server.port), server)
         except trio.TooSlowError as e:
-            why = f"no connection within {CONNECT_S_MAX:g} s"
+            why = f"connection timed out after {CONNECT_S_MAX:g} s"
             raise unreachable(server, why) from e
         except (OSError, trio.BrokenResourceError) as e:
             raise unreachable(server, _spoken(e)) from e
@@ -405,7 +406,7 @@ class Checkout:
         answers = await connection.exchange_all([r.wire for r in requests], ANSWER_S_MAX)
         by_id = {int.from_bytes(answer[:2], "big"): answer for answer in answers}
         if by_id.keys() != {request.id for request in requests}:
-            raise BadMessage("it answers something else")
+            raise BadMessage("its message id matches no query")
         return [(request, by_id[request.id]) for request in requests]
 
     async def _twice(self, exchange: Callable[[Connection], Awaitable[T]]) -> T:
@@ -442,15 +443,15 @@ class Checkout:
             answer = link.read(wire, request)
         except BrokenOff as e:
             raise OutcomeUnknown(
-                f"An update was sent to the server {link.server} and no answer came ({e}), so "
-                "what stands there has to be read again."
+                f"The server {link.server} did not respond to an update ({e}). The outcome is "
+                "unknown; the zone will be read again."
             ) from e
         except (BadMessage, ProviderError) as e:
             # Key errors are unsigned and could be forged, so the update may have been applied.
             connection.clean = False
             raise OutcomeUnknown(
-                f"The answer of the server {link.server} to an update was dropped ({e}), so what "
-                "stands there has to be read again."
+                f"The server {link.server} sent an invalid response to an update ({e}). The "
+                "outcome is unknown; the zone will be read again."
             ) from e
         finally:
             link.updates_under_way[request.zone] -= 1
@@ -472,7 +473,7 @@ class Checkout:
 
     def _get(self) -> Connection:
         if self._connection is None:
-            raise RuntimeError("this checkout is over")
+            raise RuntimeError("the connection is not checked out")
         return self._connection
 
 
@@ -487,7 +488,7 @@ def _with_rcode(why: str, wire: bytes) -> str:
     rcode = dns.rcode.Rcode(wire[3] & 15)
     # NSD does not sign its NOTIMP response to an update.
     hint = f": {NO_UPDATES}" if rcode == dns.rcode.NOTIMP else ""
-    return f"{why} (and says {dns.rcode.to_text(rcode)}{hint})"
+    return f"{why} (rcode {dns.rcode.to_text(rcode)}{hint})"
 
 
 def _spoken(error: BaseException) -> str:

@@ -89,8 +89,8 @@ class Rfc2136Fence:
         update.replace(marker_name(zone), "TXT", MARKER_TTL_S, [rdata])
         if not await self._carry_out(zone, update):
             raise MarkerChanged(
-                f"Another instance took the marker of {zone} at the same moment; it is looked at "
-                "again."
+                f"Another instance acquired the ownership marker of {zone} at the same time; "
+                "it will be read again."
             )
         self._seen[zone] = (token, rdata)
         self._on_written(zone, rdata)
@@ -169,8 +169,8 @@ class Rfc2136Fence:
         update.delete(marker_name(zone), "TXT")
         if not await self._carry_out(zone, update):
             raise ProviderConflict(
-                f"The marker of {zone} changed at the same moment: an instance is at work there, "
-                "so it was left as it is."
+                f"The ownership marker of {zone} changed at the same time, so it was not "
+                "removed: an instance is still writing to this zone."
             )
 
     async def check(self, zone: str, token: FencingToken) -> None:
@@ -181,8 +181,8 @@ class Rfc2136Fence:
         marker.check_write(zone, await self.read(zone), token)
         if self.prerequisite(zone, token) != prerequisite:
             raise ProviderConflict(
-                f"The marker of {zone} lists other names than before; nothing was written, and the "
-                "write is tried again."
+                f"The list of names in the ownership marker of {zone} has changed; nothing was "
+                "written, and the update will be retried."
             )
 
     def prerequisite(self, zone: str, token: FencingToken) -> Prerequisite:
@@ -201,11 +201,11 @@ class Rfc2136Fence:
         name = marker_name(zone)
         observed = await self._reader.observe(zone, {name: ("TXT",)})
         if why := observed.elsewhere(name):
-            raise ProviderRefusal(f"No marker can be kept in {zone}: {why}")
+            raise ProviderRefusal(f"Cannot store an ownership marker in {zone}: {why}")
         if alias := observed.alias(name):
             raise ProviderRefusal(
-                f"{name} is an alias of {alias.target}, so no marker can be kept in {zone}: "
-                "remove the CNAME record."
+                f"Cannot store an ownership marker in {zone}, because {name} is an alias of "
+                f"{alias.target}: remove the CNAME record."
             )
         return observed.records(name, "TXT")
 
@@ -230,7 +230,7 @@ def marker_rdata(token: FencingToken, zone: str = "", names: tuple[str, ...] = (
     try:
         return text_rdata(marker.to_text(token, zone, names))
     except InvalidValue as e:
-        raise ProviderRefusal(f"No marker can be written: {e}.") from e
+        raise ProviderRefusal(f"Cannot write the ownership marker: {e}.") from e
 
 
 def _prerequisite(zone: str, standing: Records) -> Prerequisite:
@@ -242,15 +242,15 @@ def _token(zone: str, standing: Records) -> FencingToken | None:
         return None
     if len(standing.rdatas) > 1:
         raise ProviderRefusal(
-            f"There are {len(standing.rdatas)} TXT records at {marker_name(zone)}, and a marker is "
-            "one: nobody can tell who may write. If no other writer is left there, 'dnslb fence "
-            f"reset {zone} -cfg FILE' removes them."
+            f"There are {len(standing.rdatas)} TXT records at {marker_name(zone)} instead of "
+            "one ownership marker, so the zone's owner is ambiguous. If no other instance "
+            f"writes to this zone, 'dnslb fence reset {zone} -cfg FILE' removes them."
         )
     try:
         return marker.from_text(_strings(standing.rdatas[0]))
     except InvalidValue as e:
         raise ProviderRefusal(
-            f"The TXT record at {marker_name(zone)} was not written by dnslb ({e}); if nobody "
+            f"The TXT record at {marker_name(zone)} was not written by dnslb ({e}); if nothing "
             f"else needs it, 'dnslb fence reset {zone} -cfg FILE' removes it."
         ) from e
 

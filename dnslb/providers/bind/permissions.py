@@ -69,7 +69,7 @@ def _denial(link: ServerLink, zone: str, name: str, rtypes: Sequence[str]) -> Bl
     records = f"the {' and '.join(rtypes)} records of {name}"
     cause = f"the server {server} refuses to change {records} for {server.key_words}"
     if server.key is None:
-        return Blocker(cause, "set bind-key-file to a key that may change it")
+        return Blocker(cause, "set bind-key-file to a TSIG key that is allowed to change it")
     return Blocker(
         cause,
         f"add 'grant \"{server.key.name}.\" name {name}. A AAAA;' to the update-policy of {zone}, "
@@ -149,7 +149,7 @@ async def _ask(
         return None
     if rcode == dns.rcode.NOERROR:
         return ProviderTemporary(
-            f"The server {link.server} took an update of {zone} whose prerequisite does not hold: "
-            "it does not keep RFC 2136, and nothing should be written by it."
+            f"The server {link.server} accepted an update of {zone} despite a failed "
+            "prerequisite: it violates RFC 2136 and is not safe to use with dnslb."
         )
     return update_error(link.server, zone, rcode, marked=marked, names=names)

@@ -236,11 +236,11 @@ class Rfc2136Provider:
             return None
         except ProviderRefusal as refusal:
             if zone not in self._no_transfer:
-                log.warning("%s Until then its names are asked for one by one.", refusal)
+                log.warning("%s Until then, its names are queried individually.", refusal)
             self._no_transfer[zone] = now_mono + TRANSFER_AGAIN_S
             return None
         except ProviderError as error:
-            log.info("%s Its names are asked for one by one.", error)
+            log.info("%s Querying its names individually instead.", error)
             return None
         self._no_transfer.pop(zone, None)
         return observed
@@ -253,8 +253,8 @@ class Rfc2136Provider:
         plan.check({change.key.name for change in plan.changes})
         if len(plan.changes) > BATCH_MAX:
             raise ProviderRefusal(
-                f"A write to {plan.zone} has {len(plan.changes)} changes; at most {BATCH_MAX} go "
-                "into one update."
+                f"An update of {plan.zone} has {len(plan.changes)} changes; the limit is "
+                f"{BATCH_MAX}."
             )
         elsewhere = self._elsewhere.get(plan.zone, {})
         for change in plan.changes:
@@ -273,7 +273,9 @@ class Rfc2136Provider:
         marked = self._fence is not None
         async with self._link.at_one_server():
             await check_permission(self._link, zone, sorted(names), marked=marked)
-        what = "the A and AAAA records of all names" + (" and the marker" if marked else "")
+        what = "the A and AAAA records of all names" + (
+            " and the ownership marker" if marked else ""
+        )
         return (
             f"the server lets {self._link.server.key_words} change {what} (BIND before 9.18.11 and "
             "PowerDNS reveal a rule for single names only at the first real change)"
@@ -380,8 +382,8 @@ class PreparedUpdate:
                 if not done:
                     raise
                 raise OutcomeUnknown(
-                    f"Of {len(requests)} messages for {self._plan.zone} {done} took effect, then: "
-                    f"{e}"
+                    f"The update of {self._plan.zone} failed after {done} of {len(requests)} "
+                    f"messages were applied: {e}"
                 ) from e
         after = (change.after for change in self._plan.changes)
         rrsets = tuple(replace(rrset, basis=None) for rrset in after if rrset is not None)
@@ -409,12 +411,13 @@ class PreparedUpdate:
             except MessageTooLarge:
                 answer = await checkout.ask(self._holding(grown[:1]).to_rehearsal)
         except ProviderError as e:
-            return (f"Whether {which} has all its addresses could not be read back: {e}",)
+            return (f"Could not verify that {which} has all its addresses: {e}",)
         if answer.rcode in UNMET:
             raise ProviderRefusal(
-                f"The server {self._link.server} took the update of {self._plan.zone}, and {which} "
-                "does not have all its addresses: a number in the 'update-policy' of the zone, as "
-                "in A(1), limits them (write A there), or somebody else has just changed them."
+                f"The server {self._link.server} accepted the update of {self._plan.zone}, but "
+                f"{which} is missing addresses: either the zone's 'update-policy' has a limit "
+                "such as A(1) (change it to A), or another writer has just changed the "
+                "records."
             )
         return ()
 
@@ -442,7 +445,7 @@ class PreparedUpdate:
                 answer = await checkout.ask(partial(query, name, rtype))
                 found = found_at(self._link.server, self._plan.zone, name, rtype, answer).records
             except ProviderError as e:
-                notice = f"The TTL of {highest.key} was written and could not be read back: {e}"
+                notice = f"Could not verify the new TTL of {highest.key}: {e}"
                 return None, (notice,)
             if not found.rdatas or found.ttl >= wanted.ttl:
                 return None, ()
@@ -453,8 +456,9 @@ class PreparedUpdate:
         if set(found.rdatas) != set(_rdatas(wanted)):
             return None, ()
         notice = (
-            f"{highest.key} was written with a TTL of {wanted.ttl} s and has {found.ttl} s: set "
-            f"the ttl of the load balancer to that, or raise 'max-zone-ttl' of {self._plan.zone}."
+            f"The server lowered the TTL of {highest.key} from {wanted.ttl} s to {found.ttl} "
+            f"s: set the load balancer's ttl to {found.ttl}, or raise 'max-zone-ttl' of "
+            f"{self._plan.zone}."
         )
         return found.ttl, (notice,)
 
@@ -525,8 +529,8 @@ class PreparedUpdate:
             await self._fence.check(zone, self._token)
         which = str(changes[0].key) if len(changes) == 1 else f"One of {len(changes)} RRsets"
         raise ProviderConflict(
-            f"{which} in {zone} is not as it was read ({dns.rcode.to_text(rcode)}): somebody "
-            "else changed it, and nothing was written."
+            f"{which} in {zone} has changed since it was read ({dns.rcode.to_text(rcode)}): "
+            "another writer modified it, so nothing was written."
         )
 
 

@@ -120,8 +120,8 @@ def found_at(server: Server, zone: str, name: str, rtype: str, answer: Response)
         if cut is not None and is_within(cut, zone) and cut != zone:
             return Found(elsewhere=str(delegated(server, name, cut, zone)))
         raise ProviderRefusal(
-            f"The server {server} does not answer for {name} with authority, so {zone} is not "
-            "there: look whether it is the primary, or into which view the key leads."
+            f"The server {server} is not authoritative for {name} in {zone}: check that it is "
+            "the zone's primary, and that the TSIG key selects the right view."
         )
     renamed = _is_renamed(answer, owner)
     for rrset in answer.answer:
@@ -133,8 +133,8 @@ def found_at(server: Server, zone: str, name: str, rtype: str, answer: Response)
     soa = _soa(answer.authority)
     if soa is None:
         raise ProviderTemporary(
-            f"The server {server} answered for {name} {rtype} with neither records nor the SOA "
-            "that would say that there are none."
+            f"The server {server} returned an invalid response for {name} {rtype}: it has "
+            "neither records nor an SOA."
         )
     if soa != name_wire(zone):
         return Found(elsewhere=moved(name, zone, name_text(soa)))
@@ -159,7 +159,7 @@ def zone_in(server: Server, name: str, answer: Response) -> Zone | Elsewhere | A
     apex = _soa(answer.answer) or _soa(answer.authority)
     if apex is None or not _is_in(owner, apex):
         raise ProviderTemporary(
-            f"The server {server} answered for {name} SOA without the SOA of its zone."
+            f"The server {server} returned no SOA record in its response for {name} SOA."
         )
     return Elsewhere(None) if apex == _ROOT else Zone(name_text(apex))
 
@@ -171,8 +171,8 @@ def moved(name: str, zone: str, actual: str | None) -> str:
     """
     where = f"in the zone {actual}" if actual else "elsewhere"
     sentence = (
-        f"{name} is no longer in {zone} but {where}: nothing was written there, and its zone is "
-        "looked for again."
+        f"{name} is no longer in {zone} but {where}: nothing was written, and its zone will be "
+        "looked up again."
     )
     if actual is None or not is_within(actual, zone):
         raise ProviderRefusal(sentence)
@@ -332,9 +332,9 @@ class ZoneReader:
                 await self._ask_all(zone, observed, again)
             suspects = dict.fromkeys(prerequisite.name for prerequisite in false)
         raise ProviderTemporary(
-            f"What the server {self._link.server} answers for {', '.join(list(suspects)[:3])} and "
-            f"what stands in {zone} keep differing: somebody changes it all the time, or the "
-            "signed version of the zone lags behind. If named logs 'no active private keys', "
+            f"The responses of the server {self._link.server} for {', '.join(list(suspects)[:3])} "
+            f"keep differing from the contents of {zone}: the records are changing constantly, or "
+            "the signed copy of the zone is lagging. If named logs 'no active private keys', "
             "restore the DNSSEC keys of the zone and restart named."
         )
 
@@ -498,7 +498,7 @@ class TransferReader:
         invalid.
         """
         if self.done:
-            raise BadMessage("something came after its end")
+            raise BadMessage("data followed the final SOA")
         message = Reader(wire)
         message.check_answers(self._request, is_transfer=True)
         for count, (section, owner, rtype, ttl, at, end) in enumerate(message.records(), 1):
@@ -513,7 +513,7 @@ class TransferReader:
         self, message: Reader, owner: bytes, rtype: int, ttl: int, at: int, end: int
     ) -> None:
         if self.done:
-            raise BadMessage("something came after its end")
+            raise BadMessage("data followed the final SOA")
         if rtype == SOA and owner == self._apex:
             self._add_soa(message.rdata(rtype, at, end))
             return
@@ -537,7 +537,7 @@ class TransferReader:
         elif soa == self._first_soa:
             self.done = True
         else:
-            raise BadMessage("the zone changed meanwhile")
+            raise BadMessage("the zone changed during the transfer")
 
     def cut_above(self, name: str) -> str | None:
         """Return the name of the NS or DNAME record that hides ``name``, or None."""
@@ -576,7 +576,7 @@ async def transfer(
         slow = isinstance(e, trio.TooSlowError)
         why = f"it took more than {TRANSFER_S_MAX:g} s" if slow else str(e) or type(e).__name__
         raise ProviderTemporary(
-            f"The transfer of {zone} from the server {link.server} was dropped, since {why}."
+            f"The zone transfer of {zone} from the server {link.server} failed: {why}."
         ) from e
     finally:
         await connection.aclose()

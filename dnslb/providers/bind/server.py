@@ -31,8 +31,8 @@ from dnslb.net.file_access import dated, read_file, to_text
 ALGORITHMS = ("hmac-sha256", "hmac-sha384", "hmac-sha512")
 FILE_BYTES_MAX = 65_536
 NAMES_TOLD = 5
-_ADVICE = "make one with 'tsig-keygen -a hmac-sha256 dnslb-key'"
-_ALONE = "write the one for dnslb into a file of its own, and include that"
+_ADVICE = "generate a key with 'tsig-keygen -a hmac-sha256 dnslb-key'"
+_ALONE = "move dnslb's key into its own file, and include that in the server's configuration"
 _COMMENT = re.compile(r'("[^"\n]*")|/\*.*?\*/|//[^\n]*|\#[^\n]*', re.DOTALL)
 _TOKEN = re.compile(r'\s*(?:"([^"\n]*)"|([{};])|([^\s{};"]+))')
 _KNOT_KEYS = re.compile(r"^key:[^\n]*\n((?:[ \t#-][^\n]*\n|\n)*)", re.MULTILINE)
@@ -54,11 +54,11 @@ class TsigKey:
     def __post_init__(self) -> None:
         labels = self.name.split(".")
         if not _NAME.fullmatch(self.name) or any(not 0 < len(label) <= 63 for label in labels):
-            raise ConfigError(f"the key name {self.name!r} is no DNS name; {_ADVICE}")
+            raise ConfigError(f"the key name {self.name!r} is not a valid DNS name; {_ADVICE}")
         if self.algorithm not in ALGORITHMS:
             raise ConfigError(
-                f"the algorithm {self.algorithm!r} of the key {self.name} is none of "
-                f"{', '.join(ALGORITHMS)}; {_ADVICE}"
+                f"the key {self.name} has the unsupported algorithm {self.algorithm!r} "
+                f"(supported: {', '.join(ALGORITHMS)}); {_ADVICE}"
             )
         if not self.secret:
             raise ConfigError(f"the secret of the key {self.name} is empty; {_ADVICE}")
@@ -100,13 +100,13 @@ def parse_key(text: str) -> TsigKey:
     tokens = _tokens(_COMMENT.sub(lambda found: found[1] or " ", text))
     keys = [statement for statement in _statements(tokens) if statement[0] == "key"]
     if len(keys) > 1:
-        raise ConfigError(f"exactly one key was expected, and there are {len(keys)}: {_ALONE}")
+        raise ConfigError(f"expected exactly one key, found {len(keys)}: {_ALONE}")
     if keys:
         tokens = keys[0]
     if tokens[:1] != ["key"] or tokens[2:3] != ["{"]:
-        raise ConfigError(f"a statement 'key NAME {{ ... }};' was expected; {_ADVICE}")
+        raise ConfigError(f"expected a statement 'key NAME {{ ... }};'; {_ADVICE}")
     if tokens[-2:] != ["}", ";"]:
-        raise ConfigError(f"the statement of the key does not end in '}};'; {_ADVICE}")
+        raise ConfigError(f"the key statement does not end in '}};'; {_ADVICE}")
     given: dict[str, str] = {}
     inner = tokens[3:-2]
     for at in range(0, len(inner), 3):
@@ -115,7 +115,7 @@ def parse_key(text: str) -> TsigKey:
                 given[word] = value
             case _:
                 raise ConfigError(
-                    "exactly one key, with an algorithm and a secret, was expected; " + _ADVICE
+                    "expected exactly one key, with an algorithm and a secret; " + _ADVICE
                 )
     if given.keys() != {"algorithm", "secret"}:
         raise ConfigError(f"the key has no algorithm or no secret; {_ADVICE}")
@@ -131,7 +131,7 @@ def _parse_knot_key(text: str) -> TsigKey:
     given = dict(fields)
     if len(fields) != 3 or len(given) != 3:
         raise ConfigError(
-            f"exactly one key, with an id, an algorithm and a secret, was expected: {_ALONE}"
+            f"expected exactly one key, with an id, an algorithm and a secret: {_ALONE}"
         )
     return _to_key(given["id"], given["algorithm"], given["secret"])
 
@@ -151,7 +151,7 @@ def _tokens(text: str) -> list[str]:
     while at < len(text):
         found = _TOKEN.match(text, at)
         if found is None:
-            raise ConfigError(f"a quotation mark in the key is never closed; {_ADVICE}")
+            raise ConfigError(f"the key has an unclosed quotation mark; {_ADVICE}")
         tokens.append(next(group for group in found.groups() if group is not None))
         at = found.end()
     return tokens
@@ -168,7 +168,7 @@ def _statements(tokens: list[str]) -> list[list[str]]:
     return statements
 
 
-NO_UPDATES = "where the server takes none at all, as NSD, use -provider file"
+NO_UPDATES = "if the server does not support dynamic updates (NSD), use --provider file"
 UNMET = frozenset({dns.rcode.NXRRSET, dns.rcode.YXRRSET, dns.rcode.NXDOMAIN, dns.rcode.YXDOMAIN})
 """The rcodes that mean that an update's prerequisite failed, so nothing was changed."""
 
@@ -188,22 +188,22 @@ class Server:
     @property
     def key_words(self) -> str:
         """A description of the key, for error messages."""
-        return f"the key {self.key.name!r}" if self.key else "no key"
+        return f"the key {self.key.name!r}" if self.key else "unsigned requests"
 
 
 def query_error(server: Server, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
     """Return the error for a query response whose rcode is neither NOERROR nor NXDOMAIN."""
     if rcode == dns.rcode.REFUSED:
         return ProviderRefusal(
-            f"The server {server} refuses queries for {zone}: it does not serve that zone, or not "
-            f"in the view into which {server.key_words} leads, or its 'allow-query' does not let "
-            "that key in."
+            f"The server {server} refuses queries for {zone}: check that it serves the zone in "
+            f"the view selected by {server.key_words}, and that its 'allow-query' permits the "
+            "query."
         )
     if rcode == dns.rcode.NOTAUTH:
         return _not_authoritative(server, zone)
     if rcode == dns.rcode.SERVFAIL:
         return ProviderTemporary(
-            f"The server {server} cannot answer for {zone} (SERVFAIL): its log says why the zone "
+            f"The server {server} returned SERVFAIL for {zone}: check its log for why the zone "
             "is not loaded."
         )
     return _unexpected(server, zone, rcode, "a query")
@@ -231,34 +231,33 @@ def update_error(
         return _not_authoritative(server, zone)
     if rcode == dns.rcode.NOTIMP:
         return ProviderRefusal(
-            f"The server {server} takes no updates for {zone} (NOTIMP): set -bind-server to the "
-            f"primary of the zone, not to a secondary; {NO_UPDATES}."
+            f"The server {server} does not accept updates for {zone} (NOTIMP): set "
+            f"--bind-server to the zone's primary, not a secondary; {NO_UPDATES}."
         )
     if rcode == dns.rcode.NOTZONE:
         return ProviderRefusal(
-            f"The server {server} says that a name of the update lies outside {zone} (NOTZONE): "
-            "look whether that part became a zone of its own."
+            f"The server {server} reports that a name in the update is outside {zone} "
+            "(NOTZONE): check whether it now belongs to a separate zone."
         )
     if rcode == dns.rcode.SERVFAIL and not rehearsed:
         return ProviderTemporary(
-            f"The server {server} takes no update of {zone} (SERVFAIL): its log says why the zone "
-            "is not loaded."
+            f"The server {server} returned SERVFAIL for an update of {zone}: check its log for "
+            "why the zone is not loaded."
         )
     if rcode == dns.rcode.SERVFAIL:
         # A refusal, because one name may be the cause and the zone's other names must not wait.
         return ProviderRefusal(
-            f"The server {server} could not carry out an update of {zone} (SERVFAIL). Its log "
-            "names the cause: a signed zone whose private keys named cannot read ('no active "
-            "private keys'), a full disk, a journal (.jnl) that named may not write, or a name "
-            "with more addresses than 'max-records-per-type' or more types of records than "
-            "'max-types-per-name' allows (100 each)."
+            f"The server {server} failed to apply an update of {zone} (SERVFAIL). Check its log "
+            "for missing DNSSEC keys ('no active private keys'), a full disk, a journal (.jnl) "
+            "that named cannot write, or a name that exceeds 'max-records-per-type' or "
+            "'max-types-per-name' (100 each by default)."
         )
     return _unexpected(server, zone, rcode, "an update")
 
 
 def transfer_error(server: Server, zone: str, rcode: dns.rcode.Rcode) -> ProviderError:
     if rcode == dns.rcode.REFUSED:
-        named, where = "{ ADDRESS; }", ", with the ADDRESS of this machine"
+        named, where = "{ ADDRESS; }", ", where ADDRESS is this machine's"
         if server.key:
             named, where = f'{{ key "{server.key.name}."; }}', ""
         return ProviderRefusal(
@@ -276,7 +275,7 @@ def key_refused(server: Server, error: Exception) -> ProviderError | None:
     """Return the error for a TSIG failure that the server reported, or None for other errors."""
     code = error.code if isinstance(error, PeerRefusal) else ""
     key = server.key
-    name = f"{key.name!r} ({key.algorithm})" if key else "that we did not use"
+    name = f"{key.name!r} ({key.algorithm})" if key else "(none is configured)"
     if key is not None and key.origin:
         name += f" from {key.origin}"
     if code == "BADKEY":
@@ -286,18 +285,18 @@ def key_refused(server: Server, error: Exception) -> ProviderError | None:
         )
     if code == "BADSIG":
         return KeyRefused(
-            f"The server {server} knows the key {name}, but with another secret: give dnslb and "
+            f"The server {server} has a different secret for the key {name}: give dnslb and "
             "named the same key file."
         )
     if code == "BADTIME":
         return ProviderTemporary(
-            f"The clocks of this machine and of the server {server} differ by more than "
-            f"{FUDGE_S} s, so signatures do not count (BADTIME): set both by NTP."
+            f"The clocks of this machine and the server {server} differ by more than {FUDGE_S} "
+            "s, so TSIG signatures are rejected (BADTIME): synchronize both with NTP."
         )
     if code == "BADTRUNC":
         return ProviderRefusal(
-            f"The server {server} wants a longer signature than the key {name} gives (BADTRUNC): "
-            "give dnslb and the server a key with the algorithm hmac-sha512."
+            f"The server {server} requires a longer signature than the key {name} produces "
+            "(BADTRUNC): give dnslb and the server a key with the algorithm hmac-sha512."
         )
     return None
 
@@ -315,15 +314,15 @@ def unsigned_notauth(server: Server) -> KeyRefused:
 def no_trust(server: Server, why: str) -> ProviderTemporary:
     """Return the error for a response that is malformed or cannot be authenticated."""
     return ProviderTemporary(
-        f"An answer in the name of the server {server} was dropped: {why}; look for a proxy or "
-        "another server on that address."
+        f"Discarded an untrusted response from the server {server}: {why}; check for a proxy "
+        "or another server at that address."
     )
 
 
 def unreachable(server: Server, why: str) -> ProviderTemporary:
     return ServerSilent(
-        f"The {legacy_text.unreachable_server(server)} by TCP: {why}; look whether named runs, "
-        "listens on that address and no firewall stands between.",
+        f"The {legacy_text.unreachable_server(server)} by TCP: {why}; check that named is "
+        "running and listening on that address, and that no firewall blocks it.",
         str(server),
     )
 
@@ -331,8 +330,8 @@ def unreachable(server: Server, why: str) -> ProviderTemporary:
 def cut_off(server: Server, why: str) -> ProviderTemporary:
     """Return the error for a query that got no response; retrying it is harmless."""
     return ServerSilent(
-        f"The {legacy_text.unresponsive_server(server)}: {why}; look into its log, and for a "
-        "firewall between.",
+        f"The {legacy_text.unresponsive_server(server)}: {why}; check its log, and any "
+        "firewall in between.",
         str(server),
     )
 
@@ -340,17 +339,17 @@ def cut_off(server: Server, why: str) -> ProviderTemporary:
 def no_host(server: Server, zone: str, name: str) -> ProviderRefusal:
     """Return the error for an address that BIND refuses because its name has an underscore."""
     return ProviderRefusal(
-        f"The server {server} lets {server.key_words} change {name}, and refuses an address there: "
-        "for it a name with an underscore is no host. Choose another name, or write 'check-names "
-        f"ignore;' into the zone {zone} in its named.conf."
+        f"The server {server} allows {server.key_words} to change {name}, but refuses an "
+        "address there because a host name may not contain an underscore. Choose another "
+        f"name, or add 'check-names ignore;' to the zone {zone} in its named.conf."
     )
 
 
 def delegated(server: Server, name: str, cut: str, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
-        f"{name} is below the NS or DNAME record of {cut} in {zone}, so the server {server} does "
-        f"not answer for it: write to the primary of {cut}, by -bind-server, or by a table "
-        "[provider.NAME] for each of the two servers."
+        f"{name} is below the NS or DNAME record of {cut} in {zone}, so the server {server} "
+        f"does not serve it: set --bind-server to the primary of {cut}, or configure one "
+        "[provider.NAME] table for each of the two servers."
     )
 
 
@@ -368,28 +367,28 @@ def _policy(server: Server, zone: str, names: Collection[str], *, marked: bool) 
 def _refused(server: Server, zone: str, policy: str, *, rehearsed: bool) -> str:
     who = f"The server {server} refuses to change {zone} for {server.key_words}"
     if server.key is None:
-        return f"{who}: name a key by -bind-key-file that its 'update-policy' grants the zone to."
+        return f"{who}: set --bind-key-file to a TSIG key that the zone's 'update-policy' allows."
     advice = f"the zone in its named.conf needs 'update-policy {{ {policy} }};'"
     if rehearsed:
         return (
-            f"{who} though it takes updates: {advice}, or the name is denied there, or the zone "
-            f"was frozen just now ('rndc thaw {zone}')."
+            f"{who}, although it accepts updates in general: either {advice}, or a rule denies "
+            f"this name, or the zone was just frozen ('rndc thaw {zone}')."
         )
     return (
-        f"{who}, and its log says why: {advice}, or the zone is frozen ('rndc thaw {zone}'), or "
-        "this is a secondary and not the primary of the zone."
+        f"{who}; check its log. Either {advice}, or the zone is frozen ('rndc thaw {zone}'), "
+        "or this server is a secondary, not the primary."
     )
 
 
 def _not_authoritative(server: Server, zone: str) -> ProviderRefusal:
     return ProviderRefusal(
-        f"The server {server} is not authoritative for {zone} (NOTAUTH): set -bind-server to the "
-        "primary of the zone, or look into which view the key leads."
+        f"The server {server} is not authoritative for {zone} (NOTAUTH): set --bind-server to "
+        "the zone's primary, or check which view the TSIG key selects."
     )
 
 
 def _unexpected(server: Server, zone: str, rcode: dns.rcode.Rcode, what: str) -> ProviderRefusal:
     return ProviderRefusal(
-        f"The server {server} answered {what} for {zone} with {dns.rcode.to_text(rcode)}, which "
-        "was not expected: its log says more."
+        f"The server {server} returned an unexpected {dns.rcode.to_text(rcode)} to {what} for "
+        f"{zone}: check its log."
     )

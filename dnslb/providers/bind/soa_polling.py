@@ -76,7 +76,7 @@ def glance_at(answer: bytes) -> Glance:
                 return Glance(owner, int.from_bytes(answer[end - 20 : end - 16], "big"))
         return Glance()
     except BadMessage:
-        return Glance(error="an answer that cannot be read")
+        return Glance(error="a malformed response")
 
 
 class _Kept(NamedTuple):

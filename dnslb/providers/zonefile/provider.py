@@ -239,7 +239,7 @@ class ZoneFileProvider:
     async def rehearse(self, zone: str, names: Collection[str]) -> str:
         """Return the success message for ``dnslb check provider``; `read` has done the checks."""
         await trio.lowlevel.checkpoint()
-        return f"{self._path(zone)} can be replaced by a new version"
+        return f"dnslb has permission to replace {self._path(zone)}"
 
     async def caveat(self, zone: str) -> Caveat:
         """Return what is unknown about the reload of a zone that was read; see `ReloadProbe`."""
@@ -314,7 +314,7 @@ class ZoneFileProvider:
         )
         if complaint is not None:
             raise ProviderRefusal(
-                f"named-checkzone refuses {self._path(zone)} with this change, so it is not "
+                f"named-checkzone rejects {self._path(zone)} with this change, so it was not "
                 f"written: {complaint}"
             )
         serial = serial_of(self._known[zone].text)
@@ -333,8 +333,8 @@ class ZoneFileProvider:
             if why is not None:
                 names = ", ".join(sorted({key.name for key, _ in write.risky})[:3])
                 sentence = (
-                    f"The name server does not load {self._path(zone)} with the change of {names}, "
-                    f"so that is taken back: {why}."
+                    f"The name server did not load {self._path(zone)} after the change to "
+                    f"{names}, so dnslb rolls that change back: {why}."
                 )
                 self._refusals.put(zone, write.risky, sentence)
                 return to_take_back(plan, sentence)
@@ -420,8 +420,8 @@ class ZoneFileProvider:
             known = self._load(zone, frozenset({name}), wall)
         if cut := cut_above(known.text, name):
             raise ProviderRefusal(
-                f"{name} is below the {cut[1]} record of {cut[0]} in {self._path(zone)}, so that "
-                "zone does not answer for it."
+                f"{name} is below the {cut[1]} record of {cut[0]} in {self._path(zone)}, so "
+                "that zone does not serve it."
             )
         return zone
 
@@ -451,8 +451,8 @@ class ZoneFileProvider:
         else:
             if known is not None and abs(wall - snapshot.modified_wall) < QUIET_S:
                 raise ProviderTemporary(
-                    f"The zone file {path} was changed less than {QUIET_S:g} s ago; it is read "
-                    "again when it stays the same for as long.",
+                    f"The zone file {path} was modified less than {QUIET_S:g} s ago; waiting "
+                    "for it to stop changing before reading it.",
                     QUIET_S,
                 )
             self._proven.pop(zone, None)
@@ -599,8 +599,8 @@ class ZoneFileProvider:
             new = self._parse(known.snapshot, text, plan.zone, revised.names)
             if new.text.records != revised.records:
                 raise ProviderRefusal(
-                    f"{path} read again would not mean what was intended, so it is left as it is; "
-                    "write the records of this change on plain lines of their own."
+                    f"The edited {path} would not parse as intended, so the file was left "
+                    "unchanged; write each record of this name on its own simple line."
                 )
         if (directory := known.snapshot.target.parent) not in self._swept:
             self._swept.add(directory)

@@ -33,9 +33,9 @@ class ReloadCommand:
         try:
             self._arguments = tuple(shlex.split(text))
         except ValueError as e:
-            raise ConfigError(f"file-reload-command {text!r} cannot be split: {e}") from e
+            raise ConfigError(f"cannot parse file-reload-command {text!r}: {e}") from e
         if not self._arguments:
-            raise ConfigError("file-reload-command is empty; a command was expected")
+            raise ConfigError("file-reload-command is empty; expected a command")
         self.text = text
         self.program = self._arguments[0]
         self._timeout_s = TIMEOUT_S if timeout_s is None else timeout_s
@@ -58,14 +58,18 @@ class ReloadCommand:
         try:
             code, said = await run_command(arguments, self._timeout_s, grace_s=CANCEL_GRACE_S)
         except TimeoutError:
-            return f"The reload command {name!r} could not be started for {zone} in time."
+            return f"The reload command {name!r} timed out while starting for {zone}."
         except (OSError, ValueError) as e:
             return f"The reload command {name!r} could not be started for {zone}: {e}."
         if code == 0:
             return None
-        how = f"was ended after {self._timeout_s:g} s" if code is None else f"failed ({code})"
+        how = (
+            f"timed out after {self._timeout_s:g} s"
+            if code is None
+            else f"failed (exit code {code})"
+        )
         words = f": {said}" if said else "."
-        return f"The reload command {name!r} {how} for {zone}; the new file stands{words}"
+        return f"The reload command {name!r} {how} for {zone}; the new file is in place{words}"
 
 
 AT_ONCE_MAX = 8
@@ -250,10 +254,10 @@ class ReloadQueue:
     def _put_row(self, alerts: Alerts, failed: Mapping[str, str]) -> None:
         zone, sentence = next(iter(failed.items()))
         if len(failed) > 1:
-            sentence = f"{sentence} In all, {len(failed)} zones wait for a reload."
+            sentence = f"{sentence} In total, {len(failed)} zones are waiting for a reload."
         step = (
-            "put right what the command says; to try it, run it by hand as the user of dnslb, for "
-            f"{zone}; dnslb also tries it again soon"
+            f"run the command manually as the dnslb user for {zone} and fix the error it "
+            "reports; dnslb keeps retrying"
         )
         alerts.put("critical", KIND, "file-reload-command", sentence, step)
 

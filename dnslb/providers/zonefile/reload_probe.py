@@ -256,7 +256,7 @@ class ReloadProbe:
             why = "the test record is not served yet"
             return why, f"wait; a server has {self.load_s_max:g} s to load the file"
         if self._dry_run:
-            return "a dry run writes no test record", "run dnslb without -dry-run"
+            return "a dry run writes no test record", "run dnslb without --dry-run"
         why = "no test record is written while the zone is paused or dnslb cannot change it"
         return why, "resume DNS updates, or resolve the other alerts of the zone"
 
