@@ -1,7 +1,7 @@
 """The providers' side of the readiness check: trial withdrawals that are planned but never sent.
 
 A provider passes these changes through the code that prepares its real writes, and returns what
-that code refuses as `ZoneReading.blockers`. Pure.
+that code refuses as `ZoneReading.blockers`. No I/O.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ _STAND_INS = {
     "A": ("192.0.2.254", "192.0.2.253"),
     "AAAA": ("2001:db8::fffe", "2001:db8::fffd"),
 }
-"""Documentation addresses (RFC 5737, RFC 3849), in place of a standby's."""
+"""Documentation addresses (RFC 5737, RFC 3849) that stand in for a standby in trial changes."""
 _REASON = "readiness check"
 
 
 def trial_withdrawal(rrset: RRset) -> Change:
-    """Return a change that withdraws the first address. An only address is replaced by another."""
+    """Return a change that withdraws the RRset's first address, or replaces its only one."""
     others = (value for value in _STAND_INS[rrset.key.rtype] if value not in rrset.values)
     values = rrset.values[1:] or (next(others),)
     return Change(rrset.key, rrset, replace(rrset, values=values), _REASON, "health")

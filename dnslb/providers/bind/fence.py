@@ -38,12 +38,15 @@ NAMES_ALONG_MAX = (AT_ONCE - 2) // len(ADDRESS_TYPES)
 
 
 class Rfc2136Fence:
-    """`Fence` by RFC 2136 prerequisites, which name the whole record: what else than the token
-    stands in it is remembered for each zone.
+    """Implements `dnslb.ports.Fence` with RFC 2136 prerequisites.
 
-    ``watch``: is given what the zone's own few names hold. It is asked for along with the marker,
-    and confirmed by taking it, so that no reading is needed after that. ``on_written``: is called
-    with the zone and the record of each marker that the server has accepted."""
+    A prerequisite must match the whole record, so the last seen marker of each zone, including its
+    list of names, is remembered.
+
+    If a zone has few managed names, they are queried together with the marker and confirmed by the
+    same update. The result is handed to ``watch``, which saves the read that would otherwise
+    follow. ``on_written`` is called with the zone and rdata of each marker that the server accepts.
+    """
 
     def __init__(
         self,

@@ -55,11 +55,11 @@ class ServedMarkers:
         self._reader = reader
         self._clock = clock
         self._written: dict[str, _Written] = {}
-        """The markers that were not seen in a response yet."""
+        """The accepted ownership markers that no query has returned yet, by zone."""
         self._unserved: set[str] = set()
 
     def expect(self, zone: str, rdata: bytes) -> None:
-        """Note a marker that the server has just accepted."""
+        """Start checking for an ownership marker that the server has just accepted."""
         self._written[zone] = _Written(rdata, self._clock.now().mono + SIGN_S_MAX)
 
     def forget(self) -> None:
@@ -68,7 +68,7 @@ class ServedMarkers:
         self._unserved.clear()
 
     def blocker(self, zone: str) -> Blocker | None:
-        """Return why no change of ``zone`` would be served, if that is so."""
+        """Return a blocker if the server accepts updates of ``zone`` but does not serve them."""
         if zone not in self._unserved:
             return None
         return Blocker(
@@ -79,7 +79,7 @@ class ServedMarkers:
         )
 
     async def run(self, news: ZoneNews) -> None:
-        """Query until cancelled, and have a zone read again when its result changes."""
+        """Query the markers until cancelled, and have a zone read again if its result changes."""
         while True:
             await trio.sleep(TICK_S)
             ours = news.zones() if self._written else ()

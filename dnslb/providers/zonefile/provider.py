@@ -133,11 +133,17 @@ def _command_of(text: str | None) -> ReloadCommand | None:
 
 
 class ZoneFileProvider:
-    """``directory``: that of the zone files. ``reload_command``: runs after each write. ``shared``:
-    other instances see the same files. ``ask``: returns what the servers that read them have
-    loaded. ``memory``: a file of this process, to remember versions across restarts. ``ask_text``,
-    ``verify_timeout_s``: see `ReloadProbe`. In a dry run, the command is never run. Raises
-    `ConfigError` for an invalid command."""
+    """The DNS provider that edits zone files in ``directory``.
+
+    - ``reload_command``: runs after each write, except in a dry run.
+    - ``shared``: whether other dnslb instances see the same files.
+    - ``ask``: returns the serials that the name servers have loaded.
+    - ``named``: explicit file paths, by zone.
+    - ``memory``: a state file in which to remember zone versions across restarts.
+    - ``ask_text``, ``verify_timeout_s``: see `ReloadProbe`.
+
+    Raises `ConfigError` for an invalid reload command.
+    """
 
     def __init__(
         self,

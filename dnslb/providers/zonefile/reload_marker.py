@@ -1,4 +1,4 @@
-"""The reload marker: a TXT record in a zone file that shows whether name servers load it. Pure.
+"""The reload marker: a TXT record in a zone file that shows whether name servers load it. No I/O.
 
 The serial cannot show that. A server that signs the zone, or Knot with ``difference-no-serial``,
 keeps its own serial and may ignore a file in which nothing else has changed.
@@ -22,7 +22,7 @@ _LINE = re.compile(
 
 
 class ReloadMarker(NamedTuple):
-    """The text of the record, and the time that it states."""
+    """The content of a reload marker record: its text and the timestamp in that text."""
 
     text: str
     written_wall: float
@@ -34,7 +34,7 @@ class ReloadMarker(NamedTuple):
 
 
 def marker_owner(zone: str) -> str:
-    """Return the name of the record. It is not the ownership marker's, which has another format."""
+    """Return the name of a zone's reload marker, which is separate from the ownership marker."""
     return f"{_LABEL}.{zone}"
 
 

@@ -31,20 +31,22 @@ from dnslb.providers.zonefile.reload_marker import ReloadMarker, marker_owner
 
 TICK_S = 2.0
 STARTS_PER_TICK = 10
-"""Each test costs a reload and a zone transfer, and there can be thousands of zones."""
+"""The limit on new tests per tick: each costs a reload and a zone transfer, and zones can number
+thousands.
+"""
 QUERIES_AT_ONCE = 8
 FAILED_AGAIN_S = 10.0
 RESTART_S = 60.0
 """The wait before a test that could not start, or whose marker was removed, is tried again."""
 REPORT_AFTER_S = 10.0
-"""A test that takes longer is shown as ``info``."""
+"""A reload test that takes longer than this raises an ``info`` alert."""
 
 AskText = Callable[[str, str], Awaitable[Collection[ServedText]]]
-"""Zone and name → the TXT records that each server with that zone returns for the name."""
+"""Given a zone and a name, returns the name's TXT records from each server that has the zone."""
 
 
 class ProbedFile(NamedTuple):
-    """What the probe needs to know of a zone file."""
+    """The path, reload marker and serials of a zone file, as input for the reload test."""
 
     path: Path
     marker: ReloadMarker | None
@@ -67,7 +69,7 @@ class _Test:
     """When the servers are queried next."""
     marker: ReloadMarker | None = None
     deadline_mono: float = float("inf")
-    """By when ``marker`` must be served."""
+    """The deadline by which ``marker`` must be served."""
     is_late: bool = False
     blocker: Blocker | None = None
     lacks_server: bool = False
@@ -100,7 +102,7 @@ class ReloadProbe:
         self.load_s_max = max(timeout_s, LOAD_S_MIN)
 
     def use(self, command: ReloadCommand | None) -> None:
-        """Test all zones again, with another command."""
+        """Switch to another reload command, and test all zones again."""
         changed = [zone for zone in self._tests if self.blocker(zone) or self.wants_write(zone)]
         self.command, self._tests = command, {}
         self._reread(*changed)
@@ -111,7 +113,7 @@ class ReloadProbe:
         return test is not None and test.stage is _Stage.WANTED and not self._dry_run
 
     def blocker(self, zone: str) -> Blocker | None:
-        """Return the result of a failed test. May be called from any thread."""
+        """Return the blocker if the zone's reload test failed, or None. Thread-safe."""
         test = self._tests.get(zone)
         return None if test is None else test.blocker
 
@@ -153,7 +155,7 @@ class ReloadProbe:
         zones = () if self._news is None else self._news.zones()
         self._tests = {zone: before.get(zone) or _Test(mono) for zone in zones}
         due = [(zone, test) for zone, test in self._tests.items() if test.due_mono <= mono]
-        # Those never tried first, so that zones without a server do not use up every turn.
+        # Start with zones never tried, so that zones without a server cannot starve them.
         due.sort(key=lambda pair: pair[1].due_mono)
         untested = [zone for zone, test in due if test.stage is _Stage.UNTESTED]
         written = [zone for zone, test in due if test.stage is _Stage.WRITTEN]
@@ -182,7 +184,7 @@ class ReloadProbe:
         if test.lacks_server:
             test.due_mono = mono + RESTART_S
         elif file.marker is not None and self._is_overdue(file.marker, servers):
-            # An earlier run has tested already, and a restart must not hide its result.
+            # An earlier process already ran this test, and a restart must not hide its failure.
             test.stage, test.marker, test.deadline_mono = _Stage.WRITTEN, file.marker, mono
             self._judge(zone, test, file, servers)
         else:
@@ -230,7 +232,7 @@ class ReloadProbe:
         )
 
     def _report(self, alerts: Alerts) -> None:
-        """Show the zones of which it is not known yet whether a failover would be served."""
+        """Raise an ``info`` alert for zones whose reload has not been verified yet."""
         began_by = self._clock.now().mono - REPORT_AFTER_S
         unknown = {
             zone: test
