@@ -44,27 +44,27 @@ def run(argv: Sequence[str], environ: Mapping[str, str] | None = None) -> int:
         return 0
     if argv[0] != "recover":
         raise DnslbError(
-            f"expected raft recover, found {argv[0][:80]!r}; usage: {USAGE}. The commands for a "
-            "cluster that runs are dnslbctl raft's."
+            f"expected raft recover, found {argv[0][:80]!r}; usage: {USAGE}. To manage a "
+            "running cluster, use dnslbctl raft."
         )
     wanted = split(argv[1:], (DEAD, FROM_SNAPSHOT), USAGE)
     if wanted.words:
-        raise DnslbError(f"raft recover takes no {wanted.words[0][:80]!r}; usage: {USAGE}")
+        raise DnslbError(f"unexpected argument {wanted.words[0][:80]!r}; usage: {USAGE}")
     dead = wanted[DEAD]
     config = load(wanted.flags, environ)
     if config.raft is None:
-        raise DnslbError(f"raft recover is for -election raft, not {config.election}")
+        raise DnslbError(f"raft recover requires --election raft, not {config.election}")
     if (snapshot := wanted[FROM_SNAPSHOT]) is not None:
         return restore_from(config, snapshot, lambda: _newest_marker(config))
     directory = config.raft.directory
     if (sentence := why_no_store(directory)) is not None:
-        raise DnslbError(f"{sentence} Look at -raft-dir and -instance-id. Nothing was changed.")
+        raise DnslbError(f"{sentence} Check --raft-dir and --instance-id. Nothing was changed.")
     with _hold(config):
         store = SqliteStore(directory)
         try:
             return _recover(config, store, dead)
         except BrokenLog as e:
-            raise StoreError(f"The raft store {store.path} contradicts itself: {e}.") from e
+            raise StoreError(f"The Raft store {store.path} is inconsistent: {e}.") from e
         finally:
             store.close()
 
@@ -87,7 +87,7 @@ def _recover(config: Config, store: SqliteStore, dead: Sequence[str]) -> int:
     _refuse_strangers(remains, dead)
     newest = _newest_marker(config)
     if config.dry_run:
-        print("Nothing was changed (-dry-run).")
+        print("Nothing was changed (--dry-run).")
         return 0
     _declare(remains, dead)
     # The new epoch must exceed every epoch that the old cluster may have written to DNS.
@@ -126,12 +126,9 @@ def _newest_marker(config: Config) -> int:
         try:
             with_provider(one, partial(look, one), limit_s=MARKERS_S_MAX)
         except DnslbError as e:
-            print(f"The markers of the zones cannot all be read: {str(e).rstrip('.')}.")
-            print(
-                "Should the new cluster's epoch not be above one of them, its first write is "
-                "refused,"
-            )
-            print("and a start with -raft-new-epoch raises it.")
+            print(f"Some ownership markers cannot be read: {str(e).rstrip('.')}.")
+            print("If one has an epoch at or above the new cluster's, the first write is rejected.")
+            print("In that case, restart dnslb with --raft-new-epoch.")
     return max(seen)
 
 
@@ -143,7 +140,9 @@ def _read_back(config: Config, cluster_id: str) -> Configuration:
     finally:
         store.close()
     if found.cluster_id != cluster_id or found.voters != {config.instance_id}:
-        raise StoreError(f"{store.path} does not hold what was written; do not start this member.")
+        raise StoreError(
+            f"{store.path} does not contain the recovered state; do not start this member."
+        )
     return found
 
 
@@ -158,8 +157,8 @@ def _refuse_strangers(remains: LostCluster, dead: Collection[str]) -> None:
             raise DnslbError(f"--dead {one}: that is this member, the one to be recovered")
         if one not in names:
             raise DnslbError(
-                f"--dead {one[:80]!r}: the members beside {remains.us.id} are {', '.join(names)}; "
-                "nothing was changed"
+                f"--dead {one[:80]!r}: no such member; besides {remains.us.id}, the cluster "
+                f"has {', '.join(names)}; nothing was changed"
             )
 
 
@@ -171,7 +170,7 @@ def _declare(remains: LostCluster, dead: Collection[str]) -> None:
     left = [one for one in remains.others if one.id not in dead]
     instead = " ".join(f"--dead {one.id}" for one in left)
     for one in left:
-        typed = ask(f"Is {one.id} at {one.address} gone for good? Then type its id", instead)
+        typed = ask(f"If {one.id} at {one.address} is permanently lost, type its id", instead)
         if typed != one.id:
             raise DnslbError(f"{typed!r} is not {one.id}; nothing was changed")
 
@@ -186,18 +185,18 @@ def _print(lines: Iterable[str]) -> None:
 
 def _what_is_there(config: Config, remains: LostCluster) -> list[str]:
     lines = [
-        f"{config.state_dir} is the directory of {remains.us.id}.",
+        f"Raft state of {remains.us.id} in {config.state_dir}:",
         f"  cluster     {remains.cluster_id}, epoch {remains.epoch}, term {remains.term}",
     ]
-    ends = f"  log         up to index {remains.last}, of term {remains.last_term}"
+    ends = f"  log         last index {remains.last}, term {remains.last_term}"
     if remains.last == remains.commit:
-        lines.append(f"{ends}; all of it committed")
+        lines.append(f"{ends}; all committed")
     else:
         logged = _span(remains.commit + 1, remains.last)
         lines.append(f"{ends}; committed up to {remains.commit}")
-        lines.append(f"              {logged} logged here, and perhaps committed")
+        lines.append(f"              {logged} in the log, but not known to be committed")
     for one in (remains.us, *remains.others):
-        this = ", this one" if one is remains.us else ""
+        this = " (this member)" if one is remains.us else ""
         lines.append(f"  member      {one.id} at {one.address}, {one.suffrage}{this}")
     return lines
 
@@ -207,22 +206,28 @@ def _span(first: int, last: int) -> str:
 
 
 def _what_becomes_of_it(config: Config, remains: LostCluster, us: Member) -> list[str]:
-    lines = [f"A new cluster of {us.id} at {us.address} alone can be made of it: with a new id,"]
-    lines.append("a higher epoch, and all that is logged here, committed or not. What the others")
+    lines = [
+        f"Recovery creates a new cluster with {us.id} at {us.address} as its only member, a new id"
+    ]
     lines.append(
-        f"decided without {us.id} is lost. While a majority can be started, start it instead."
+        "and a higher epoch. It keeps every entry in this log, committed or not. Entries that"
+    )
+    lines.append(
+        f"never reached {us.id} are lost. If you can still start a majority, do that instead."
     )
     if us.address != remains.us.address:
-        lines.append(f"Its address was {remains.us.address}; -raft-address says {us.address}.")
+        lines.append(
+            f"Its address changes from {remains.us.address} to {us.address} (--raft-address)."
+        )
     if remains.us.suffrage == "nonvoter":
-        lines.append(f"{us.id} had no vote, so another member may know more than it.")
+        lines.append(f"{us.id} was a non-voter, so another member may have a more recent log.")
     lines += _about_writes(config)
     return lines
 
 
 def _about_writes(config: Config) -> Iterator[str]:
     if not config.by_provider:
-        yield "Without -provider no DNS is written."
+        yield "No --provider is configured, so DNS is not updated."
     for one in config.by_provider:
         yield _about_writes_to(one)
 
@@ -230,13 +235,13 @@ def _about_writes(config: Config) -> Iterator[str]:
 def _about_writes_to(config: Config) -> str:
     if _is_fenced(config):
         return (
-            f"Provider {config.provider_text} refuses what an old member still writes to a zone "
-            "once the new cluster has taken the zone's marker; not before."
+            f"Provider {config.provider_text} rejects an old member's writes to a zone only "
+            "once the new cluster has claimed the zone's ownership marker."
         )
     return (
-        f"Provider {config.provider_text} does not compare at the instant of writing (unfenced), "
-        "so an old member may write beside the new cluster: switch the others off first, and keep "
-        "them from starting again."
+        f"Provider {config.provider_text} has no fencing, so an old member could write to DNS "
+        "alongside the new cluster: shut the other members down first, and keep them from "
+        "restarting."
     )
 
 
@@ -255,13 +260,13 @@ def _done(config: Config, remains: LostCluster, made: Configuration) -> list[str
     lines = [
         f"{us.id} is the only member of the new cluster {made.cluster_id}, epoch {made.epoch}."
     ]
-    lines.append("Start it as before, with the same -owner-id: it elects itself. Then, for each")
-    lines.append("other member that is to come back: move its old directory away, which belongs to")
     lines.append(
-        f"cluster {remains.cluster_id} and is refused; start it without -raft-bootstrap; add it:"
+        "Start it as before, with the same --owner-id; it will become the leader. To bring back"
     )
+    lines.append("another member, move its old Raft directory away (it belongs to the old")
+    lines.append(f"cluster {remains.cluster_id}), start it without --raft-bootstrap, and add it:")
     for one in remains.others:
         old, aside = (shlex.quote(f"{place / one.id}{end}") for end in ("", ".old"))
-        lines.append(f"  mv {old} {aside}      # there")
-        lines.append(f"  dnslbctl raft add_voter {one.id} {one.address} 0      # here")
+        lines.append(f"  mv {old} {aside}      # on {one.id}")
+        lines.append(f"  dnslbctl raft add_voter {one.id} {one.address} 0      # on {us.id}")
     return lines

@@ -34,17 +34,17 @@ def restore_from(config: Config, path: Path, newest_marker: Callable[[], int]) -
     directory = config.raft.directory
     if (directory / DATABASE_NAME).exists():
         raise DnslbError(
-            f"{directory} is the directory of a member already; move it away if that member and "
-            "its cluster are gone. Nothing was changed."
+            f"{directory} already contains a member's Raft state; move it away if that member "
+            "and its cluster are gone. Nothing was changed."
         )
     saved = state_codec.from_bytes(_read(path), str(path), "take another snapshot")
     if is_empty(saved.state):
         raise DnslbError(
-            f"--from {path}: the snapshot has no records or overrides; use another one, or start "
-            "a new cluster with -raft-bootstrap. Nothing was changed."
+            f"--from {path}: the snapshot has no records or overrides; use another one, or "
+            "start a new cluster with --raft-bootstrap. Nothing was changed."
         )
     if config.dry_run:
-        print(f"{path} can be restored. Nothing was changed (-dry-run).")
+        print(f"{path} can be restored. Nothing was changed (--dry-run).")
         return 0
     cluster_id = secrets.token_hex(8)
     epoch = next_epoch(wall_s(), newest_marker())
@@ -62,10 +62,8 @@ def restore_from(config: Config, path: Path, newest_marker: Callable[[], int]) -
     orders = len(saved.state.operator.overrides) + len(saved.state.operator.pauses)
     print(f"{us.id} is the only member of the new cluster {cluster_id}, epoch {epoch}.")
     records = len(saved.state.checkpoint.owned)
-    print(
-        f"It has {plural(records, 'record')} of its own, and {plural(orders, 'order')} of people."
-    )
-    print("Start it, and add the others with dnslbctl raft add_voter.")
+    print(f"Restored {plural(records, 'managed record')} and {plural(orders, 'override')}.")
+    print("Start it, and add the other members with dnslbctl raft add_voter.")
     return 0
 
 
@@ -75,5 +73,5 @@ def _read(path: Path) -> bytes:
     except OSError as error:
         raise DnslbError(f"--from {path}: {error.strerror}. Nothing was changed.") from error
     if len(data) > SNAPSHOT_BYTES_MAX:
-        raise DnslbError(f"--from {path}: this is no snapshot: it is too long")
+        raise DnslbError(f"--from {path}: the file is too large to be a snapshot")
     return data

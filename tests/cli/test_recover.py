@@ -128,18 +128,18 @@ def test_it_shows_first_and_changes_nothing(verb: Verb) -> None:
     assert verb.run("-dry-run") == 0
     for line in (
         "  cluster     c1, epoch 1700000000, term 6",
-        "  log         up to index 7, of term 4; committed up to 5",
-        "              6 to 7 are logged here, and perhaps committed",
-        "  member      a at 127.0.0.1:3648, voter, this one",
+        "  log         last index 7, term 4; committed up to 5",
+        "              6 to 7 are in the log, but not known to be committed",
+        "  member      a at 127.0.0.1:3648, voter (this member)",
         "  member      b at 127.0.0.1:3650, voter",
-        "Nothing was changed (-dry-run).",
+        "Nothing was changed (--dry-run).",
     ):
         assert line in verb.out.splitlines()
     assert verb.run("-dry-run", *BOTH) == 0
     assert verb.run() == 1
-    assert "give --dead b --dead c; nothing was changed" in verb.err
+    assert "use --dead b --dead c; nothing was changed" in verb.err
     assert verb.run("--dead", "b") == 1
-    assert "give --dead c; nothing was changed" in verb.err
+    assert "use --dead c; nothing was changed" in verb.err
     assert database.read_bytes() == before
 
 
@@ -154,12 +154,12 @@ def test_the_dead_are_typed_by_name_at_a_terminal(
     assert read(verb.raft_dir) == before
     monkeypatch.setattr("sys.stdin", Terminal("b\nc\n"))
     assert verb.run() == 0
-    assert "Is c at 127.0.0.1:3652 gone for good?" in verb.out
+    assert "If c at 127.0.0.1:3652 is permanently lost" in verb.out
 
 
 def test_another_address_is_told_and_taken(verb: Verb) -> None:
     assert verb.run(*BOTH, port=4000) == 0
-    assert "Its address was 127.0.0.1:3648; -raft-address says 127.0.0.1:4000." in verb.out
+    assert "Its address changes from 127.0.0.1:3648 to 127.0.0.1:4000" in verb.out
     journal = Journal(SqliteStore(verb.raft_dir / "a"))
     assert journal.configuration.members[0].address == "127.0.0.1:4000"
     journal.close()
@@ -167,20 +167,20 @@ def test_another_address_is_told_and_taken(verb: Verb) -> None:
 
 def test_where_nothing_fences_the_others_are_to_be_switched_off(verb: Verb) -> None:
     assert verb.run("-dry-run") == 0
-    assert "Without -provider no DNS is written." in verb.out
+    assert "No --provider is configured, so DNS is not updated." in verb.out
     zones = ["-file-dir", str(verb.raft_dir), "-file-shared"]
     assert verb.run("-dry-run", "-provider", "file", *zones) == 0
-    assert "Provider file does not compare" in verb.out
-    assert "switch the others off first" in verb.out
+    assert "Provider file has no fencing" in verb.out
+    assert "shut the other members down first" in verb.out
     key = verb.raft_dir / "key"
     key.write_text('key "k" { algorithm hmac-sha256; secret "c2VjcmV0c2VjcmV0c2VjcmV0"; };')
     key.chmod(0o600)
     bind = ["-provider", "bind", "-owner-id", "o", "-bind-key-file", str(key)]
     bind += ["-bind-server", "127.0.0.1"]
     assert verb.run("-dry-run", *bind) == 0
-    assert "Provider bind refuses what an old member still writes" in verb.out
+    assert "Provider bind rejects an old member's writes" in verb.out
     assert verb.run("-dry-run", *bind, "-bind-ownership=false") == 0
-    assert "Provider bind does not compare" in verb.out
+    assert "Provider bind has no fencing" in verb.out
 
 
 def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Captured) -> None:
@@ -225,11 +225,14 @@ def test_a_member_that_runs_is_left_alone(verb: Verb) -> None:
 @pytest.mark.parametrize(
     ("argv", "told"),
     [
-        (("--dead", "b", "--dead", "x"), "--dead 'x': the members beside a are b, c"),
+        (
+            ("--dead", "b", "--dead", "x"),
+            "--dead 'x': no such member; besides a, the cluster has b, c",
+        ),
         (("--dead", "a", *BOTH), "--dead a: that is this member"),
         (("--dead",), "--dead needs a value"),
         (("--dead=",), "--dead needs a value"),
-        (("b", *BOTH), "raft recover takes no 'b'"),
+        (("b", *BOTH), "unexpected argument 'b'"),
         (("--yes", *BOTH), "unknown flag '--yes'"),
     ],
 )
@@ -242,7 +245,7 @@ def test_wrong_words_change_nothing(verb: Verb, argv: tuple[str, ...], told: str
 
 def test_other_elections_and_other_verbs_are_refused(capsys: Captured) -> None:
     assert run(["raft", "recover", "-election", "singleton", "-instance-id", "a"]) == 1
-    assert "raft recover is for -election raft, not singleton" in capsys.readouterr().err
+    assert "raft recover requires --election raft, not singleton" in capsys.readouterr().err
     assert run(["raft", "add_voter", "b"]) == 1
     assert "expected raft recover, found 'add_voter'" in capsys.readouterr().err
     assert run(["raft"]) == 0
@@ -251,7 +254,7 @@ def test_other_elections_and_other_verbs_are_refused(capsys: Captured) -> None:
 
 def test_only_a_members_directory_is_touched(verb: Verb) -> None:
     assert verb.run(*BOTH, one="z") == 1
-    assert "there is no raft.sqlite. Look at -raft-dir and -instance-id." in verb.err
+    assert "there is no raft.sqlite. Check --raft-dir and --instance-id." in verb.err
     assert not (verb.raft_dir / "z").exists()
     other = verb.raft_dir / "z"
     other.mkdir()
@@ -288,7 +291,7 @@ def test_a_log_of_two_clusters_is_refused(verb: Verb) -> None:
     store.close()
     assert verb.run(*BOTH) == 1
     assert (
-        "contradicts itself: this directory belongs to cluster c1, but the log belongs to c2"
+        "is inconsistent: this directory belongs to cluster c1, but the log belongs to c2"
         in verb.err
     )
 

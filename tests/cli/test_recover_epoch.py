@@ -66,8 +66,8 @@ def test_the_epoch_is_above_every_marker_that_can_be_read(
     monkeypatch.setattr(factory, "make_publication", zones.make)
     cfg = ("-cfg", str(tmp_path / "c.toml"), "-owner-id", "a", "-file-shared")
     assert verb.run("-dry-run", *cfg) == 0
-    assert ("cannot all be read: the server is away" in verb.out) is (error is not None)
-    assert ("a start with -raft-new-epoch raises it" in verb.out) is (error is not None)
+    assert ("markers cannot be read: the server is away" in verb.out) is (error is not None)
+    assert ("restart dnslb with --raft-new-epoch" in verb.out) is (error is not None)
     assert zones.reads == ["example.org", "example.net"]
     assert verb.run(*BOTH, *cfg) == 0
     journal = Journal(SqliteStore(verb.raft_dir / "a"))

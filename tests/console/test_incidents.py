@@ -210,9 +210,9 @@ def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
     with told.open("wb") as output:
         demo = Process("demo", "--duration", str(2 * PATIENCE_S), stdout=output, stderr=output)
     try:
-        wait_for(tuple, lambda: "Ctrl-C ends it" in told.read_text())
+        wait_for(tuple, lambda: "Press Ctrl-C to stop" in told.read_text())
         _, offered, command, *_ = told.read_text().splitlines()
-        assert offered == "Open the console on it in another terminal:"
+        assert offered == "To watch it in the console, run in another terminal:"
         console = Tmux(tmp_path, *CONSOLE, *command.split()[1:], **environ())
         try:
             # It lasts for some seconds in each minute, for which the second size may have to wait.

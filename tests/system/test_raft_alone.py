@@ -78,10 +78,10 @@ def test_a_snapshot_makes_a_new_cluster_where_none_is_left(
 
         restore = ("raft", "recover", "-cfg", str(tmp_path / "m1.toml"), "--from", str(saved))
         refused = daemons.run(*restore)
-        assert "is the directory of a member already" in refused.stderr
+        assert "already contains a member's Raft state" in refused.stderr
         shutil.rmtree(tmp_path / "m1")
         before = marker.from_text(*ground.markers())
-        assert "1 order of people" in (done := daemons.run(*restore)).stdout, done.stderr
+        assert "and 1 override." in (done := daemons.run(*restore)).stdout, done.stderr
         cluster.start("m1")
         cluster.wait_ready("m1")
         cluster.endpoints[0].down()

@@ -62,10 +62,10 @@ def test_a_recovered_member_takes_the_zone_from_the_others_that_live(
     cluster.stop("m3", signal.SIGKILL)
     shown = recover(cluster, "m3")
     assert shown.returncode == 1
-    assert "give --dead m1 --dead m2; nothing was changed" in shown.stderr
+    assert "use --dead m1 --dead m2; nothing was changed" in shown.stderr
     done = recover(cluster, "m3", *dead)
     assert done.returncode == 0, done.stderr
-    assert "Provider bind refuses what an old member still writes" in done.stdout
+    assert "Provider bind rejects an old member's writes" in done.stdout
 
     cluster.start("m3")
     cluster.wait(lambda: token(ground).epoch > before.epoch)

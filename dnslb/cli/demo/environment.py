@@ -94,7 +94,7 @@ def loadbalancer(endpoints: Sequence[Endpoint], max_withdraw: str) -> str:
     return (
         f'[lb."{NAME}"]\nendpoints = [\n{rows}\n]\nttl = 30\ninterval = 0.5\nup-after = 0\n'
         f'headers = {{ X-Agent = "env:{AGENT_VARIABLE}" }}\n'
-        f'max-withdraw = "{max_withdraw}"   # of more, a person decides\n'
+        f'max-withdraw = "{max_withdraw}"   # more needs approval\n'
     )
 
 
@@ -132,16 +132,16 @@ class Screen:
 
     def opening(self, members: Sequence[str], advice: str, config: Path, zone: Path) -> None:
         """Print the introduction, with the dnslbctl command for the addresses in ``members``."""
-        self._say(self._paint("dnslb demo", _BOLD) + " · three real daemons, on this machine alone")
-        self._say("Open the console on it in another terminal:")
+        self._say(self._paint("dnslb demo", _BOLD) + " · three real daemons, all on this machine")
+        self._say("To watch it in the console, run in another terminal:")
         where = f"--leader multi:///{','.join(members)}"
         self._say(self._paint(f"  {_beside('dnslbctl')} {where}", _BLUE))
         self._say(advice)
         self._say()
-        self._say("Their agents watch four endpoints of one name; the leader writes the zone file.")
+        self._say("The daemons check four endpoints of one name; the leader writes the zone file.")
         self._say(self._paint(f"configuration  {config}", _DIM))
         self._say(self._paint(f"zone file      {zone}", _DIM))
-        self._say(self._paint("Ctrl-C ends it and cleans up.", _DIM))
+        self._say(self._paint("Press Ctrl-C to stop and clean up.", _DIM))
 
     def act(self, title: str) -> None:
         """Print the heading of a scenario step."""
@@ -166,8 +166,8 @@ class Screen:
 
     def closing(self, writes: int) -> None:
         self._say()
-        self._say(f"That was it: {writes} writes to the zone file, each with its reason.")
-        self._say("With a zone of your own: docs/tutorial.md")
+        self._say(f"Demo finished: {writes} writes to the zone file.")
+        self._say("To try it with your own zone, see docs/tutorial.md")
 
 
 def _beside(program: str) -> str:
