@@ -21,7 +21,7 @@ def to_message(
 
 
 def from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> dict[tuple[str, str], Advice]:
-    """Return the alerts by kind and subject."""
+    """Return the alerts in a leader's message, keyed by kind and subject."""
     rows: Sequence[tuple[Alert, SharedFacts | None]] = (
         [(alert, None) for alert in message.rows]
         if isinstance(message, LeaderAlerts)
@@ -35,7 +35,7 @@ def from_message(message: LeaderAlerts | LeaderAlertsWithFacts) -> dict[tuple[st
 
 
 def _to_alert(row: Attention, wall: float) -> Alert:
-    """Cut to the limits of an `Alert`."""
+    """Convert an alert to its wire form, truncating its fields to the size limits."""
     return Alert(
         row.severity,
         row.kind[:300],
