@@ -124,7 +124,9 @@ class LocalJob:
         self._pass = Pass(provider)
         self._before_write = before_write
 
-    async def ask(self, task: Task, expected: type[Answer], *_: object, **__: object) -> Answer:
+    async def run_task(
+        self, task: Task, expected: type[Answer], *_: object, **__: object
+    ) -> Answer:
         if isinstance(task, worker_protocol.Change):
             self._before_write()
         scrub = SecretScrubber((), {})
@@ -148,7 +150,7 @@ class LocalService(OctodnsService):
         self._hooks = hooks
 
     async def _ask_class(self) -> frozenset[str]:
-        answer = await LocalJob(self._provider).ask(
+        answer = await LocalJob(self._provider).run_task(
             worker_protocol.ListZones(), worker_protocol.Zones
         )
         assert isinstance(answer, worker_protocol.Zones)

@@ -168,9 +168,9 @@ async def test_nothing_is_written_when_the_lease_ends_before_the_last_word(tmp_p
     async with prepared(stage) as write:
         worker = worker_of(write)
         with trio.CancelScope() as scope:
-            await worker.ask(PlanChange((EDIT,)), Planned, PATIENCE_S, "Trying")
+            await worker.run_task(PlanChange((EDIT,)), Planned, PATIENCE_S, "Trying")
             scope.cancel()
-            await worker.ask(Change(), Changed, PATIENCE_S, "Trying", writes=True)
+            await worker.run_task(Change(), Changed, PATIENCE_S, "Trying", writes=True)
         assert scope.cancelled_caught
     assert has_ended(worker._process)
     assert not [call for call in stage.calls if call.startswith("apply")]
@@ -180,7 +180,7 @@ async def test_nothing_is_written_when_the_machine_slept_before_the_last_word(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage, clock = Stage(tmp_path), FakeClock()
-    ask = Worker.ask
+    ask = Worker.run_task
 
     async def sleep_in_between(self: Worker, task: Task, *more: Any, **words: Any) -> Any:
         answer = await ask(self, task, *more, **words)
@@ -188,7 +188,7 @@ async def test_nothing_is_written_when_the_machine_slept_before_the_last_word(
             clock.suspend(30)
         return answer
 
-    monkeypatch.setattr(Worker, "ask", sleep_in_between)
+    monkeypatch.setattr(Worker, "run_task", sleep_in_between)
     write = await stage.provider(clock=clock).prepare(PLAN, TOKEN)
     with pytest.raises(ProviderTemporary, match="was suspended"):
         await write.send()

@@ -87,7 +87,7 @@ async def ask_instead(
     worker = await Worker.start(SecretScrubber((), {}))
     try:
         with pytest.raises(ProviderError) as raised:
-            await worker.ask(ListZones(), Zones, deadline_s, "Trying")
+            await worker.run_task(ListZones(), Zones, deadline_s, "Trying")
     finally:
         await worker.aclose()
     assert has_ended(worker._process)
@@ -139,7 +139,7 @@ async def test_only_so_many_processes_run_at_once(monkeypatch: pytest.MonkeyPatc
 
     async def work(job: Job) -> None:
         with pytest.raises(ProviderError, match="sent an invalid response"):
-            await job.ask(ListZones(), Zones, PATIENCE_S, "Trying")
+            await job.run_task(ListZones(), Zones, PATIENCE_S, "Trying")
 
     for job in jobs[:-1]:
         await work(job)

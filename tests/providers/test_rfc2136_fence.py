@@ -171,14 +171,14 @@ def gatecrash(fence: Fence, deed: Deed, monkeypatch: pytest.MonkeyPatch) -> None
     async def not_at_once(*_: object) -> None:
         return None
 
-    monkeypatch.setattr(fence, "_take_at_once", not_at_once)
-    carry_out = fence._carry_out
+    monkeypatch.setattr(fence, "_take_fast_path", not_at_once)
+    carry_out = fence._try_update
 
     async def late(zone: str, update: Update) -> bool:
         await deed()
         return await carry_out(zone, update)
 
-    monkeypatch.setattr(fence, "_carry_out", late)
+    monkeypatch.setattr(fence, "_try_update", late)
 
 
 async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(

@@ -13,9 +13,9 @@ from dnslb.errors import OutcomeUnknown, ProviderRefusal, ProviderTemporary
 from dnslb.net.dns.wire import query
 from dnslb.providers.bind.connections import (
     ANSWER_S_MAX,
+    ASSUME_ALIVE_S,
     CONNECT_S_MAX,
     IDLE_S_MAX,
-    LIVELY_S,
     UPDATE_S_MAX,
     ServerLink,
 )
@@ -80,7 +80,7 @@ async def test_what_the_server_closed_meanwhile_is_asked_again_elsewhere(peer: P
 
 @pytest.mark.parametrize(
     ("behave", "rests_s", "is_lively"),
-    [(answer, 0.0, True), (answer, LIVELY_S, False), (answer_and_close, 0.0, False)],
+    [(answer, 0.0, True), (answer, ASSUME_ALIVE_S, False), (answer_and_close, 0.0, False)],
 )
 async def test_a_connection_is_lively_soon_after_an_answer(
     peer: Peer, behave: Behave, rests_s: float, is_lively: bool

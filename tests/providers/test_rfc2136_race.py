@@ -155,7 +155,7 @@ def edit_of(key: RRsetKey, rrset: RRset | None) -> Callable[[dns.update.UpdateMe
 async def test_a_deposed_writer_changes_nothing(
     named: StartNamed, runs: int, hurried: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(connections, "LIVELY_S", math.inf if hurried else 0.0)
+    monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if hurried else 0.0)
     server = named(NamedZone(ZONE, "n0 A 192.0.2.1\nn1 AAAA 2001:db8::1\n"))
     token = FencingToken("tests", 1, 1, "first")
     async with (

@@ -60,7 +60,7 @@ async def assert_refused(
 def manner(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """A write that goes out without a rehearsal ends in the same errors."""
     hurried = request.param == "hurried"
-    monkeypatch.setattr(connections, "LIVELY_S", math.inf if hurried else 0.0)
+    monkeypatch.setattr(connections, "ASSUME_ALIVE_S", math.inf if hurried else 0.0)
 
 
 @pytest.mark.usefixtures("manner")

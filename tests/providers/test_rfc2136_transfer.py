@@ -27,7 +27,7 @@ from dnslb.providers.bind.provider import (
     TRANSFER_BYTES_A_NAME,
     TRANSFER_NAMES_MIN,
 )
-from dnslb.providers.bind.reader import Observed, TransferReader, transfer
+from dnslb.providers.bind.reader import Observed, TransferReader, read_by_axfr
 from dnslb.providers.bind.server import Server, TsigKey
 from tests.providers.rfc2136_peer import Peer
 from tests.providers.rfc2136_stage import WWW, ZONE, ShiftedClock, change, provider_on
@@ -54,7 +54,7 @@ async def test_a_large_zone_is_read_as_dnspython_reads_it(named: StartNamed) -> 
     names = frozenset([*NAMES[:1000], *aliased, ZONE, WWW, f"*.{ZONE}"])
     link = ServerLink(Server(*server.address, KEY))
     asked = asked_for([*names, f"a.cut.{ZONE}", f"no.{ZONE}"])
-    observed = await transfer(link, ZONE, asked)
+    observed = await read_by_axfr(link, ZONE, asked)
     whole = await trio.to_thread.run_sync(server.transfer, ZONE)
     rrsets, cnames = {}, {}
     for owner, rdataset in whole.iterate_rdatasets():
@@ -251,7 +251,7 @@ async def test_a_transfer_that_is_cut_off_says_so(mock_time: None, nursery: trio
 
     link = Peer(nursery, behave).link()
     with pytest.raises(ProviderTemporary, match="failed: it closed the connection"):
-        await transfer(link, ZONE, asked_for([NAMES[1]]))
+        await read_by_axfr(link, ZONE, asked_for([NAMES[1]]))
 
 
 async def test_a_transfer_that_trickles_ends_in_time(
@@ -266,7 +266,7 @@ async def test_a_transfer_that_trickles_ends_in_time(
 
     link = Peer(nursery, behave).link()
     with pytest.raises(ProviderTemporary, match="it took more than 20 s"):
-        await transfer(link, ZONE, asked_for([NAMES[1]]))
+        await read_by_axfr(link, ZONE, asked_for([NAMES[1]]))
 
 
 @pytest.mark.parametrize(
@@ -283,7 +283,7 @@ async def test_a_refused_transfer_says_what_is_missing(
 ) -> None:
     server = named(NamedZone(ZONE), zone_defaults=NO_TRANSFER)
     with pytest.raises(ProviderRefusal) as caught:
-        await transfer(ServerLink(Server(*server.address, key)), zone, asked_for([WWW]))
+        await read_by_axfr(ServerLink(Server(*server.address, key)), zone, asked_for([WWW]))
     assert sentence in str(caught.value)
 
 
@@ -315,14 +315,14 @@ async def test_a_transfer_of_a_copy_that_lags_behind_is_corrected(
     server = named(NamedZone(ZONE, SMALL))
     names = frozenset(NAMES[:50])
     async with provider_on(server) as provider:
-        old = await transfer(provider._link, ZONE, asked_for(sorted(names)))
+        old = await read_by_axfr(provider._link, ZONE, asked_for(sorted(names)))
         await change(server, lambda update: update.replace(NAMES[3] + ".", 60, "A", "192.0.2.77"))
         await change(server, lambda update: update.delete(NAMES[4] + ".", "AAAA"))
 
         async def stale(*_: object) -> Observed:
             return old
 
-        monkeypatch.setattr(rfc2136, "transfer", stale)
+        monkeypatch.setattr(rfc2136, "read_by_axfr", stale)
         reading = await provider.read(ZONE, names, scan=True)
     assert reading.rrsets[RRsetKey(NAMES[3], "A")].values == ("192.0.2.77",)
     assert RRsetKey(NAMES[4], "AAAA") not in reading.rrsets

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.providers.zonefile.permissions import Server, running_servers, who_cannot_read
+from dnslb.providers.zonefile.permissions import Server, running_named_processes, who_cannot_read
 
 ME, MINE = os.getuid(), os.getgid()
 OTHER = Server(ME + 1, frozenset({MINE + 1}))
@@ -63,8 +63,8 @@ def test_only_named_of_this_machine_without_special_rights_counts(tmp_path: Path
             f"Name:\t{name}\nUid:\t0\t53\t53\t53\nGid:\t0\t54\t54\t54\nGroups:\t54 99 \n"
             f"NSpid:\t{spaces}\nCapEff:\t{rights}\n"
         )
-    assert list(running_servers(tmp_path)) == [Server(53, frozenset({54, 99}))]
+    assert list(running_named_processes(tmp_path)) == [Server(53, frozenset({54, 99}))]
 
 
 def test_the_real_processes_can_be_read() -> None:
-    assert all(server.user >= 0 for server in running_servers())
+    assert all(server.user >= 0 for server in running_named_processes())

@@ -93,7 +93,7 @@ async def stage(tmp_path: Path, nursery: trio.Nursery, monkeypatch: pytest.Monke
         monkeypatch.setattr(checkzone_module, name, 0.01)
     monkeypatch.setattr(checkzone_module, "SHARE_MAX", 1.0)
     # At the lowest priority its turn may not come for minutes beside other tests.
-    monkeypatch.setattr(checkzone_module, "_find", found_but_nice)
+    monkeypatch.setattr(checkzone_module, "_find_program", found_but_nice)
     return Stage(tmp_path, nursery)
 
 
@@ -148,7 +148,7 @@ async def test_included_file_is_found_where_named_finds_it(stage: Stage, tmp_pat
 async def test_our_own_reader_judges_where_there_are_no_tools(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(checkzone_module, "_find", lambda program: None)
+    monkeypatch.setattr(checkzone_module, "_find_program", lambda program: None)
     stage.start()
     await stage.put(BROKEN)
     await until(lambda: bool(stage.rows()))
@@ -229,7 +229,7 @@ async def test_file_that_named_may_not_read_is_told(
     stage: Stage, reachable: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other = Server(os.getuid() + 1, frozenset({os.getgid() + 1}))
-    monkeypatch.setattr(checkzone_module, "running_servers", lambda: [other])
+    monkeypatch.setattr(checkzone_module, "running_named_processes", lambda: [other])
     stage.directory = reachable
     file = stage.directory / f"{ZONE}.zone"
     stage.start()

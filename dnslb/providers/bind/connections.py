@@ -52,7 +52,7 @@ AT_ONCE = 20
 """The limit on pipelined queries. BIND handles at most 23 at a time on one connection."""
 IDLE_S_MAX = 20.0
 """How long an idle connection is kept. BIND closes it after 30 s without a request."""
-LIVELY_S = 2.5
+ASSUME_ALIVE_S = 2.5
 """How long after a response a connection is assumed to be alive without testing it.
 
 This is longer than the polling interval of `ZoneWatch`.
@@ -268,7 +268,7 @@ class ServerLink:
         if not self._idle:
             return await self.connect(), False
         connection = self._idle.pop()
-        is_recent = connection.idle_since_mono > now_mono - LIVELY_S
+        is_recent = connection.idle_since_mono > now_mono - ASSUME_ALIVE_S
         return connection, is_recent and not connection.has_ended
 
     async def connect(self) -> Connection:

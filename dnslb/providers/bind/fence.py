@@ -73,11 +73,11 @@ class Rfc2136Fence:
 
     async def _take(self, zone: str, token: FencingToken, how: Takeover) -> tuple[str, ...]:
         names = how.names if self._watch and len(how.names) <= NAMES_ALONG_MAX else ()
-        listed = await self._take_at_once(zone, token, how, names)
+        listed = await self._take_fast_path(zone, token, how, names)
         if listed is None and names:
             # Retry without the names: a wildcard or lagging signed zone can fail their
             # prerequisites.
-            listed = await self._take_at_once(zone, token, how, ())
+            listed = await self._take_fast_path(zone, token, how, ())
         if listed is not None:
             return listed
         standing = await self._records(zone)
@@ -90,7 +90,7 @@ class Rfc2136Fence:
         update = Update(zone)
         update.require(_prerequisite(zone, standing))
         update.replace(marker_name(zone), "TXT", MARKER_TTL_S, [rdata])
-        if not await self._carry_out(zone, update):
+        if not await self._try_update(zone, update):
             raise MarkerChanged(
                 f"Another instance acquired the ownership marker of {zone} at the same time; "
                 "it will be read again."
@@ -99,7 +99,7 @@ class Rfc2136Fence:
         self._on_written(zone, rdata)
         return listed
 
-    async def _take_at_once(
+    async def _take_fast_path(
         self, zone: str, token: FencingToken, how: Takeover, names: Collection[str]
     ) -> tuple[str, ...] | None:
         """Try to acquire the marker in two round trips instead of four.
@@ -170,7 +170,7 @@ class Rfc2136Fence:
         update = Update(zone)
         update.require(_prerequisite(zone, standing))
         update.delete(marker_name(zone), "TXT")
-        if not await self._carry_out(zone, update):
+        if not await self._try_update(zone, update):
             raise ProviderConflict(
                 f"The ownership marker of {zone} changed at the same time, so it was not "
                 "removed: an instance is still writing to this zone."
@@ -212,7 +212,7 @@ class Rfc2136Fence:
             )
         return observed.records(name, "TXT")
 
-    async def _carry_out(self, zone: str, update: Update) -> bool:
+    async def _try_update(self, zone: str, update: Update) -> bool:
         """Send ``update``; return True if it was applied and False if a prerequisite failed."""
         link = self._link
         async with link.updates, link.checkout() as checkout:

@@ -41,7 +41,7 @@ from dnslb.providers.bind.reader import (
     TooLarge,
     ZoneReader,
     found_at,
-    transfer,
+    read_by_axfr,
     with_checkpoints,
 )
 from dnslb.providers.bind.server import (
@@ -230,7 +230,7 @@ class Rfc2136Provider:
         if count < TRANSFER_NAMES_MIN or now_mono < self._no_transfer.get(zone, now_mono):
             return None
         try:
-            observed = await transfer(self._link, zone, rtypes, count * TRANSFER_BYTES_A_NAME)
+            observed = await read_by_axfr(self._link, zone, rtypes, count * TRANSFER_BYTES_A_NAME)
         except TooLarge:
             self._no_transfer[zone] = now_mono + TRANSFER_AGAIN_S
             return None

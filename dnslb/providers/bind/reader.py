@@ -555,7 +555,7 @@ class TooLarge(Exception):
     """A zone transfer was abandoned because it exceeded its size limit."""
 
 
-async def transfer(
+async def read_by_axfr(
     link: ServerLink, zone: str, rtypes: Rtypes, bytes_max: int = TRANSFER_BYTES_MAX
 ) -> Observed:
     """Read the A and AAAA records of many names with one zone transfer (AXFR, RFC 5936).

@@ -104,7 +104,7 @@ class Worker:
         with contextlib.suppress(trio.BrokenResourceError):
             await self._input.send_all(to_line(provider))
 
-    async def ask(
+    async def run_task(
         self, task: Task, expected: type[A], limit_s: float, doing: str, *, writes: bool = False
     ) -> A:
         """Send ``task`` to the worker and return its result, which must be of type ``expected``.
@@ -269,22 +269,22 @@ class Job:
     async def __aexit__(self, *_: object) -> None:
         await self.aclose()
 
-    async def ask(
+    async def run_task(
         self, task: Task, expected: type[A], limit_s: float, doing: str, *, writes: bool = False
     ) -> A:
-        """Run ``task`` like `Worker.ask`, starting the worker if necessary.
+        """Run ``task`` like `Worker.run_task`, starting the worker if necessary.
 
         If the first task fails and the settings' files have changed, it is retried in a new worker.
         """
         if self._worker is not None:
-            return await self._worker.ask(task, expected, limit_s, doing, writes=writes)
+            return await self._worker.run_task(task, expected, limit_s, doing, writes=writes)
         try:
-            return await (await self._start()).ask(task, expected, limit_s, doing)
+            return await (await self._start()).run_task(task, expected, limit_s, doing)
         except (ProviderRefusal, ProviderTemporary):
             if not await self._pool.renew():
                 raise
         await self.aclose()
-        return await (await self._start()).ask(task, expected, limit_s, doing)
+        return await (await self._start()).run_task(task, expected, limit_s, doing)
 
     async def aclose(self) -> None:
         """Stop the worker and free its slot in the pool. Safe to call more than once."""

@@ -27,7 +27,7 @@ from dnslb.ports import Alerts
 from dnslb.providers.zonefile import disk
 from dnslb.providers.zonefile.disk import Signatures
 from dnslb.providers.zonefile.lint import crowded_rrsets, faults_of
-from dnslb.providers.zonefile.permissions import running_servers, who_cannot_read
+from dnslb.providers.zonefile.permissions import running_named_processes, who_cannot_read
 from dnslb.providers.zonefile.reload_verification import Ask
 from dnslb.providers.zonefile.versions import Zones
 
@@ -82,7 +82,7 @@ def _absolute(path: Path) -> str:
     return str(path.absolute())
 
 
-def _find(program: str) -> str | None:
+def _find_program(program: str) -> str | None:
     return shutil.which(program) or shutil.which(program, path="/usr/sbin:/usr/local/sbin")
 
 
@@ -132,7 +132,7 @@ class ZoneCheck:
 
     @cached_property
     def _program(self) -> str | None:
-        return _find("named-checkzone")
+        return _find_program("named-checkzone")
 
     async def complaint(
         self, zone: str, new: Path, old: Path, directory: Path, *, any_name: bool
@@ -163,7 +163,10 @@ class ZoneCheck:
         try:
             async with self._one_bunch, self._limiter:
                 self._close(directory, bunch)
-                if len(bunch.files) > 1 and (program := _find("named-checkconf")) is not None:
+                if (
+                    len(bunch.files) > 1
+                    and (program := _find_program("named-checkconf")) is not None
+                ):
                     command, text = (
                         [program, "-z", "/dev/stdin"],
                         _configuration(bunch.files, directory),
@@ -230,7 +233,7 @@ class BackgroundCheck:
     @cached_property
     def command(self) -> list[str]:
         """The command line for `named-checkconf`, or an empty list if it is not installed."""
-        program, nice = _find("named-checkconf"), _find("nice")
+        program, nice = _find_program("named-checkconf"), _find_program("nice")
         if program is None:
             return []
         return [*([] if nice is None else [nice, "-n", "19"]), program, "-z", "/dev/stdin"]
@@ -256,7 +259,7 @@ class BackgroundCheck:
 
 def _unreadable(files: Mapping[str, FileVersion]) -> dict[str, list[ZoneError]]:
     found: dict[str, list[ZoneError]] = {}
-    servers = tuple(running_servers())
+    servers = tuple(running_named_processes())
     for zone, file in files.items() if servers else ():
         if (server := who_cannot_read(servers, file.path)) is not None:
             why = f"named runs as {server.user_name}, which has no permission to read this file"

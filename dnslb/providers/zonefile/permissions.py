@@ -33,7 +33,7 @@ class Server(NamedTuple):
             return f"uid {self.user}"
 
 
-def running_servers(processes: Path = Path("/proc")) -> Iterator[Server]:
+def running_named_processes(processes: Path = Path("/proc")) -> Iterator[Server]:
     """Yield the local `named` processes that are subject to file permissions.
 
     Processes in other containers are not considered.
