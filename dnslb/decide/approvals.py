@@ -52,7 +52,7 @@ class Question(NamedTuple):
             # time.
             is_dated = self.change.created_wall == created_wall
             return self.change if is_dated else replace(self.change, created_wall=created_wall)
-        reason = f"{self.change.reason}; {self.dropped_by} decided to leave it"
+        reason = f"{self.change.reason}; rejected by {self.dropped_by}"
         return replace(self.change, created_wall=created_wall, reason=reason, dropped=True)
 
 
@@ -90,21 +90,18 @@ def needs_approval(zone: str, d: Difference, kind: QuestionKind) -> Question:
     before, wanted = phrases.listed(d.before), phrases.listed(d.wanted)
     if d.existing is not None and d.before == d.wanted:
         # Only the TTL differs.
-        before, wanted = f"ttl {d.existing.ttl}", f"ttl {d.ttl}"
-    would = f"dnslb would publish {wanted}"
+        before, wanted = f"TTL {d.existing.ttl}", f"TTL {d.ttl}"
+    would = f"approving sets it to {wanted}"
     if not d.wanted:
         family = "IPv6" if d.key.rtype == "AAAA" else "IPv4"
-        would = f"dnslb would publish no {family} address there, so approving deletes the record"
-    if kind == "first-contact" and not d.wanted:
-        sentence = f"{d.key} exists ({before}); {would}; dnslb does not remember writing it"
-    elif kind == "first-contact":
+        would = f"approving deletes it, because dnslb has no {family} address to publish"
+    if kind == "first-contact":
         sentence = (
-            f"{d.key} exists ({before}) and differs from what dnslb would publish "
-            f"({wanted}); dnslb does not remember writing it"
+            f"{d.key} ({before}) is an existing record that dnslb does not manage yet; {would}"
         )
     else:
         edited = phrases.edited(d.before, d.wanted)
-        sentence = f"{d.key} was changed by somebody else{edited}; {would}"
+        sentence = f"{d.key} was changed outside dnslb{edited}; {would}"
     id_ = held_id(kind, zone, d.key, shown, 0)
     return _question(kind, id_, zone, d.key, d.before, d.wanted, d.ttl, d.withdrawn, sentence)
 
@@ -117,12 +114,14 @@ def shadows_wildcard(zone: str, different: Sequence[Difference], wildcard: Wildc
     others = f"all names below {name}"
     if branch != name:
         others = f"{branch} and all other names below it"
-    effect = f"ends the wildcard's answers for {others}"
+    effect = f"stops the wildcard from matching {others}"
     if lost := sorted(set(wildcard.rtypes) - {d.key.rtype for d in different}):
-        effect = f"ends its {', '.join(lost)} answers, and the wildcard's answers for {others}"
+        effect = (
+            f"removes its {', '.join(lost)} answers, and stops the wildcard from matching {others}"
+        )
     sentence = (
-        f"{key.name} is answered by the wildcard {wildcard.owner} ({', '.join(wildcard.rtypes)}); "
-        f"publishing {phrases.listed(wanted)} there {effect}"
+        f"{key.name} resolves through the wildcard {wildcard.owner} "
+        f"({', '.join(wildcard.rtypes)}); publishing {phrases.listed(wanted)} there {effect}"
     )
     shown = [wildcard.owner, *wildcard.rtypes, *(f"+ {value}" for value in wanted)]
     id_ = held_id("wildcard", zone, RRsetKey(key.name, ""), shown, 0)
@@ -135,8 +134,8 @@ def beyond_budget(
     """Build the held change for the addresses in ``kept``, which exceed the withdrawal limit."""
     id_ = held_id("withdrawal", zone, d.key, kept, episode.number)
     sentence = (
-        f"withdrawing {phrases.listed(sorted(kept))} from {d.key} would go beyond what may "
-        f"leave DNS within one window; {why(d)}"
+        f"withdrawing {phrases.listed(sorted(kept))} from {d.key} exceeds the withdrawal limit "
+        f"and needs approval; {why(d)}"
     )
     before, after = kept.union(d.wanted), set(d.wanted) - kept
     since_wall = now.wall - (now.mono - episode.since_mono)
@@ -173,8 +172,8 @@ def by_configuration(zone: str, parts: Sequence[tuple[Difference, Difference]]) 
         shown.append(f"ttl {ttl}")
         would.append(f"set the TTL to {ttl}")
     sentence = (
-        f"the configuration of this leader would {', '.join(would)} at {key.name}; the one "
-        "that is in force differs, and not all voters have the leader's"
+        f"this leader's configuration would {', '.join(would)} at {key.name}, but it differs "
+        "from the active one and not all voters have it"
     )
     id_ = held_id("configuration", zone, RRsetKey(key.name, ""), shown, 0)
     return _question("configuration", id_, zone, key, flowing, wanted, ttl, (*gone, *new), sentence)

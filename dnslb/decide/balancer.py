@@ -227,7 +227,7 @@ class Balancer:
         # Whether the provider raised the TTL to its own minimum.
         self.ttl_is_minimum = False
         self.dampers: dict[str, FlapDamper] = {a: FlapDamper() for a in lb.addresses}
-        self.desired = Desired((), "unknown", "nothing has been decided yet")
+        self.desired = Desired((), "unknown", "not evaluated yet")
         # Whether `evaluate` has run at least once.
         self.decided = False
         # When to evaluate again even if nothing else changes.
@@ -734,11 +734,11 @@ class Balancer:
                 )
                 if verdict.state == "down" and endpoint.address in unseen:
                     verdict = verdict._replace(state="unknown")
-                    text = f"{text}; it never was healthy, so it counts as unknown"
+                    text = f"{text}; it has never passed its check, so it is treated as unknown"
                 if one.awaits_approval:
                     text = f"{phrases.AWAITS_APPROVAL}; {text}"
                 elif verdict.state == "down" and one.lives_otherwise and not override:
-                    text = f"the address lives by its other checks; {text}"
+                    text = f"the address is healthy at another priority; {text}"
                 elif verdict.state == "up" and one.standby_priority is not None:
                     text = f"standby (priority {one.standby_priority}); {text}"
                 views.append(

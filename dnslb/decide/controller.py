@@ -247,7 +247,7 @@ class Controller:
                 self._on_committed(event, now)
             case CommitFailed(ticket, sentence, uncertain):
                 self._journal.count("commit_failures")
-                self._journal.log("state-store", f"decisions could not be stored: {sentence}", now)
+                self._journal.log("state-store", f"cannot save state: {sentence}", now)
                 if not (
                     self._found.ended(ticket, now) or self._learning.failed(ticket, sentence, now)
                 ):
@@ -293,19 +293,19 @@ class Controller:
 
     def _log_elsewhere(self, stored: Checkpoint, now: Now) -> None:
         """Log the DNS changes that another instance made, as derived from its checkpoint."""
-        why = "another instance wrote this"
+        why = "applied by the leader"
         changes = list(changes_between(self._store.checkpoint, stored, now.wall, why))
         for change in changes[:_CHANGES_LOGGED_MAX]:
             self._journal.log("elsewhere", change_event(change.key, change.reason), now)
         if (more := len(changes) - _CHANGES_LOGGED_MAX) > 0:
-            text = f"{phrases.plural(more, 'more change')} by another instance"
+            text = f"{phrases.plural(more, 'more change')} applied by the leader"
             self._journal.log("elsewhere", text, now)
 
     def _look_at_clock(self, now: Now) -> None:
         """Log a step of the wall clock, if there was one."""
         if jump_s := self._store.ends.look(now):
-            where = "ahead" if jump_s > 0 else "back"
-            text = f"the clock of this machine was set {abs(jump_s):.0f} s {where}"
+            where = "forward" if jump_s > 0 else "back"
+            text = f"the system clock jumped {abs(jump_s):.0f} s {where}"
             self._journal.log("clock", text, now)
 
     def _note_lateness(self, now: Now) -> None:
@@ -335,11 +335,9 @@ class Controller:
         if is_soon and seconds < LONG_STALL_S:
             self._stalls_unlogged.append(seconds)
             return
-        text = f"our own event loop stood still for {seconds:.2f} s"
+        text = f"the event loop stalled for {seconds:.2f} s"
         if unlogged := self._stalls_unlogged:
-            text += (
-                f"; since the last such line {len(unlogged)} times for up to {max(unlogged):.2f} s"
-            )
+            text += f"; {len(unlogged)} more of up to {max(unlogged):.2f} s since the last entry"
         self._journal.log("stall", text, now)
         self._stalls_unlogged, self._stall_logged_mono = [], now.mono
 
@@ -392,7 +390,7 @@ class Controller:
             epoch, term = self._lease.token.epoch, self._lease.token.term
             what = f"zone {zones[0]}" if len(zones) == 1 else f"zones {phrases.listed(zones)}"
             self._journal.log(
-                "fence", f"{what}: the marker is ours (epoch {epoch}, term {term})", now
+                "fence", f"{what}: claimed the ownership marker (epoch {epoch}, term {term})", now
             )
 
     def _ask_for_markers(self, zones: Collection[str]) -> None:
@@ -488,9 +486,11 @@ class Controller:
         command = event.command
         try:
             if self._settings.dry_run:
-                raise CommandRefused("this is a dry run: nothing is steered here")
+                raise CommandRefused("commands are disabled in a dry run")
             if self._lease is None:
-                raise CommandRefused("this instance does not lead; ask the one that does")
+                raise CommandRefused(
+                    "this instance is not the leader; send the command to the leader"
+                )
             if command.kind == "release" and not self._store.is_ready:
                 raise CommandRefused("this instance is still taking over as leader; try again")
             accepted = judge(command, self._live_state(), now)
@@ -696,7 +696,9 @@ class Controller:
                 self._found.on_lease_lost()
                 self._zones.news.update(self._zones.by_name)
                 self._keep_monitor_list()
-                self._journal.log("lease", "the right to write is gone; nothing is written", now)
+                self._journal.log(
+                    "lease", "this instance lost the lease and has stopped writing to DNS", now
+                )
             return
         if held is not None and held.token == lease.token:
             return
@@ -704,7 +706,11 @@ class Controller:
         self._zones.read_anew(self._zones.by_name, lease.clean_start, now.mono)
         self._store.on_lease_acquired(now)
         self._on_state_replaced(now)
-        self._journal.log("lease", f"{lease.holder} may write now (term {lease.term})", now)
+        self._journal.log(
+            "lease",
+            f"{lease.holder} acquired the lease and may write to DNS (term {lease.term})",
+            now,
+        )
 
     def _resign_if_fenced(self, failure: Failure, now: Now) -> None:
         """Stop writing if the failure shows that another writer holds a zone's ownership marker.
@@ -755,7 +761,9 @@ class Controller:
         for name, endpoint, sentence in turned[:_TURNS_LOGGED_MAX]:
             self._journal.log("verdict", f"{endpoint.spoken}: {sentence}", now, lb=name)
         if (more := len(turned) - _TURNS_LOGGED_MAX) > 0:
-            self._journal.log("verdict", f"{phrases.plural(more, 'more endpoint')} turned", now)
+            self._journal.log(
+                "verdict", f"{phrases.plural(more, 'more endpoint')} changed state", now
+            )
         if has_other_living:
             self._journal.count("living_changes")
         return names
@@ -777,10 +785,10 @@ class Controller:
             operator, outages = self._store.operator, self._store.decisions.guard.outages
             balancer.evaluate(self._vote_count, operator, published, ours or (), outages, now)
         except Exception as e:  # noqa: BLE001  the boundary of safety.md 4.8
-            sentence = f"its evaluation failed: {type(e).__name__}: {e}"
+            sentence = f"evaluation failed: {type(e).__name__}: {e}"
             balancer.freeze(sentence, published)
             self._journal.count("frozen")
-            self._journal.log("frozen", f"{name} is frozen, since {sentence}", now)
+            self._journal.log("frozen", f"{name} is frozen and cannot fail over: {sentence}", now)
             return []
         if balancer.due_mono is not None:
             self._due.put(name, balancer.due_mono)
@@ -871,5 +879,5 @@ def _answer(result: CommandResult) -> Answer:
     if error is not None and uncertain:
         return Answer(ticket, False, error)
     if error is not None:
-        return Answer(ticket, False, f"not done, nothing was changed: {error}")
+        return Answer(ticket, False, f"command failed, nothing was changed: {error}")
     return Answer(ticket, True, accepted.sentence, accepted.lbs, accepted.addresses)

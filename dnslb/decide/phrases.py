@@ -23,7 +23,7 @@ _NO_TCP = "TRUNCATED"
 _ADDRESSES_TOLD = 3
 DONE = {"drain": "drained", "force-up": "forced up", "force-down": "forced down"}
 """The past participle for each kind of override."""
-NO_MAJORITY = "more than half must agree, so nothing changes"
+NO_MAJORITY = "no majority, so DNS is unchanged"
 """Part of the description of an endpoint without a majority. The demo hides events that have it."""
 
 
@@ -31,15 +31,15 @@ def verdict(seen: Verdict, index: int, vote_details: VoteDetails) -> str:
     """Describe the agents' votes, e.g. ``2 of 3 agents report down (connection refused)``."""
     total = seen.ups + seen.downs + seen.unknowns
     if total == 0:
-        return "no agents are configured, so nothing is known"
+        return "health is unknown because no agents are configured"
     if seen.state == "up":
-        return intern(f"{seen.ups} of {total} agents say up")
+        return intern(f"{seen.ups} of {total} agents report up")
     if seen.state == "down":
-        text = f"{seen.downs} of {total} agents say down"
+        text = f"{seen.downs} of {total} agents report down"
         message = vote_details.why_down(index)
         return f"{text} ({message})" if message else text
     return (
-        f"{seen.ups} up, {seen.downs} down, {seen.unknowns} without a vote of {total} agents: "
+        f"{seen.ups} up, {seen.downs} down, {seen.unknowns} unknown of {total} agents: "
         f"{NO_MAJORITY}"
     )
 
@@ -62,23 +62,19 @@ def endpoint(
         whose = f"its site {override.site} is " if override.site else ""
         return f"{whose}{spoken(override)}; {text}"
     if waiting_s is not None:
-        text += f"; it counts as {'living' if seen.state == 'up' else 'dead'} after {waiting_s:g} s"
+        text += f"; counts as {'healthy' if seen.state == 'up' else 'failed'} after {waiting_s:g} s"
         if flaps and seen.state == "up":
             text += f" ({plural(flaps, 'recent flap')})"
     return text
 
 
-AWAITS_APPROVAL = "it lives again, and stays out of DNS until a person approves its return"
+AWAITS_APPROVAL = "recovered, but stays out of DNS until approved (manual failback)"
 
 
 def awaiting_approval(addresses: Sequence[str]) -> str:
     """Describe recovered addresses that await manual failback."""
-    verb, it = ("lives", "it") if len(addresses) == 1 else ("live", "they")
     stays = "stays" if len(addresses) == 1 else "stay"
-    return (
-        f"{listed(addresses)} {verb} again; failback is manual, so {it} {stays} out of DNS until a "
-        "person approves it"
-    )
+    return f"{listed(addresses)} recovered, but {stays} out of DNS until approved (manual failback)"
 
 
 def spoken(override: Override) -> str:
@@ -114,23 +110,21 @@ def by_orders(orders: Mapping[str, str], changed: int, why: str) -> str:
     told = [text if shared else f"{listed(of, 3)} {text}" for text, of in addresses.items()]
     more = len(told) - _ORDERS_TOLD
     return "; ".join(
-        [*told[:_ORDERS_TOLD], *([plural(more, "more order")] if more > 0 else []), why]
+        [*told[:_ORDERS_TOLD], *([plural(more, "more override")] if more > 0 else []), why]
     )
 
 
 RAISES_SERIAL = (
-    "raises the serial: somebody changed the zone without a higher one, so secondaries would "
-    "ignore it"
+    "increments the serial: the zone was edited without a higher serial, so secondaries would "
+    "ignore the edit"
 )
 
 
-WAY_TO_THE_STORE = (
-    "put right what the sentence names; dnslb then goes on by itself, within a minute"
-)
+WAY_TO_THE_STORE = "fix the storage error; dnslb resumes automatically within a minute"
 """The next step for any failure to write the state store."""
 
 
-UNANSWERED = "done, but the answer to this write was lost"
+UNANSWERED = "applied, although the provider's response was lost"
 
 
 def edited(there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False) -> str:
@@ -142,12 +136,14 @@ def edited(there: Sequence[str], wanted: Sequence[str], *, is_past: bool = False
     more = [address for address in there if address not in wanted]
     less = [address for address in wanted if address not in there]
     if not more and not less:
-        return f": it {verb} another TTL"
+        return f": it {verb} a different TTL"
+    if not there:
+        return ": it was deleted"
     if len(there) <= _ADDRESSES_TOLD:
         return f" to {listed(there)}"
     if not more:
-        return f": it {verb} no {listed(less, _ADDRESSES_TOLD)}"
-    missing = f" and not {listed(less, _ADDRESSES_TOLD)}" if less else ""
+        return f": it {'was' if is_past else 'is'} missing {listed(less, _ADDRESSES_TOLD)}"
+    missing = f" instead of {listed(less, _ADDRESSES_TOLD)}" if less else ""
     return f": it {verb} {listed(more, _ADDRESSES_TOLD)}{missing}"
 
 
@@ -158,85 +154,94 @@ def of_lag(lag: Lag) -> str:
         names += f" and {lag.count - len(lag.names)} more"
     since = f"since {instant(lag.since_wall)}"
     if lag.rcode not in ("", _NO_TCP, _NO_KEY):
-        return f"{lag.server} {lag.sentence}, so nobody gets {names} there, {since}"
+        return f"{lag.server} {lag.sentence}, so it has not served {names} {since}"
     if lag.silent:
-        return f"{lag.server} {lag.sentence}, so nobody knows whether it has {names}, {since}"
-    why = ", as the primary does without the key: it may be another view" if lag.other_view else ""
+        return f"{lag.server} {lag.sentence}, so {names} could not be verified there {since}"
+    why = (
+        ", like the primary without the TSIG key (possibly a different view)"
+        if lag.other_view
+        else ""
+    )
     if lag.serials is not None:
         answers, newest, at = lag.serials
         if answers == newest:
-            why = f", though it has serial {newest}, as {at}"
+            why = f", although it has the same serial ({newest}) as {at}"
         else:
-            why = f" and has serial {answers}, where {at} has {newest}"
-    return f"{lag.server} {lag.sentence}{why}; missing there: {names}, {since}"
+            why = f" and has serial {answers}, while {at} has {newest}"
+    return f"{lag.server} {lag.sentence}{why}; out of date for {names} {since}"
 
 
 def way_to_the_newest(lag: Lag, provider: str) -> str:
     """Return the next step for a lagging name server; ``provider`` is the provider's kind."""
     if lag.rcode == _NO_TCP:
-        return "let the firewalls pass DNS over TCP (port 53), which long answers need"
+        return "allow DNS over TCP (port 53) through the firewall; large responses need it"
     if lag.rcode == _NO_KEY:
-        return "give dnslb and that server the same key (-bind-key-file) and the right time"
+        return (
+            "give dnslb and that server the same TSIG key (--bind-key-file), and check both clocks"
+        )
     if lag.rcode == "SERVFAIL":
-        return "see in the log of that server why it does not load the zone, or lets it expire"
+        return "check that server's log for why the zone failed to load or expired"
     if lag.rcode and provider == "file" and lag.is_here:
         return (
-            "let that server load the zone from its file again; if only others serve it, name them "
-            "by -verify-servers"
+            "make that server load the zone file again; if other servers serve the zone, list "
+            "them in --verify-servers"
         )
     if lag.rcode:
         return (
-            "let that server serve the zone to this machine, or take it out of the NS records; "
-            "-verify-servers names whom to ask"
+            "make that server serve the zone to this host, remove it from the NS records, or "
+            "list the servers to query in --verify-servers"
         )
     if lag.silent:
-        return "look at that server and the way to it; name whom to ask by -verify-servers"
+        return (
+            "check that server and the network path to it, or list the servers to query in "
+            "--verify-servers"
+        )
     if lag.other_view:
         return (
-            "let the key choose the view at that server too, or name only servers that show this "
-            "machine the view which is written, by -verify-servers; else look at the transfer of "
-            "the zone to that server: NOTIFY, TSIG, its log"
+            "select the view by TSIG key on that server too, or list in --verify-servers only "
+            "servers that show this host the updated view; otherwise check zone transfers to "
+            "that server (NOTIFY, TSIG, its log)"
         )
     behind = 0 if lag.serials is None else steps(lag.serials.answers, lag.serials.newest)
     if provider == "file" and lag.is_here:
         if behind > 0:
             return (
-                "reload the zone there, and see to it that -file-reload-command does so after each "
-                "change; if that does not help, the server reads another file"
+                "reload the zone on that server, and make sure --file-reload-command does so "
+                "after each change; if that does not help, the server reads a different file"
             )
         return (
-            "see which file that server reads for the zone, and to whom it shows it (views); name "
-            "whom to ask by -verify-servers"
+            "check which zone file and which view that server uses, or list the servers to "
+            "query in --verify-servers"
         )
     if lag.serials is not None and behind == 0:
         if provider == "bind":  # BIND increments the serial itself.
             return (
-                "see from where that server has the zone: maybe from another primary or view; if "
-                "from the right one, run rndc retransfer for the zone there"
+                "check whether that server gets the zone from a different primary or view; if "
+                "not, run rndc retransfer for the zone on it"
             )
         return (
-            "raise the serial of the zone with each change, since secondaries compare nothing else "
-            "(in PowerDNS: SOA-EDIT-API)"
+            "increment the zone's serial on every change, or secondaries will not transfer it "
+            "(PowerDNS: set SOA-EDIT-API)"
         )
     if behind < 0:
-        return "run rndc retransfer for the zone there: it ignores versions with a lower serial"
-    return "look at the transfer of the zone to that server: NOTIFY, TSIG, its log"
+        return "run rndc retransfer for the zone on that server: it ignores a lower serial"
+    return "check zone transfers to that server (NOTIFY, TSIG, its log)"
 
 
 def way_to_a_zone(name: str, provider: str | None) -> str:
     """Return the next step for a name whose zone does not exist at the provider."""
     if provider == "bind":
         return (
-            "set -bind-server to the primary of its zone, create the zone there, or look into "
-            "which view the key leads; or take the name out of the configuration"
+            "set --bind-server to the zone's primary, create the zone there, or check which "
+            "view the TSIG key selects; or remove the name from the configuration"
         )
     if provider != "file":
-        return "create the zone at the provider, or take the name out of the configuration"
+        return "create the zone at the provider, or remove the name from the configuration"
     above = name.partition(".")[2]
     zone = above if "." in above else name
     return (
-        f"put its zone file into the directory of -file-dir, as {zone}.zone or db.{zone}, or name "
-        "the file with -file-zones"
+        f"put its zone file in the --file-dir directory as {zone}.zone or db.{zone}, or list "
+        "the file in --file-zones"
     )
 
 

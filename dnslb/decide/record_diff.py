@@ -186,12 +186,12 @@ def to_change(difference: Difference, kept: frozenset[str], others_live: bool) -
 def why(d: Difference) -> str:
     """Explain a difference: an external edit, a removed address, or the health decision."""
     if d.relation == "drifted":
-        return "somebody else changed it, and drift is restored"
+        return "reverting a change made outside dnslb"
     known = set(d.balancer.lb.addresses) | set(d.balancer.lb.policy.fallback)
     if gone := sorted(d.withdrawn - known):
         verb = "is" if len(gone) == 1 else "are"
-        where = "listed any more" if d.balancer.lb.sources else "in the configuration"
-        text = f"{phrases.listed(gone)} {verb} not {where}"
+        where = "no longer discovered" if d.balancer.lb.sources else "no longer configured"
+        text = f"{phrases.listed(gone)} {verb} {where}"
         return f"{text}; {d.balancer.desired.sentence}"
     return d.balancer.desired.sentence
 

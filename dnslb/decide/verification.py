@@ -204,7 +204,9 @@ class Verification:
 
     def _log_published(self, seen: Seen, now: Now) -> None:
         self._journal.count("published")
-        text = f"{seen.expected.key}: every server asked answers it, after {seen.took_s:.2f} s"
+        text = (
+            f"{seen.expected.key}: verified on all queried name servers after {seen.took_s:.2f} s"
+        )
         self._journal.log("published", text, now, plan=seen.expected.plan_id)
 
     def _log_overdue(self, zone: Zone, lagging: tuple[Lag, ...], now: Now) -> None:
@@ -220,5 +222,5 @@ class Verification:
                 text = f"zone {zone.name}: {phrases.of_lag(lag)}"
                 self._journal.log("not-published", text, now, server=server)
         for server in sorted(before - behind):
-            text = f"zone {zone.name}: {server} has caught up, or is not asked any more"
+            text = f"zone {zone.name}: {server} has caught up, or is no longer queried"
             self._journal.log("caught-up", text, now, server=server)

@@ -432,21 +432,21 @@ def _sentence(name: str, agent: _Agent) -> str:
     skew = agent.skew_s
     if skew is not None and abs(skew) > SKEW_S_MAX:
         return (
-            f"the clock behind {name}'s reports is {abs(skew):.0f} s "
-            f"{'behind' if skew > 0 else 'ahead of'} ours, so none of them counts"
+            f"{name} has a clock {abs(skew):.0f} s {'behind' if skew > 0 else 'ahead of'} this "
+            "host's, so its reports are ignored"
         )
     if agent.report is None:
         return f"{name} has not reported yet"
     if agent.blind:
-        return f"{name} sees none of its anchors, so it has no vote"
+        return f"{name} cannot reach any anchor, so its votes are ignored"
     if not agent.fresh:
         return _why_not_fresh(name, agent.report, agent)
     if agent.suspect:
-        what = "sees everything down while others do not"
+        what = "reports all endpoints down while other agents do not"
         if not agent.sees_nothing:
-            what = "alone sees most endpoints down, which others see up"
+            what = "is the only agent that reports most endpoints down"
         return f"{name} {what}: {_why_down(agent.report) or 'its own network may be broken'}"
-    return f"{name} reports"
+    return f"{name} is reporting"
 
 
 def _why_down(report: Report) -> str:
@@ -457,11 +457,11 @@ def _why_down(report: Report) -> str:
 
 def _why_not_fresh(name: str, report: Report, agent: _Agent) -> str:
     if report.sent_wall is None or agent.until_mono > report.arrived_mono:
-        return f"{name} is silent, so it has no vote"
+        return f"{name} is not reporting, so it has no vote"
     # Its reports do arrive, so "not reporting" would mislead.
     age_s = report.arrived_wall - report.sent_wall - (agent.skew_s or 0.0)
-    when = f"{age_s:.0f} s old when it came" if age_s > 0 else f"dated {-age_s:.0f} s ahead"
-    return f"the newest report of {name} was {when}, so it has no vote"
+    when = f"{age_s:.0f} s old on arrival" if age_s > 0 else f"dated {-age_s:.0f} s in the future"
+    return f"{name} has no vote: its latest report was {when}"
 
 
 _IS_UP = bytes(vote == UP for vote in range(256))

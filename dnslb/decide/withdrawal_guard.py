@@ -580,15 +580,18 @@ class StartupGate:
                 self._stalled_mono = None
                 self.no_withdrawals = None
             else:
-                what = "after a stall of our own loop nothing is withdrawn"
+                what = "after an event loop stall, withdrawals"
                 self.no_withdrawals = _waiting(what, settings)
         if not self._opened:
             heard = agents.rounds_since(self._started_mono)
             self._opened = heard >= settings.quorum
-            self.closed = None if self._opened else _waiting("nothing is written", settings)
+            self.closed = None if self._opened else _waiting("DNS updates", settings)
         why = self.closed or self.no_withdrawals
         self.told = None if why is None else f"{why}; {heard} so far"
 
 
 def _waiting(what: str, settings: Settings) -> str:
-    return f"{what} before a full round from {settings.quorum} of {len(settings.agents)} agents"
+    return (
+        f"{what} wait until {settings.quorum} of {len(settings.agents)} agents have checked every "
+        "endpoint"
+    )

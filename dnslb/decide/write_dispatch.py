@@ -48,8 +48,8 @@ _WORK_A_PASS = 100
 """The most load balancers and zones planned or sent per pass, to bound other events' delay."""
 _READY_S_MAX = 10.0
 """A plan that waited longer than this for its commit is discarded and made again."""
-_UNDER_WAY = "a write is under way"
-_PAUSES = "waiting out zone-sync-interval-upload"
+_UNDER_WAY = "a write is in progress"
+_PAUSES = "waiting for zone-sync-interval-upload"
 WRITTEN_SOON = (_UNDER_WAY, _PAUSES)
 """The values of `ZoneView.blocked` that mean the next write is only briefly delayed."""
 _FEW_WRITES = 16
@@ -286,7 +286,7 @@ class Writer:
             self._store.precedent, storable=self._store.can_put_in_force(now)
         )
         if waited is not None and waited == self._store.precedent and lease is not None:
-            text = f"DNS follows the configuration of {lease.holder} from now on"
+            text = f"the configuration of {lease.holder} is now active"
             self._journal.log("configuration", text, now, digest=waited.digest)
 
     def _note_news(self, names: Iterable[str], context: StepContext) -> None:
@@ -480,18 +480,18 @@ class Writer:
         if settings.dry_run:
             return legacy_text.DRY_RUN
         if lease is None or not lease.holds(now.boot):
-            return "this instance does not hold the right to write"
+            return "this instance does not hold the lease"
         if context.gate.closed is not None:
             return context.gate.closed
         marked = settings.provider_of(zone.name).capabilities.marked
         if marked and zone.fence != lease.token:
-            return "the marker of the zone does not hold this instance's token yet"
+            return "the zone's ownership marker is not claimed yet"
         if len(zone.outstanding) > 1:
             return _UNDER_WAY
         if zone.outstanding:
             return None
         if now.mono < zone.not_before_mono:
-            return "waiting before the next try"
+            return "waiting to retry"
         if now.mono < zone.may_write_at(settings.upload_interval_s):
             return _PAUSES
         return None

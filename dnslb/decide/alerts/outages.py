@@ -282,10 +282,10 @@ class DeathBook:
                 sentence += f"; in DNS now: {shown}"
         else:
             view = self._views[name]
-            sentence = f"{what}: {became}, {view.living} of {view.total} live"
+            sentence = f"{what}: {became}, {view.living} of {view.total} healthy"
         if halved := [name for name in outage.names if self._views[name].families_lost]:
             (family,) = self._views[halved[0]].families_lost
-            sentence += f"; no {family} address lives of {phrases.listed(halved, _NAMED_MAX)}"
+            sentence += f"; no healthy {family} address for {phrases.listed(halved, _NAMED_MAX)}"
         mentioned = down[:_NAMED_MAX] if len(outage.names) > 1 else [name]
         next_step, facts = _next(outage, waiting)
         facts = facts._replace(names=tuple(dict.fromkeys([*mentioned, *halved[:_NAMED_MAX]])))
@@ -302,11 +302,11 @@ class DeathBook:
         if len(outage.addresses) == 1:
             (address,) = outage.addresses
             where = where if names == 1 else f" in {names} names"
-            return f"{address}{where} {'died' if seen else 'was dead from the start'}"
+            return f"{address}{where} {'failed' if seen else 'was down when first checked'}"
         text = f"{outage.endpoints} of {total} endpoints{where} "
         took_s = outage.newest_mono - outage.first_mono if seen else 0.0
-        died = "died at once" if took_s <= TOGETHER_S else f"died within {math.ceil(took_s)} s"
-        text += died if seen else "were dead from the start"
+        died = "failed together" if took_s <= TOGETHER_S else f"failed within {math.ceil(took_s)} s"
+        text += died if seen else "were down when first checked"
         site = next(iter(outage.sites)) if len(outage.sites) == 1 else ""
         return f"{text}, all at site {site}" if site else text
 
@@ -335,13 +335,13 @@ def _fate(death: Death, *, was_published: bool) -> Fate:
 
 
 def _became(outage: _Outage, waiting: _Waiting, limit: str) -> Iterator[str]:
-    """Yield the DNS status of an outage's endpoints, e.g. ``20 withdrawn`` and ``6 held``.
+    """Yield the DNS status of an outage's endpoints, e.g. ``20 withdrawn`` and ``6 not in DNS``.
 
     The number is omitted if all endpoints have the same status.
     """
     fates = {
         "withdrawn": outage.fates.get("withdrawn", 0),
-        f"held{limit}": waiting.endpoints,
+        f"held for approval{limit}": waiting.endpoints,
         "still in DNS": outage.fates.get("published", 0) - waiting.endpoints,
         "not in DNS": outage.fates.get("absent", 0),
         "DNS state unknown": outage.fates.get("unknown", 0),
@@ -357,8 +357,8 @@ def _limit(waiting: _Waiting, settings: Settings) -> str:
     shares = {settings.by_name[n].policy.max_withdraw for n in waiting.names}
     if shares != {1.0}:
         return ""
-    window = "a minute" if guard.window_s == 60 else f"in {guard.window_s:g} s"
-    return f" (limit {guard.max_withdraw_total * 100:g} % {window})"
+    window = "per minute" if guard.window_s == 60 else f"per {guard.window_s:g} s"
+    return f" (limit {guard.max_withdraw_total * 100:g}% {window})"
 
 
 def _next(outage: _Outage, waiting: _Waiting) -> tuple[str, AlertFacts]:
@@ -366,7 +366,7 @@ def _next(outage: _Outage, waiting: _Waiting) -> tuple[str, AlertFacts]:
     if waiting.ids:
         ids, more = waiting.ids[:_APPROVED_MAX], len(waiting.ids) - _APPROVED_MAX
         it = "it" if len(ids) == 1 else "them"
-        step = legacy_text.approve_step(ids, f"or drop to leave {it}")
+        step = legacy_text.approve_step(ids, f"or drop to reject {it}")
         return f"{step}; then {more} more" if more > 0 else step, AlertFacts(held=tuple(ids))
     names = [*(outage.down or outage.names)]
     if len(names) == 1:

@@ -62,8 +62,8 @@ def _alerts(
         subject = f"{names[0]} AAAA" if names[0] in rows else names[0]
         rows[subject] = Attention.new("critical", NOT_READY, subject, text, blocker.fix or _RECHECK)
     if rest := sorted({name for _, names in groups[CAUSES_MAX:] for name in names}):
-        text = f"{listed(rest, 3)} in zone {zone} cannot fail over either"
-        step = "run 'dnslb check provider -cfg FILE' to list every cause"
+        text = f"{listed(rest, 3)} in zone {zone} also cannot fail over"
+        step = "run 'dnslb check provider --config FILE' to list every cause"
         subject = f"{zone} (more)"
         rows[subject] = Attention.new("critical", NOT_READY, subject, text, step)
     return list(rows.values())

@@ -59,7 +59,7 @@ _ZONE_CRITICAL_AFTER_S = 300.0
 """A provider failure that lasts this many seconds becomes critical."""
 _RESTORED_S = 3600.0
 """How long an alert stays listed after dnslb has reverted an external change."""
-_SYNC = "put that right; dnslb tries again by itself, and at once after dnslbctl sync"
+_SYNC = "fix the error; dnslb retries automatically, or run dnslbctl sync to retry now"
 
 
 def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attention]:
@@ -67,10 +67,10 @@ def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attentio
     next_step = f"dnslbctl why {view.name}"
     lb = settings.by_name.get(view.name)
     if view.frozen is not None:
-        step = "report this as a defect; a reload (SIGHUP) tries again"
+        step = "report this as a bug; reload (SIGHUP) to retry"
         if lb is not None and lb.fault:
-            step = "correct the configuration, then dnslbctl reload"
-        text = f"{view.name} is frozen, since {view.frozen}"
+            step = "fix the configuration, then run dnslbctl reload"
+        text = f"{view.name} is frozen and cannot fail over: {view.frozen}"
         return [Attention.new("critical", "frozen", view.name, text, step)]
     rows = []
     if lb is not None and settings.providers:
@@ -92,26 +92,26 @@ def of_loadbalancer(view: LoadBalancerView, settings: Settings) -> list[Attentio
         text = f"{view.name}: {view.sentence}"
         rows.append(Attention.new("warning", "unknown", view.name, text, next_step))
     elif view.state == "degraded":
-        text = f"{view.name}: {view.living} of {view.total} endpoints live"
+        text = f"{view.name}: {view.living} of {view.total} endpoints healthy"
         if isinstance(least := settings.warn_below, float):
             least = share_of(least, view.total)
         severity: Severity = "warning" if 0 < view.dead > view.total - least else "info"
         rows.append(Attention.new(severity, "degraded", view.name, text, next_step))
     if view.families_lost:
         family = " and ".join(view.families_lost)
-        text = f"{view.name}: no {family} address lives, so none is in DNS; the others are"
+        text = f"{view.name}: all {family} addresses are down, so it has no {family} record in DNS"
         rows.append(Attention.new("warning", "family-down", view.name, text, next_step))
     if view.awaited:
         shown = phrases.listed(view.awaited, 3)
         text = (
-            f"{view.name}: there is no verdict on {shown} yet, so the addresses that left the "
-            "configuration stay in DNS"
+            f"{view.name}: the health of {shown} is still unknown, so the addresses removed "
+            "from the configuration stay in DNS"
         )
-        step = "see whether the agents have the same configuration and can reach the new address"
+        step = "check that the agents have the same configuration and can reach the new address"
         rows.append(Attention.new("warning", "awaited", view.name, text, step))
     if view.disputed and view.state != "unknown":
         names = phrases.listed(view.disputed, 3)
-        text = f"{view.name}: the agents disagree on {names}, so nothing changes there"
+        text = f"{view.name}: the agents disagree on {names} (no majority), so DNS is unchanged"
         rows.append(Attention.new("info", "disagreement", view.name, text, next_step))
     return rows
 
@@ -136,21 +136,24 @@ def of_agents(
         severity: Severity = "critical" if fresh + len(restarting) < quorum else "info"
         is_anchor_missing = not settings.unlisted and fresh + blind >= quorum
         text = (
-            f"{fresh} of {len(agents)} agents {'see an anchor' if is_anchor_missing else 'report'} "
-            f"and {quorum} must, so no verdict is possible and DNS stays as it is"
+            f"{fresh} of {len(agents)} agents "
+            f"{'reach an anchor' if is_anchor_missing else 'reporting'} (quorum {quorum}), so "
+            "health is unknown and DNS is unchanged"
         )
         step = (
-            "start the silent agents, or correct their names in `agents`, their networks or "
-            "certificates"
+            "start the missing agents, or check their names in `agents`, their network and "
+            "their certificates"
         )
         if name := settings.unlisted:
-            text += f": `agents` does not name this instance, {name}, and no other can report"
+            text += (
+                f": `agents` does not list this instance ({name}), and no other agent can report"
+            )
             step = (
-                "take `agents` out of the configuration, so that this instance votes alone; or let "
-                "others report by healthd-listen"
+                "remove `agents` from the configuration so that this instance votes alone, or "
+                "set healthd-listen to accept reports from other agents"
             )
         elif is_anchor_missing:
-            step = "look whether the anchors live, or at the networks of these agents"
+            step = "check that the anchors are up, and check the agents' network"
         rows.append(Attention.new(severity, "no-quorum-of-agents", "agents", text, step))
     for agent in agents:
         next_step = _way_to(agent, is_anchor_seen=fresh > 0)
@@ -164,11 +167,11 @@ def of_agents(
                 Attention.new("warning", "agent-suspect", agent.name, agent.sentence, next_step)
             )
         elif started and _has_no_vote(agent, settings):
-            text = f"{agent.name} reports, but has no vote on any endpoint"
-            next_step = f"look at the network of the machine of {agent.name}"
+            text = f"{agent.name} is reporting, but all its health checks are inconclusive"
+            next_step = f"check the network on the host of agent {agent.name}"
             if reason := _reason_of(agent):
-                text += f"; it says: {reason}"
-                next_step = f"put that right on the machine of {agent.name}"
+                text += f": {reason}"
+                next_step = f"fix that on the host of agent {agent.name}"
             rows.append(Attention.new("warning", "agent-suspect", agent.name, text, next_step))
     return rows
 
@@ -180,8 +183,8 @@ def of_closed_gate(why: str, agents: Sequence[AgentView], settings: Settings) ->
         return []  # `of_agents` reports this.
     late = [agent.name for agent in fresh if agent.report and not agent.report.complete]
     step = (
-        f"check the log and the load of {phrases.listed(late, 3) if late else 'the agents'}: a "
-        "round is complete when every endpoint has been checked once"
+        f"check the log and the load of {phrases.listed(late, 3) if late else 'the agents'}; "
+        "the first round of health checks has not finished"
     )
     return [Attention.new("critical", "gate-closed", "agents", f"failover is blocked: {why}", step)]
 
@@ -195,15 +198,15 @@ def _way_to(agent: AgentView, *, is_anchor_seen: bool) -> str:
     # Reports in etcd are timestamped by the Go healthd, so its clock matters too.
     is_dated = agent.report is not None and agent.report.via == "etcd"
     if _is_skewed(agent):
-        clocks = f"the clock of the machine of {agent.name}{' and of its healthd' * is_dated}"
-        return f"compare {clocks} with ours, and set them by NTP"
+        clocks = f"the clock of agent {agent.name}{' and of its healthd' * is_dated}"
+        return f"compare {clocks} with this host's, and synchronize them with NTP"
     if agent.suspect:
-        return f"from the machine of {agent.name}, ask an endpoint that others see up"
+        return f"from the host of agent {agent.name}, test an endpoint that others report up"
     if agent.is_disregarded:
-        step = f"look at the network of the machine of {agent.name}"
-        return step if is_anchor_seen else f"look whether the anchors live; else {step}"
-    step = f"look at the agent {agent.name}: its log, process, network, certificate and clock"
-    return f"{step}, and at its healthd's clock" if is_dated else step
+        step = f"check the network on the host of agent {agent.name}"
+        return step if is_anchor_seen else f"check that the anchors are up; if so, {step}"
+    step = f"check agent {agent.name}: its process, log, network, certificate and clock"
+    return f"{step}, and its healthd's clock" if is_dated else step
 
 
 def _has_no_vote(agent: AgentView, settings: Settings) -> bool:
@@ -234,18 +237,18 @@ def _reason_of(agent: AgentView) -> str:
 
 def of_more(last: Attention, more: int) -> Attention:
     """Return a summary alert for ``more`` alerts of one kind that are not listed."""
-    text = f"{more} more of this kind ({last.kind}), {last.subject} among them"
-    step = "begin with those that are listed; then these follow"
+    text = f"{more} more alerts of kind {last.kind} are not shown, including {last.subject}"
+    step = "resolve the listed alerts to see the rest"
     if last.kind.startswith("held-") or last.kind == "dropped":
-        step = "dnslbctl changes lists all"
+        step = "run dnslbctl changes to list them all"
     elif last.kind in _OF_STATES:
-        step = "dnslbctl endpoints --sort state lists all"
+        step = "run dnslbctl endpoints --sort state to list them all"
     return Attention.new(last.severity, last.kind, MORE, text, step)
 
 
 def of_disputes(names: int) -> Attention:
     """Return the summary alert for several load balancers on which the agents disagree."""
-    text = f"the agents disagree on endpoints of {names} names, so nothing changes there"
+    text = f"the agents disagree on endpoints of {names} names (no majority), so DNS is unchanged"
     return Attention.new("info", DISAGREEMENTS, "verdicts", text, "dnslbctl endpoints")
 
 
@@ -260,7 +263,7 @@ def of_questions(questions: Iterable[Question], settings: Settings) -> list[Atte
         id_, change = question.id, question.change
         facts = AlertFacts(held=(id_,))
         if question.dropped_by is not None:
-            text = f"{question.dropped_by} decided to leave {change.key} as it is: {change.reason}"
+            text = f"{question.dropped_by} rejected the change to {change.key}: {change.reason}"
             step = legacy_text.approve_step([id_])
             rows.append(Attention.new("info", "dropped", id_, text, step, facts))
             continue
@@ -271,17 +274,17 @@ def of_questions(questions: Iterable[Question], settings: Settings) -> list[Atte
                 returning.setdefault(subject, set()).add(address)
             continue
         severity: Severity = "critical" if question.kind == "withdrawal" else "warning"
-        step = legacy_text.approve_step([id_], f"or dnslbctl drop {id_} to leave it")
+        step = legacy_text.approve_step([id_], f"or dnslbctl drop {id_} to reject it")
         if question.kind == "configuration":
-            step = f"give all voters the same configuration and reload them; or {step}"
+            step = f"reload all voters with the same configuration; or {step}"
         elif question.kind == "wildcard":
-            step = f"add the records that must stay to the zone first; or {step}"
+            step = f"first add any records that must keep resolving to the zone; or {step}"
         rows.append(
             Attention.new(severity, f"held-{question.kind}", id_, change.reason, step, facts)
         )
     for subject, addresses in returning.items():
         text = f"{subject}: {phrases.awaiting_approval(sorted(addresses))}"
-        step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to leave it so")
+        step = legacy_text.approve_step([subject], f"or dnslbctl drop {subject} to reject it")
         facts = AlertFacts(held=(subject,))
         rows.append(Attention.new("warning", "held-return", subject, text, step, facts))
     return rows
@@ -293,15 +296,15 @@ def of_sites(sites: Iterable[SiteView]) -> list[Attention]:
     for name, names, counts, override in sites:
         where = phrases.plural(names, "name")
         if counts.dead == counts.total:
-            text = f"site {name} is down: no address there lives; it has {counts.total} in {where}"
-            step = "look at the site, its network and the way from the agents to it"
+            text = f"site {name} is down: 0 of {counts.total} addresses healthy in {where}"
+            step = "check the site, and the network path from the agents to it"
             rows.append(Attention.new("warning", "site-down", name, text, step))
         elif override is not None:
             text = f"site {name} is {phrases.spoken(override)}"
             step = f"dnslbctl clear {override.endpoint}"
             rows.append(Attention.new("info", "site-overridden", name, text, step))
         elif counts.dead:
-            text = f"site {name}: {counts.dead} of {counts.total} addresses in {where} are dead"
+            text = f"site {name}: {counts.dead} of {counts.total} addresses down in {where}"
             step = f"dnslbctl endpoints --site {name} --state down"
             rows.append(Attention.new("info", "site-degraded", name, text, step))
     return rows
@@ -317,8 +320,8 @@ def of_zone(zone: Zone, provider: str, now: Now) -> list[Attention]:
     if zone.came_from:
         name, before = min(zone.came_from.items())
         text = (
-            f"{name} is in the zone {zone.name} now, so what stands for it in {before} is not "
-            f"answered any more. {trouble.error}"
+            f"{name} is now in zone {zone.name}, so its records in {before} are no longer "
+            f"served. {trouble.error}"
         )
     if trouble.failures > 1:
         text += f" (failed {trouble.failures} times)"
@@ -363,8 +366,11 @@ def of_publication(zone: Zone, provider: str) -> list[Attention]:
         if lag.overdue
     ]
     if zone.unverified is not None:
-        text = f"zone {zone.name}: what was applied cannot be verified: {zone.unverified}"
-        step = "name the servers to ask with -verify-servers, or set it to off"
+        text = (
+            f"zone {zone.name}: cannot verify that changes reach the name servers: "
+            f"{zone.unverified}"
+        )
+        step = "list the name servers to query in --verify-servers, or set it to off"
         rows.append(Attention.new("info", "not-verified", zone.name, text, step))
     return rows
 
@@ -391,8 +397,10 @@ def of_unasked(
     rows = []
     for (error, provider), names in alike.items():
         severity = _severity((troubles[name] for name in names), now)
-        where = f"at {provider}" if provider else "there"
-        text = f"{phrases.listed(names, 3)}: nothing is read or written {where}: {error}"
+        where = f" at {provider}" if provider else ""
+        text = (
+            f"{phrases.listed(names, 3)}: zone lookup{where} failed, so DNS is not updated: {error}"
+        )
         facts = _facts_of(troubles[names[0]])
         rows.append(Attention.new(severity, "zone-unknown", names[0], text, _SYNC, facts))
     return rows
@@ -412,17 +420,17 @@ def of_released(names: Iterable[str], operator: OperatorState, zones: Zones) -> 
     for name in names:
         # It may never have been configured here: the marker also lists the names of other instances
         # with our owner id.
-        text = f"{name} is not in the configuration; its records stay in DNS as they are"
+        text = f"{name} is no longer configured; its records stay in DNS without failover"
         step = (
-            f"dnslbctl release {name} to forget it; if no other dnslb keeps it, with --delete to "
-            "remove its records"
+            f"dnslbctl release {name} to stop managing it; add --delete to remove its records, "
+            "unless another dnslb manages them"
         )
         if zones.published(name) == ():
-            text = f"{name} is not in the configuration, and has no addresses in DNS"
-            step = f"dnslbctl release {name} to forget it"
+            text = f"{name} is no longer configured, and has no addresses in DNS"
+            step = f"dnslbctl release {name} to stop managing it"
         if (order := operator.deletions.get(name)) is not None:
-            text = f"{order.by} ordered the records of {name} to be deleted; this is not done yet"
-            step = f"to leave them, such as when the zone is gone for good: dnslbctl release {name}"
+            text = f"{order.by} requested deletion of the records of {name}; it is still pending"
+            step = f"to cancel it, for example if the zone is gone, run dnslbctl release {name}"
         rows.append(Attention.new("warning", "released", name, text, step))
     return rows
 
@@ -437,11 +445,11 @@ def of_restored(restored: Iterable[ChangeView], now: Now) -> list[Attention]:
         assert change.applied_wall is not None
         if now.wall - change.applied_wall < _RESTORED_S and (key := str(change.key)) not in rows:
             text = (
-                f"{key} was changed by somebody else"
-                f"{phrases.edited(change.before, change.after, is_past=True)}; dnslb put it right "
-                f"at {phrases.instant(change.applied_wall)}"
+                f"{key} was changed outside "
+                f"dnslb{phrases.edited(change.before, change.after, is_past=True)}; dnslb "
+                f"restored it at {phrases.instant(change.applied_wall)}"
             )
-            step = "find who edits it; to change it for good, change the configuration of dnslb"
+            step = "find out what changed it; make permanent changes in dnslb's configuration"
             rows[key] = Attention.new("info", DRIFT_RESTORED, key, text, step)
     return list(rows.values())
 
@@ -451,7 +459,10 @@ def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[A
     rows = []
     for pause in operator.pauses.values():
         where = pause.scope or "everything"
-        text = f"changes of {where} are paused by {pause.by}: {pause.reason}"
+        text = (
+            f"DNS updates{' for ' + pause.scope if pause.scope else ''} paused by {pause.by}: "
+            f"{pause.reason}"
+        )
         endless = pause.expires_wall is None and now.wall >= _told_wall(pause)
         severity: Severity = "warning" if endless else "info"
         step = f"dnslbctl resume{' ' + pause.scope if pause.scope else ''}"
@@ -465,11 +476,13 @@ def of_operator(operator: OperatorState, settings: Settings, now: Now) -> list[A
         only = f" --lb {facts.name}" if facts.name else ""
         subject = shlex.quote(override.endpoint)
         if override.expires_wall is None:
-            kind, text = f"endless-{override.kind}", f"{text}, without an end"
+            kind, text = f"endless-{override.kind}", f"{text} (no expiry)"
             step = f"dnslbctl{only} clear {subject}"
         else:
-            kind, text = f"ending-{override.kind}", f"{text}: then its checks decide again"
-            step = f"dnslbctl{only} {override.kind} {subject} --reason ... --for ... prolongs it"
+            kind, text = f"ending-{override.kind}", f"{text}; this override expires soon"
+            step = (
+                f"to extend it, run dnslbctl{only} {override.kind} {subject} --reason ... --for ..."
+            )
         rows.append(Attention.new("warning", kind, override.endpoint, text, step, facts))
     return rows
 
@@ -497,11 +510,11 @@ def orders_due(operator: OperatorState, now: Now) -> float | None:
 def of_settings(settings: Settings) -> list[Attention]:
     """Return an alert if the settings prevent all writes: a dry run, or no provider."""
     if not settings.providers and settings.loadbalancers:
-        text = "no provider is configured, so verdicts are shown and nothing is published"
-        return [Attention.new("info", NO_PROVIDER, "dnslb", text, "configure a provider")]
+        text = "no DNS provider is configured, so health is checked but DNS is not updated"
+        return [Attention.new("info", NO_PROVIDER, "dnslb", text, "configure a DNS provider")]
     if settings.providers and settings.dry_run:
-        text = "this is a dry run: nothing is written, changes are only shown"
-        step = "start without -dry-run to write"
+        text = "dry run: changes are shown but not written to DNS"
+        step = "restart without --dry-run to write to DNS"
         return [Attention.new("info", "dry-run", "dnslb", text, step)]
     return []
 
@@ -512,10 +525,11 @@ def of_resigned(why: str) -> Attention:
         "critical",
         "resigned",
         "dnslb",
-        f"this instance gave up the right to write, so it writes nothing: {why}",
-        "stop the other writer, or this one; if both are needed, for different names: give each a "
-        "zone of its own, or set bind-ownership (octoDNS: dnslb-ownership) to off in both; if the "
-        "other is gone for good: dnslb fence reset ZONE -cfg FILE, then restart this instance",
+        f"this instance was fenced out and has stopped writing to DNS: {why}",
+        "stop this instance or the other writer. If they manage different names, give each "
+        "its own zone, or set bind-ownership (octoDNS: dnslb-ownership) to off in both. If "
+        "the other is permanently gone, run dnslb fence reset ZONE --config FILE, then "
+        "restart this instance",
     )
 
 
@@ -525,7 +539,7 @@ def of_store(sentence: str) -> Attention:
         "critical",
         "state-store",
         "state",
-        f"decisions cannot be made durable, so nothing is written to DNS: {sentence}",
+        f"cannot save state, so DNS updates are blocked: {sentence}",
         phrases.WAY_TO_THE_STORE,
     )
 
@@ -542,8 +556,9 @@ def cname(name: str, target: str) -> Attention:
         "critical",
         "cname",
         name,
-        f"{name} is a CNAME to {target}; no address may stand beside it, so it is left alone",
-        "remove the CNAME by hand, or take the name out of the configuration",
+        f"{name} is a CNAME to {target} and cannot have address records, so dnslb does not "
+        "update it",
+        "delete the CNAME, or remove the name from the configuration",
     )
 
 
@@ -553,17 +568,17 @@ def drift(key: RRsetKey, there: Sequence[str], wanted: Sequence[str]) -> Attenti
         "warning",
         "drift",
         str(key),
-        f"{key} was changed by somebody else{phrases.edited(there, wanted)}; dnslb would "
-        f"publish {phrases.listed(wanted)} and leaves it (drift report)",
-        "put it right by hand, or set drift to restore",
+        f"{key} was changed outside dnslb{phrases.edited(there, wanted)}; dnslb would publish "
+        f"{phrases.listed(wanted)} but does not restore it (drift = report)",
+        "fix the record manually, or set drift to restore",
     )
 
 
 def rival(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> Attention:
     """Return the alert for an RRset that another writer keeps changing."""
-    how, then = "restores it, but waits up to 5 minutes each time", "dnslbctl sync"
+    how, then = "restores it, with a back-off of up to 5 minutes", "dnslbctl sync"
     if dry_run:
-        how, then = "does not restore it in a dry run", "start without -dry-run"
+        how, then = "does not restore it in a dry run", "restart without --dry-run"
     elif pause is not None:
         how, then = (
             f"does not restore it: {phrases.paused(pause)}",
@@ -573,9 +588,9 @@ def rival(key: RRsetKey, pause: Pause | None, *, dry_run: bool) -> Attention:
         "warning",
         "rival-writer",
         str(key),
-        f"somebody else keeps changing {key}; dnslb {how}",
-        f"find the other writer and stop it, then {then}; or take the name out of one "
-        "configuration",
+        f"another writer keeps changing {key}; dnslb {how}",
+        f"find and stop the other writer, then {then}; or remove the name from one of the two "
+        "configurations",
     )
 
 
@@ -585,7 +600,7 @@ def would_empty(key: RRsetKey) -> Attention:
         "warning",
         "would-empty",
         str(key),
-        f"{key} would be left without any address, which no policy asked for, so it stays",
+        f"{key} is unchanged, because updating it would leave the name without any address",
         f"dnslbctl why {key.name}",
     )
 
@@ -596,8 +611,8 @@ def refused(zone: str, why: PlanRefused) -> Attention:
         "warning",
         "plan-refused",
         zone,
-        f"{why}, so dnslb does not send it",
-        "report this as a defect; a reload (SIGHUP) plans anew",
+        f"plan not sent because it failed a safety check: {why}",
+        "report this as a bug; reload (SIGHUP) to plan again",
     )
 
 
@@ -607,7 +622,7 @@ def not_deleted(key: RRsetKey, existing: RRset) -> Attention:
         "warning",
         "drift",
         str(key),
-        f"{key} is now {phrases.listed(existing.values)}, which dnslb did not write, so it is not "
+        f"{key} was changed outside dnslb to {phrases.listed(existing.values)}, so it is not "
         "deleted",
-        f"delete it by hand, or dnslbctl release {key.name} to leave it",
+        f"delete it manually, or run dnslbctl release {key.name} to keep it",
     )

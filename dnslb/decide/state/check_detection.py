@@ -119,8 +119,8 @@ class Learning:
         for name in sorted(names.union(self._turning)):
             note = self._look_at(balancers[name], details, now)
             if name in self._news and self._refusal:
-                text = f"what visitors get of {name} is known, and could not be stored"
-                note = Note(f"{text}, so DNS stays: {self._refusal}", WAY_TO_THE_STORE)
+                text = f"cannot save the auto-detected check of {name}"
+                note = Note(f"{text}, so DNS is unchanged: {self._refusal}", WAY_TO_THE_STORE)
             self._note(name, note)
 
     def _note(self, name: str, note: Note | None) -> None:
@@ -143,8 +143,10 @@ class Learning:
             is_new = known is None and lb.name in self.notes
             is_brief = way is not None and way.protocol == "http" and is_new
             if not self._lasts(lb.name, way if is_brief else None, now) and is_brief:
-                text = f"servers of {lb.name} began to answer by http; DNS stays as it is until"
-                return Note(f"{text} that has lasted for {RELEARN_S:g} s", "nothing")
+                text = (
+                    f"the servers of {lb.name} started to respond over HTTP; DNS is unchanged until"
+                )
+                return Note(f"{text} that has lasted for {RELEARN_S:g} s", "no action needed")
             if way is not None and (known is None or way.protocol != "tcp"):
                 self._news[lb.name] = _by(way, seen)
             elif known is not None:
@@ -257,8 +259,8 @@ def _unclear(name: str, seen: list[Seen], known: Known | None) -> Note | None:
     """Return the problem for a name whose servers return no page that could be checked."""
     if not seen:
         return None
-    stays = "DNS stays as it is" if known is None else "only the ports are checked"
-    return Note(f"{told(name, seen)}; until then {stays}", next_step(seen))
+    stays = "DNS is unchanged" if known is None else "only the TCP ports are checked"
+    return Note(f"{told(name, seen)}; meanwhile {stays}", next_step(seen))
 
 
 def _unseen(balancer: Balancer, details: VoteDetails) -> Note | None:
@@ -274,9 +276,9 @@ def _unseen(balancer: Balancer, details: VoteDetails) -> Note | None:
     address, why = next(iter(failing.items()))
     others = f" and {len(failing) - 1} more" if len(failing) > 1 else ""
     return Note(
-        f"{address}{others} never showed {lb.name} to the agents ({why}), so it is not known "
-        "whether visitors get it; DNS stays as it is there",
-        f"mend that, or dnslbctl drain {address} --lb {lb.name} --reason dead",
+        f"{address}{others} never passed the health check of {lb.name} ({why}), so its health "
+        "is unknown and its record is unchanged",
+        f"fix the server, or run dnslbctl drain {address} --lb {lb.name} --reason down",
     )
 
 
@@ -292,6 +294,7 @@ def _weaker(lb: LoadBalancer, way: Way, details: VoteDetails) -> Note | None:
         return None
     answers = ", ".join(dict.fromkeys(str(one) for one in seen))
     return Note(
-        f"all servers of {lb.name} answer ({answers}), but not as they did before",
-        f"if visitors are to get that, dnslbctl learn {lb.name}",
+        f"all servers of {lb.name} respond ({answers}), but no longer as the auto-detected "
+        "check expects",
+        f"if that response is correct, run dnslbctl learn {lb.name}",
     )

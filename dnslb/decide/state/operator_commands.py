@@ -105,7 +105,7 @@ def _judge(command: Command, live: LiveState, now: Now) -> Accepted:
     if len(command.reason) > _REASON_LENGTH_MAX:
         raise CommandRefused(f"the reason is longer than {_REASON_LENGTH_MAX} characters")
     if command.expires_wall is not None and command.expires_wall <= now.wall:
-        raise CommandRefused("the given end is in the past")
+        raise CommandRefused("the expiry time is in the past")
     match command.kind:
         case "drain" | "force-up" | "force-down":
             return _override(command, command.kind, live, now)
@@ -129,14 +129,14 @@ def _judge(command: Command, live: LiveState, now: Now) -> Accepted:
 
 def _only_subject(command: Command, expected: str) -> str:
     if len(command.subjects) != 1:
-        raise CommandRefused(f"{expected} was expected")
+        raise CommandRefused(f"expected {expected}")
     return command.subjects[0]
 
 
 def _reason(command: Command) -> str:
     if reason := command.reason.strip():
         return reason
-    raise CommandRefused(f"{command.kind} needs a reason, so that others know why (--reason)")
+    raise CommandRefused(f"{command.kind} requires --reason, so that others know why")
 
 
 def _until(command: Command) -> str:
@@ -149,7 +149,7 @@ def _loadbalancers(subject: str, live: LiveState) -> list[str]:
     """Return the load balancers that ``subject`` names; refuse the command if there are none."""
     name = to_shown_name(subject)
     if not (found := live.meant(name, live.balancers)):
-        raise CommandRefused(f"there is no load balancer {name}; see dnslbctl endpoints")
+        raise CommandRefused(f"unknown load balancer {name}; see dnslbctl endpoints")
     return found
 
 
@@ -168,7 +168,7 @@ def _targets(command: Command, live: LiveState) -> list[Target]:
     ]
     if not found:
         where = f" in {command.lb}" if command.lb else ""
-        raise CommandRefused(f"no endpoint{where} is called {wanted}; see dnslbctl endpoints")
+        raise CommandRefused(f"no endpoint{where} matches {wanted}; see dnslbctl endpoints")
     return found
 
 
@@ -178,7 +178,7 @@ def _override(command: Command, kind: OverrideKind, live: LiveState, now: Now) -
     if (site := site_in(command.subjects[0])) is not None:
         return _override_site(command, kind, site, found, live, now)
     if len(live.operator.overrides) + len(found) > _OVERRIDES_MAX:
-        raise CommandRefused(f"more than {_OVERRIDES_MAX} overrides; clear some first")
+        raise CommandRefused(f"too many overrides (limit {_OVERRIDES_MAX}); clear some first")
     if kind == "drain":
         _check_drains(found, command.insist, live)
     called = dict(_called(balancer, endpoint) for balancer, endpoint in found)
@@ -231,8 +231,8 @@ def _override_site(
         ]
         if few:
             raise CommandRefused(
-                f"{phrases.listed(few)} would keep fewer living addresses than min-published; "
-                "--yes drains the site all the same"
+                f"{phrases.listed(few)} would have fewer healthy addresses than min-published; "
+                "use --yes to drain the site anyway"
             )
     keys = [(lb, to_subject(site)) for lb in lbs or [ANY_SCOPE]]
     orders = _overrides(command, kind, keys, live, now)
@@ -242,7 +242,7 @@ def _override_site(
     stay = [b.lb.name for b, addresses in leaving if b.living and b.living <= addresses]
     if kind == "drain" and stay:
         sentence += (
-            f"; its addresses still serve {phrases.listed(stay)}, where no other address lives"
+            f"; its addresses still serve {phrases.listed(stay)}, where no other address is healthy"
         )
     return Accepted((SetOverrides(orders),), sentence, *_concerned(found))
 
@@ -275,10 +275,10 @@ def _check_drains(found: list[Target], insist: bool, live: LiveState) -> None:
         return
     why = refusals[0]
     if len(possible) == 1:
-        why += f"; --lb {live.settings.alone(possible[0])} drains it there alone"
+        why += f"; use --lb {live.settings.alone(possible[0])} to drain it only there"
     elif possible:
         names = [*map(live.settings.alone, possible[:3]), *possible[3:]]
-        why += f"; --lb NAME drains it in one name alone: {phrases.listed(names, 3)}"
+        why += f"; use --lb NAME to drain it in only one of {phrases.listed(names, 3)}"
     raise CommandRefused(why)
 
 
@@ -290,17 +290,18 @@ def _check_drain(balancer: Balancer, endpoints: list[Endpoint], insist: bool) ->
     rest = rest_of(living_now, leaving, balancer.desired.addresses, lb.least)
     if rest == "nothing" and not losing:
         raise CommandRefused(
-            f"{lb.name} would be left without any published address; not even --yes does that"
+            f"{lb.name} would have no published address left; --yes cannot override this"
         )
     if rest == "nothing":
         raise CommandRefused(
-            f"{phrases.listed(sorted(losing))} is the last living endpoint of {lb.name} "
-            f"({len(living_now)} living - {len(losing)} drained = 0); not even --yes drains it"
+            f"draining {phrases.listed(sorted(losing))} would leave {lb.name} with no healthy "
+            "endpoint; --yes cannot override this"
         )
     if rest == "few" and not insist:
         raise CommandRefused(
-            f"{lb.name} would keep {len(living_now - leaving)} living of {len(living_now)}, and "
-            f"min-published is {lb.policy.min_published_text}; --yes drains it all the same"
+            f"{lb.name} would keep {len(living_now - leaving)} of {len(living_now)} healthy "
+            f"addresses, below min-published ({lb.policy.min_published_text}); use --yes to "
+            "drain anyway"
         )
 
 
@@ -326,7 +327,7 @@ def _clear(command: Command, live: LiveState) -> Accepted:
             for name, id_, endpoint in found
         ]
     )
-    sentence = f"{labels} {phrases.are(found)} judged by the agents again"
+    sentence = f"{'override' if len(found) == 1 else 'overrides'} cleared for {labels}"
     lbs = tuple(dict.fromkeys(name for name, _, _ in found))
     addresses = tuple(dict.fromkeys(endpoint.address for _, _, endpoint in found))
     return Accepted((ClearOverrides(keys),), sentence, lbs, addresses)
@@ -350,16 +351,17 @@ def _already_clear(command: Command, live: LiveState) -> Accepted:
     found, is_site = _targets(command, live), site_in(command.subjects[0]) is not None
     spoken = dict.fromkeys(endpoint.spoken for _, endpoint in found)
     labels = command.subjects[0] if is_site else phrases.listed([*spoken])
-    where = f" in {to_shown_name(command.lb)} alone" if command.lb else ""
+    where = f" in {to_shown_name(command.lb)}" if command.lb else ""
     for balancer, endpoint in found:
         order = override_of(live.operator, balancer.lb.name, endpoint)
         if order is not None and order.site is not None:
             only = f" --lb {live.settings.alone(order.lb)}" if order.lb else ""
             raise CommandRefused(
-                f"nothing overrides {labels}{where}, but {order.endpoint} is "
-                f"{phrases.spoken(order)}; dnslbctl{only} clear {order.endpoint} ends that"
+                f"no override to clear for {labels}{where}, but {order.endpoint} is "
+                f"{phrases.spoken(order)}; to clear that, run dnslbctl{only} clear "
+                f"{order.endpoint}"
             )
-    sentence = f"nothing overrides {labels}{where}: the agents judge already"
+    sentence = f"no override to clear for {labels}{where}"
     return Accepted((), sentence, *_concerned(found))
 
 
@@ -377,7 +379,7 @@ def _clear_site(site: str, command: Command, live: LiveState) -> Accepted:
         if endpoint.site == site and not names.isdisjoint((ANY_SCOPE, name))
     ]
     where = "" if ANY_SCOPE in names else f" in {phrases.listed(sorted(names))}"
-    sentence = f"the endpoints of site {site}{where} are judged by the agents again"
+    sentence = f"override cleared for site {site}{where}"
     return Accepted((ClearOverrides(keys),), sentence, *_concerned(found))
 
 
@@ -392,7 +394,9 @@ def _scope(command: Command, live: LiveState) -> str:
     if not command.subjects:
         return ANY_SCOPE
     if len(command.subjects) != 1:
-        raise CommandRefused("one load balancer or zone was expected, or none for everything")
+        raise CommandRefused(
+            "expected one load balancer or zone, or no argument to pause everything"
+        )
     _known(command.subjects[0], live)
     return to_shown_name(command.subjects[0])
 
@@ -402,7 +406,11 @@ def _sync(command: Command, live: LiveState) -> Accepted:
     what, verb = phrases.listed(names), phrases.are(names)
     if not names:
         names, what, verb = [*live.balancers, *live.zones], "all zones", "are"
-    return Accepted((), f"{what} {verb} being read and compared", reread=frozenset(names))
+    return Accepted(
+        (),
+        f"{what} {verb} being re-read and compared with the desired state",
+        reread=frozenset(names),
+    )
 
 
 def _learn(command: Command, live: LiveState) -> Accepted:
@@ -411,9 +419,9 @@ def _learn(command: Command, live: LiveState) -> Accepted:
     name, found = to_shown_name(subject), _loadbalancers(subject, live)
     if not (visited := [one for one in found if live.balancers[one].lb.visits.servers]):
         raise CommandRefused(
-            f"{name} has no plain addresses: its configuration says how they are checked"
+            f"{name} has no auto-detected check; its health checks are set in the configuration"
         )
-    sentence = f"what the servers of {name} answer now is what visitors are to get"
+    sentence = f"detecting the health check of {name} again from its servers' current responses"
     return Accepted((RecordWays(dict.fromkeys(visited)),), sentence)
 
 
@@ -421,15 +429,15 @@ def _known(subject: str, live: LiveState) -> list[str]:
     """Return the load balancers and zones that ``subject`` names; refuse if there are none."""
     name = to_shown_name(subject)
     if not (found := live.meant(name, {*live.balancers, *live.zones})):
-        raise CommandRefused(f"{name} is neither a load balancer nor a zone of dnslb")
+        raise CommandRefused(f"{name} is not a load balancer or zone that dnslb manages")
     return found
 
 
 def _pause(command: Command, live: LiveState, now: Now) -> Accepted:
     reason, scope = _reason(command), _scope(command, live)
     pause = Pause(scope, reason, command.by, now.wall, command.expires_wall)
-    where = scope or "everything"
-    sentence = f"changes of {where} are paused{_until(command)}; nothing is written"
+    where = f" for {scope}" if scope else ""
+    sentence = f"DNS updates{where} paused{_until(command)}"
     return Accepted((SetPause(pause),), sentence)
 
 
@@ -446,7 +454,8 @@ def _resume(command: Command, live: LiveState) -> Accepted:
     if not scopes:
         return Accepted((), "nothing is paused")
     what = phrases.listed([s or "everything" for s in scopes])
-    sentence = f"changes of {what} go on"
+    where = "" if ANY_SCOPE in scopes else f" for {what}"
+    sentence = f"DNS updates{where} resumed"
     left = {scope: pause for scope, pause in pauses.items() if scope not in scopes}
     names = live.meant(scopes[0], {*live.balancers, *live.zones})
     if (wider := _pause_over(names, left, live)) is not None:
@@ -465,13 +474,13 @@ def _pause_over(names: list[str], pauses: Mapping[str, Pause], live: LiveState) 
 
 def _as_part_of(pause: Pause) -> str:
     step = f"dnslbctl resume {pause.scope}".strip()
-    return f"as a part of {pause.scope or 'everything'}; {step} ends that"
+    return f"by the pause of {pause.scope or 'all DNS updates'}; to end that, run {step}"
 
 
 def _held(command: Command, live: LiveState) -> list[Question]:
     """Return the held changes that the command names; refuse it if any does not exist."""
     if not command.subjects:
-        raise CommandRefused("the id of a held change was expected; see dnslbctl changes")
+        raise CommandRefused("expected the id of a held change; see dnslbctl changes")
     found = []
     for id_ in dict.fromkeys(command.subjects):
         held = live.held.get(id_)
@@ -480,13 +489,13 @@ def _held(command: Command, live: LiveState) -> list[Question]:
             continue
         if held is None and not _HELD_ID.fullmatch(id_):
             raise CommandRefused(
-                f"no held change has the id {id_}, and nothing called so waits to return; "
-                "see dnslbctl changes"
+                f"{id_} matches no held change and nothing that awaits failback; see dnslbctl "
+                "changes"
             )
         if held is None:
             raise CommandRefused(
-                f"{id_} is not the id of a change that is held now; it may have changed "
-                "meanwhile: look at dnslbctl changes again"
+                f"no held change has the id {id_}; it may have changed since it was listed, "
+                "see dnslbctl changes"
             )
         found.append(held)
     return found
@@ -529,7 +538,7 @@ def _approve(command: Command, live: LiveState, now: Now) -> Accepted:
 def _spoken(held: Question, *, is_approved: bool = False) -> str:
     change = held.change
     if held.kind == "return":
-        return f"the return of {', '.join(held.addresses)} to {held.lb}"
+        return f"the failback of {', '.join(held.addresses)} to {held.lb}"
     if is_approved and change.before and not change.after:
         return f"the deletion of {change.key} ({phrases.listed(change.before)})"
     return str(change.key)
@@ -539,7 +548,7 @@ def _drop(command: Command, live: LiveState, now: Now) -> Accepted:
     found = _held(command, live)
     drops = tuple(Approval(h.id, command.by, now.wall, h.lb, h.kind) for h in found)
     names = phrases.listed([_spoken(h) for h in found])
-    return Accepted((Drop(drops),), f"left as it is in DNS: {names}")
+    return Accepted((Drop(drops),), f"rejected: {names}; DNS is unchanged")
 
 
 def _release(command: Command, live: LiveState, now: Now) -> Accepted:
@@ -550,19 +559,21 @@ def _release(command: Command, live: LiveState, now: Now) -> Accepted:
         name, *others = live.meant(name, owned) or [name]
         if others:
             names = phrases.listed([name, *others])
-            raise CommandRefused(f"several providers have {plain_name(name)}; say which: {names}")
+            raise CommandRefused(
+                f"{plain_name(name)} exists at several providers; specify one of {names}"
+            )
     if name in live.balancers:
-        raise CommandRefused(f"{name} is still configured; take it out of the configuration first")
+        raise CommandRefused(f"{name} is still configured; remove it from the configuration first")
     if name not in owned:
         if not live.meant(name, live.given_up):
             raise CommandRefused(
-                f"dnslb keeps no records at {name}, so there is nothing to release"
+                f"dnslb manages no records at {name}, so there is nothing to release"
             )
-        return Accepted((), f"{name} was released before: dnslb keeps no records there")
+        return Accepted((), f"{name} is already released; dnslb manages no records there")
     if command.delete:
         request = RequestDeletion(name, Approval(name, command.by, now.wall))
         return Accepted((request,), f"the records of {name} are being deleted", (name,))
-    sentence = f"{name} is not dnslb's any more; its records stay as they are"
+    sentence = f"{name} released: dnslb no longer manages it, and its records stay in DNS"
     # Also cancel a pending deletion, such as one that is stuck because the zone is gone.
     changes = (Settle(names=(name,)),) if name in live.operator.deletions else ()
     return Accepted(changes, sentence, forget=(name,))

@@ -153,7 +153,7 @@ class Relocation:
                 self._zones.place(name, zone.name)
         if ours == known:
             return
-        rest = "what has changed since then" if ours else "this"
-        before = "was last written with another server, directory, account or key"
-        text = f"zone {zone.name} {before}; {rest} is a first contact"
+        rest = "records that changed since then" if ours else "its records"
+        before = "was last written with a different server, directory, account or key"
+        text = f"zone {zone.name} {before}; {rest} are treated as unmanaged"
         self._journal.log("place", text, now)

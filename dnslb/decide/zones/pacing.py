@@ -18,7 +18,7 @@ from dnslb.model.decision_settings import Settings
 from dnslb.model.rate_limit import CallLimits, Cost, RoutineBudget
 from dnslb.model.records import Change
 
-WAITS_FOR_BUDGET = "drift repair is waiting, to stay within half of the provider's rate limit"
+WAITS_FOR_BUDGET = "drift repair is delayed to stay within half of the provider's rate limit"
 _GRANT_S = 10.0
 _SCAN_RESERVE = 0.5
 """The share of a burst that periodic scans leave unused.

@@ -260,12 +260,12 @@ class Zones:
             return result
         whose = f"provider {owner.name}" if owner.name else "no provider"
         name, result = plain_name(name), plain_name(result)
-        step = f"add {result} to the zones of {asked.name} if it is meant to write there"
+        step = f"add {result} to the zones of {asked.name} if that provider should manage it"
         if owner.name:
-            step = f"take {name} out of the zones of {asked.name}, or move {result} there"
+            step = f"remove {name} from the zones of {asked.name}, or move {result} there"
         return Failure(
             "refused",
-            f"provider {asked.name} has it in the zone {result}, which belongs to {whose}: {step}",
+            f"provider {asked.name} has it in zone {result}, which is assigned to {whose}: {step}",
         )
 
     def record_search_result(self, name: str, result: str | Failure | None, now: Now) -> bool:
@@ -509,14 +509,14 @@ class Zones:
         if zone is None:
             search = self._searches.get(name)
             if search is not None and search.trouble is not None:
-                return f"nothing is read or written there: {search.trouble.error.rstrip('.')}"
+                return f"zone lookup failed: {search.trouble.error.rstrip('.')}"
             return "the provider has no zone for it" if search and search.missing else ""
         if zone.missing:
-            return f"the provider has no zone {zone.name} any more"
+            return f"zone {zone.name} no longer exists at the provider"
         if name in zone.came_from:
-            return f"it is in the zone {zone.name} now, which could not be read yet"
+            return f"it has moved to zone {zone.name}, which could not be read yet"
         if name in zone.hidden:
-            return f"another zone answers for it, not {zone.name}"
+            return f"a zone other than {zone.name} is authoritative for it"
         if name in zone.cnames:
             return f"it is a CNAME to {zone.cnames[name]}"
         return ""
