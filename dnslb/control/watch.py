@@ -331,7 +331,7 @@ class LeaderChanges:
         except Malformed:
             return []  # the client that asked got it as it is
         # A leader of another release may say less.
-        needed = messages.Change.__annotations__.keys()
+        needed = messages.Change.__annotations__.keys() - {"serial_only"}  # usually absent
         rows = value if isinstance(value, list) else []
         known = [r for r in rows if isinstance(r, dict) and needed <= r.keys()]
         return [*with_earlier(cast(Rows, known), self._heard_before)]

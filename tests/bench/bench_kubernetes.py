@@ -32,7 +32,7 @@ from tests.system.stage import CLI
 ROUNDS = 10
 IDLE_S = 20.0
 STARTS = 10
-MAY_WRITE = re.compile(r"^(\S+Z) info \S+ may write now \(term (\d+)\)", re.MULTILINE)
+MAY_WRITE = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
 
 
 def show(label: str, taken_s: list[float]) -> None:

@@ -32,7 +32,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2]))
 ROUNDS = 40
 CALLS = 500
 IDLE_S = 20.0
-MAY_WRITE = re.compile(r"^(\S+Z) info \S+ may write now \(term (\d+)\)", re.MULTILINE)
+MAY_WRITE = re.compile(r"^(\S+Z) info \S+ acquired the lease .* \(term (\d+)\)", re.MULTILINE)
 BARE = "import trio; trio.run(trio.sleep_forever)"
 
 

@@ -173,7 +173,8 @@ class ConvergenceSuite:
         (row,) = [row for row in driven.world.status.attention if row.kind == "held-wildcard"]
         assert row.sentence == (
             f"{served} is answered by the wildcard *.wild.{ZONE} (A, AAAA); publishing {A} there "
-            f"ends its AAAA answers, and the wildcard's answers for b.wild.{ZONE} and all other "
+            f"removes its AAAA answers, and stops the wildcard from matching b.wild.{ZONE} "
+            "and all other "
             "names below it"
         )
         assert driven.world.command("approve", row.subject).ok

@@ -60,20 +60,22 @@ def watch(live: Live, console: Tmux, request: pytest.FixtureRequest) -> Watch:
 
 def test_an_endpoint_is_dead(live: Live, watch: Watch) -> None:
     live.servers.close("127.0.2.3")
-    watch.sees("DEGRADED", "39/40", f"127.0.2.3 of {WWW} died: withdrawn, 11 of 12 live")
+    watch.sees("DEGRADED", "39/40", f"127.0.2.3 of {WWW} failed: withdrawn, 11 of 12 healthy")
     watch.press("w", f"dnslbctl why {WWW}", "127.0.2.3")
 
 
 def test_one_agent_is_blind(live: Live, watch: Watch) -> None:
     live.servers.unheard = b"X-Member: m3\r\n"
-    watch.sees("ACTION REQUIRED", "m3 sees everything down", "from the machine of m3")
+    watch.sees("ACTION REQUIRED", "m3 sees everything down", "from the host of agent m3")
     watch.press("x", "on m3 (localhost): try what other agents see up", "> curl -vk")
 
 
 def test_half_of_everything_is_dead(live: Live, watch: Watch) -> None:
     live.cluster.wait(lambda: live.withdrawn() == 0)
     live.servers.close(*(a for there in NAMES.values() for a in there[: len(there) * 2 // 3]))
-    watch.sees("ACTION REQUIRED", "15/40", "CRITICAL", "25 of 40 endpoints died at once", "5 held")
+    watch.sees(
+        "ACTION REQUIRED", "15/40", "CRITICAL", "25 of 40 endpoints failed together", "5 held"
+    )
     watch.tmux.until_shown("x Decide")
     watch.press("x", "dnslbctl drop")
 
@@ -81,7 +83,7 @@ def test_half_of_everything_is_dead(live: Live, watch: Watch) -> None:
 def test_somebody_edits_a_record_by_hand(live: Live, watch: Watch) -> None:
     live.edit(WWW, "127.0.2.1", "192.0.2.66")
     live.cluster.wait(lambda: live.published(WWW) == NAMES[WWW])
-    watch.sees(f"{WWW} A was changed by somebody else")
+    watch.sees(f"{WWW} A was changed outside dnslb")
     watch.press("4", WWW, "-1 +11 addresses")
 
 
@@ -216,7 +218,7 @@ def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
         console = Tmux(tmp_path, *CONSOLE, *command.split()[1:], **environ())
         try:
             # It lasts for some seconds in each minute, for which the second size may have to wait.
-            seen = ("of 4 endpoints of www.demo.test died at once", "withdrawn")
+            seen = ("of 4 endpoints of www.demo.test failed together", "withdrawn")
             Watch(console, "demo").sees(*seen)
         finally:
             console.close()

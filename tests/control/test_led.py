@@ -48,7 +48,7 @@ class Leader:
         if path == "/v1/answers":
             await trio.lowlevel.checkpoint()
             if self.answers is None:
-                raise CommandRefused("there is no load balancer answers; see dnslbctl endpoints")
+                raise CommandRefused("unknown load balancer answers; see dnslbctl endpoints")
             return json.dumps(self.answers).encode()
         self.asked.append((path, parameters))
         await trio.sleep(self.delay_s)

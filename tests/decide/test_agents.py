@@ -34,7 +34,7 @@ def test_a_clock_that_was_ahead_and_is_right_again_counts_at_once() -> None:
         world.vote(agent, {A: "down"}, sent_wall=world.now.wall + 3600)
     assert world.dns(WWW) == (A, B)
     sentences = [agent.sentence for agent in world.status.agents if agent.name != "a3"]
-    assert all("3600 s ahead of ours" in sentence for sentence in sentences)
+    assert all("3600 s ahead of this host's" in sentence for sentence in sentences)
     for agent in ("a1", "a2"):
         world.vote(agent, {A: "down"}, sent_wall=world.now.wall)
     assert world.dns(WWW) == (B,)
@@ -78,14 +78,14 @@ def test_a_report_that_was_too_old_when_it_came_is_not_called_silence() -> None:
     world.vote("a1", {}, sent_wall=world.now.wall - 300)
     (a1,) = [agent for agent in world.status.agents if agent.name == "a1"]
     assert not a1.fresh
-    assert a1.sentence == ("the newest report of a1 was 300 s old when it came, so it has no vote")
+    assert a1.sentence == ("a1 has no vote: its latest report was 300 s old on arrival")
 
 
 def test_a_found_report_that_is_dated_ahead_is_not_called_silence() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote("a1", {}, stored=True, sent_wall=world.now.wall + 120)
     sentences = [agent.sentence for agent in world.status.agents if agent.name == "a1"]
-    assert sentences == ["the newest report of a1 was dated 120 s ahead, so it has no vote"]
+    assert sentences == ["a1 has no vote: its latest report was dated 120 s in the future"]
 
 
 def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
@@ -102,7 +102,7 @@ def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
     assert suspects() == ["a1"]
     (row,) = (row for row in world.status.attention if row.kind == "agent-suspect")
     assert row.severity == "warning"
-    assert row.sentence.startswith("a1 alone sees most endpoints down, which others see up")
+    assert row.sentence.startswith("a1 is the only agent that reports most endpoints down")
     world.vote("a2", {A: "down", B: "down"})
     assert suspects() == [], "it is not alone any more"
     world.vote("a1", {"192.0.2.4": "down"})
@@ -110,7 +110,10 @@ def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
     refused = dict.fromkeys(range(4), "status code is 500")
     world.vote("a1", {A: "down"}, reasons=decoded(refused))
     (row,) = (row for row in world.status.attention if row.kind == "agent-suspect")
-    assert row.sentence == "a1 sees everything down while others do not: status code is 500"
+    assert (
+        row.sentence
+        == "a1 reports all endpoints down while other agents do not: status code is 500"
+    )
 
 
 def test_an_agent_that_is_cut_off_has_no_vote_until_it_is_heard_again() -> None:
@@ -119,7 +122,7 @@ def test_an_agent_that_is_cut_off_has_no_vote_until_it_is_heard_again() -> None:
     world.vote("a2", {}, cut_off=True)
     world.vote("a3", {A: "down"})
     assert [agent.fresh for agent in world.status.agents] == [False, False, True]
-    assert "a1 is silent" in world.status.agents[0].sentence
+    assert "a1 is not reporting" in world.status.agents[0].sentence
     assert world.status.loadbalancers[WWW].living == 0
     assert world.dns(WWW) == (A, B)
     for agent in ("a1", "a2"):
@@ -137,7 +140,7 @@ def test_an_agent_that_reports_but_reaches_no_endpoint_is_named() -> None:
     world.vote("a1", {A: "unknown", B: "unknown"}, reasons=decoded(reasons))
     (row,) = world.status.attention
     assert (row.severity, row.kind, row.subject) == ("warning", "agent-suspect", "a1")
-    assert row.sentence == "a1 reports, but has no vote on any endpoint; it says: no route"
+    assert row.sentence == "a1 is reporting, but all its health checks are inconclusive: no route"
     world.vote("a1", {A: "unknown", B: "unknown"}, complete=False)
     assert not world.kinds(), "it has just begun to check"
     world.vote("a1", {A: "up"})
@@ -154,7 +157,7 @@ def test_the_reason_that_people_read_is_the_present_one() -> None:
     for why in ("status code is `401`", "status code is `503`", reset.format(40001)):
         world.vote("a1", {}, reasons=decoded({0: why}))
         (dead, _) = world.status.loadbalancers[WWW].endpoints
-        assert dead.reason == f"1 of 1 agents say down ({why})"
+        assert dead.reason == f"1 of 1 agents report down ({why})"
     shown = world.status.loadbalancers[WWW]
     world.vote("a1", {}, reasons=decoded({0: reset.format(40002)}))
     assert world.status.loadbalancers[WWW] is shown, "nothing is worth a line in the journal"

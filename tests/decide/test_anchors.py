@@ -37,8 +37,8 @@ def test_the_network_of_one_agent_of_three_changes_nothing(world) -> None:
     assert world.dns("www.example.org") == ENDPOINTS
     (row,) = world.status.attention
     assert (row.kind, row.subject) == ("agent-silent", "a1")
-    assert "a1 sees none of its anchors" in row.sentence
-    assert "whether the anchors live" not in row.next
+    assert "a1 cannot reach any anchor" in row.sentence
+    assert "that the anchors are up" not in row.next
     for agent in ("a2", "a3"):
         world.vote(agent, {"192.0.2.1": "down"})
     assert world.dns("www.example.org") == ENDPOINTS[1:]
@@ -61,9 +61,9 @@ def test_anchors_that_are_dead_are_named_as_a_cause(world) -> None:
     assert world.kinds().count("agent-silent") == 3
     for row in world.status.attention:
         if row.kind in ("agent-silent", "no-quorum-of-agents"):
-            assert "whether the anchors live" in row.next
+            assert "that the anchors are up" in row.next
         if row.kind == "no-quorum-of-agents":
-            assert row.sentence.startswith("0 of 3 agents see an anchor and 2 must")
+            assert row.sentence.startswith("0 of 3 agents reach an anchor (quorum 2)")
 
 
 def test_one_anchor_that_is_seen_is_enough(world) -> None:

@@ -20,7 +20,7 @@ def report_partial_rounds(world: World, seconds: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("after_stall", "effect"), [(False, "nothing is written"), (True, "nothing is withdrawn")]
+    ("after_stall", "effect"), [(False, "DNS updates wait"), (True, "withdrawals wait")]
 )
 def test_agents_that_never_finish_a_round_raise_a_critical_alert(
     after_stall: bool, effect: str

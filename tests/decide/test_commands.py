@@ -39,7 +39,7 @@ def test_a_refused_drain_names_where_it_is_possible() -> None:
     world.wait(5)
     refused = world.command("drain", B).sentence
     assert refused.endswith(
-        "; --lb NAME drains it in one name alone: api.example.org, www.example.org"
+        "; use --lb NAME to drain it in only one of api.example.org, www.example.org"
     )
     assert world.command("drain", B, lb=names[0]).ok
     assert world.dns(names[0]) == (A,)
@@ -133,7 +133,7 @@ def test_what_is_done_already_is_no_mistake_and_a_wrong_name_is_one() -> None:
     assert world.command("drain", A).ok
     answers = [world.command("clear", A) for _ in range(2)]
     assert [answer.ok for answer in answers] == [True, True]
-    assert answers[1].sentence.startswith(f"nothing overrides tcp://{A}:80")
+    assert answers[1].sentence.startswith(f"no override to clear for tcp://{A}:80")
     for wrong in ("192.0.2.9", "site:ham", WWW):
         assert not world.command("clear", wrong).ok
     assert not world.command("clear", A, lb="api.example.org").ok
@@ -167,9 +167,12 @@ def test_only_what_is_named_is_compared_and_what_is_unknown_is_refused() -> None
     world.hold_reads = True
     answer = world.command("sync", "example.com")
     assert not answer.ok
-    assert answer.sentence == "example.com is neither a load balancer nor a zone of dnslb"
+    assert answer.sentence == "example.com is not a load balancer or zone that dnslb manages"
     answer = world.command("sync", WWW)
-    assert (answer.ok, answer.sentence) == (True, f"{WWW} is being read and compared")
+    assert (answer.ok, answer.sentence) == (
+        True,
+        f"{WWW} is being re-read and compared with the desired state",
+    )
     assert [read.zone for read in world.reads_held] == ["example.org"]
     assert world.command("sync").ok
     assert sorted(read.zone for read in world.reads_held) == ["example.net", "example.org"]

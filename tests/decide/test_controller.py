@@ -179,11 +179,11 @@ def test_short_stalls_are_logged_once_a_minute() -> None:
     world.feed(LoopStalled(0.2))
     world.wait(61)
     world.feed(LoopStalled(0.2))
-    told = [text.removeprefix("our own event loop stood still for ") for _, text in stalls(world)]
+    told = [text.removeprefix("the event loop stalled for ") for _, text in stalls(world)]
     assert told == [
         "0.20 s",
-        "2.50 s; since the last such line 2 times for up to 0.50 s",
-        "0.20 s; since the last such line 1 times for up to 0.20 s",
+        "2.50 s; 2 more of up to 0.50 s since the last entry",
+        "0.20 s; 1 more of up to 0.20 s since the last entry",
     ]
     assert world.status.counters["loop_stalls"] == 6
 

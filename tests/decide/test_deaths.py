@@ -47,14 +47,14 @@ def told(world: World) -> list[str]:
 @pytest.mark.parametrize(
     ("policy", "dead", "what", "became"),
     [
-        ({}, 1, "192.0.2.1 of www.example.org died", "withdrawn, 3 of 4 live"),
-        ({}, 3, "3 of 4 endpoints of www.example.org died at once", "withdrawn, 1 of 4 live"),
-        ({}, 4, "www.example.org is down", "4 of 4 endpoints died at once, still in DNS"),
+        ({}, 1, "192.0.2.1 of www.example.org failed", "withdrawn, 3 of 4 healthy"),
+        ({}, 3, "3 of 4 endpoints of www.example.org failed together", "withdrawn, 1 of 4 healthy"),
+        ({}, 4, "www.example.org is down", "4 of 4 endpoints failed together, still in DNS"),
         (
             {"min_published": 2},
             3,
-            "3 of 4 endpoints of www.example.org died at once",
-            "2 withdrawn, 1 still in DNS, 1 of 4 live",
+            "3 of 4 endpoints of www.example.org failed together",
+            "2 withdrawn, 1 still in DNS, 1 of 4 healthy",
         ),
     ],
 )
@@ -97,8 +97,8 @@ def test_a_family_of_addresses_that_is_lost_is_named() -> None:
     die(world, "2001:db8::1", "2001:db8::2")
     (sentence,) = told(world)
     assert sentence == (
-        "2 of 3 endpoints of www.example.org died at once: withdrawn, 1 of 3 live; no IPv6 address "
-        "lives of www.example.org"
+        "2 of 3 endpoints of www.example.org failed together: withdrawn, 1 of 3 healthy; "
+        "no healthy IPv6 address for www.example.org"
     )
     assert outages(world)[0].severity == "warning"
 
@@ -109,7 +109,8 @@ def test_what_stands_in_for_a_dead_name_is_named() -> None:
     die(world, "192.0.2.1", "192.0.2.2")
     (sentence,) = told(world)
     assert sentence == (
-        "www.example.org is down: 2 of 2 endpoints died at once, withdrawn; in DNS now: 203.0.113.9"
+        "www.example.org is down: 2 of 2 endpoints failed together, withdrawn; "
+        "in DNS now: 203.0.113.9"
     )
 
 
@@ -120,13 +121,14 @@ def test_half_of_everything_is_one_row_with_one_command() -> None:
     held = world.held()
     assert outage.severity == "critical"
     assert outage.sentence == (
-        "26 of 40 endpoints died at once: 20 withdrawn, 6 held (limit 50 % a minute)"
+        "26 of 40 endpoints failed together: 20 withdrawn, 6 held for approval "
+        "(limit 50% per minute)"
     )
     assert outage.next.startswith(f"dnslbctl approve {' '.join(held)}, ")
     assert [row for row in world.status.attention if row.part_of is None] == [outage]
     assert {row.part_of for row in world.status.attention} == {None, outage.subject}
     assert world.command("approve", *held).ok
-    assert told(world) == ["26 of 40 endpoints died at once: withdrawn"]
+    assert told(world) == ["26 of 40 endpoints failed together: withdrawn"]
     assert outages(world)[0].severity == "info"
 
 
@@ -135,7 +137,8 @@ def test_names_of_which_nothing_lives_are_named() -> None:
     die(world, *[f"192.0.{i}.{j}" for i in range(3) for j in range(4)])
     (sentence,) = told(world)
     assert sentence == (
-        "12 of 40 endpoints died at once, 3 names are down: still in DNS; down: lb0.example.org, "
+        "12 of 40 endpoints failed together, 3 names are down: still in DNS; "
+        "down: lb0.example.org, "
         "lb1.example.org and 1 more"
     )
 
@@ -145,7 +148,7 @@ def test_the_only_name_that_is_down_stands_near_the_front() -> None:
     die(world, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
     (sentence,) = told(world)
     assert sentence == (
-        "5 of 40 endpoints died at once, lb0.example.org is down: 1 withdrawn, 4 still in DNS"
+        "5 of 40 endpoints failed together, lb0.example.org is down: 1 withdrawn, 4 still in DNS"
     )
 
 
@@ -155,11 +158,11 @@ def test_it_keeps_its_subject_while_it_grows_and_shrinks() -> None:
         die(world, f"192.0.{i}.1")
         world.wait(TOGETHER_S / 2)
     (row,) = outages(world)
-    assert "5 of 40 endpoints died within 20 s" in row.sentence
+    assert "5 of 40 endpoints failed within 20 s" in row.sentence
     world.vote_all({"192.0.0.1": "up"})
     world.wait(10)
     (later,) = outages(world)
-    assert later.sentence == "4 of 40 endpoints died within 20 s: withdrawn"
+    assert later.sentence == "4 of 40 endpoints failed within 20 s: withdrawn"
     assert later[:4] == row[:4]
 
 
@@ -194,8 +197,8 @@ def test_agents_that_fall_silent_for_a_while_bring_no_news() -> None:
     assert outages(world) == []
     world.vote_all({})
     assert sorted(told(world)) == [
-        "192.0.1.1 of lb1.example.org died: not in DNS, 3 of 4 live",
-        "192.0.2.1 of lb2.example.org died: not in DNS, 3 of 4 live",
+        "192.0.1.1 of lb1.example.org failed: not in DNS, 3 of 4 healthy",
+        "192.0.2.1 of lb2.example.org failed: not in DNS, 3 of 4 healthy",
     ]
 
 
@@ -205,7 +208,8 @@ def test_what_was_dead_before_the_start_did_not_die_at_once() -> None:
     world.wait(10)
     (sentence,) = told(world)
     assert sentence == (
-        "2 of 3 endpoints of www.example.org were dead from the start: not in DNS, 1 of 3 live"
+        "2 of 3 endpoints of www.example.org were down when first checked: not "
+        "in DNS, 1 of 3 healthy"
     )
 
 
@@ -222,9 +226,9 @@ def test_one_server_of_many_names_and_a_site() -> None:
 
     world = living(named(WWW), named(API))
     die(world, "192.0.2.1")
-    assert told(world) == ["192.0.2.1 in 2 names died: withdrawn"]
+    assert told(world) == ["192.0.2.1 in 2 names failed: withdrawn"]
     die(world, "192.0.2.2")
-    assert told(world) == ["4 of 6 endpoints died at once, all at site fra: withdrawn"]
+    assert told(world) == ["4 of 6 endpoints failed together, all at site fra: withdrawn"]
     assert {row.kind for row in world.status.attention if row.part_of} == {"degraded", "site-down"}
 
 

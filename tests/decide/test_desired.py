@@ -63,9 +63,9 @@ def test_force_down_of_the_last_published_address_leaves_it() -> None:
 
 
 def test_an_address_that_nobody_can_check_is_named() -> None:
-    """It stays in DNS, so "1 of 2 addresses live" would not explain the answer."""
+    """It stays in DNS, so "1 of 2 addresses healthy" would not explain the answer."""
     decided = wanted(candidate(A, "living"), candidate(B, "unknown"))
-    assert decided.sentence == f"1 of 2 addresses live; {B} is unknown, so it stays"
+    assert decided.sentence == f"1 of 2 addresses healthy; {B} is unknown and stays in DNS"
 
 
 def test_no_sentence_says_that_all_stays_while_an_address_leaves() -> None:
@@ -79,7 +79,7 @@ def test_no_sentence_says_that_all_stays_while_an_address_leaves() -> None:
         decided = decide(Policy(), candidates, published)
         if not {*published} <= {*decided.addresses}:
             assert "as it is" not in decided.sentence, (candidates, decided)
-            assert "set stays" not in decided.sentence, (candidates, decided)
+            assert "records are kept" not in decided.sentence, (candidates, decided)
 
 
 SIX, SEVEN = "2001:db8::6", "2001:db8::7"
@@ -95,7 +95,7 @@ def test_a_share_is_kept_of_each_family() -> None:
     six = [candidate(SIX, "dead", lived=3.0), candidate(SEVEN, "dead", lived=4.0)]
     decided = wanted(*four, *six, min_published=0.5)
     assert decided.addresses == (A, C, SEVEN)
-    assert decided.sentence.endswith(f"{C}, {SEVEN} stay, since min-published is 50%")
+    assert decided.sentence.endswith(f"{C}, {SEVEN} stay in DNS (min-published = 50%)")
     assert wanted(*four, *six, min_published=1).addresses == (A,)
     assert wanted(*four, *six, min_published=1.0).addresses == (A, B, C, SIX, SEVEN)
     assert wanted(*four, *six, min_published=0.0).addresses == (A,)

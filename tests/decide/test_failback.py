@@ -42,7 +42,7 @@ def test_what_came_back_is_held_until_it_is_approved() -> None:
     assert world.dns(WWW) == (B,)
     (held,) = world.held()
     view = world.status.loadbalancers[WWW]
-    assert f"{A} lives again" in view.sentence
+    assert f"{A} recovered" in view.sentence
     assert (view.endpoints[0].counts_as, view.endpoints[0].published) == ("living", False)
     assert world.command("approve", held).ok
     assert world.dns(WWW) == (A, B)

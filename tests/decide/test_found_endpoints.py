@@ -73,7 +73,7 @@ def test_rule_3_11_dns_stays_as_it_is_until_something_is_found() -> None:
     world.wait(100)
     assert world.dns(WWW) == (A,)
     assert not world.applied
-    assert f"nothing has been found yet at {PLACE}" in world.status.loadbalancers[WWW].sentence
+    assert f"discovered yet from {PLACE}" in world.status.loadbalancers[WWW].sentence
     assert "all-down" not in world.kinds()
     view = world.status.loadbalancers[WWW]
     assert why_message(world.status, view, world.now)["sources"] == [PLACE]

@@ -168,8 +168,8 @@ def test_a_record_that_only_dns_has_is_named_before_it_is_deleted() -> None:
     world.vote_all("up")
     world.wait(5)
     [row] = [row for row in world.status.attention if row.kind == "held-first-contact"]
-    assert row.sentence.startswith(f"{WWW} AAAA exists (2001:db8::9); dnslb would publish no IPv6")
-    assert "approving deletes the record" in row.sentence
+    assert row.sentence.startswith(f"{WWW} AAAA (2001:db8::9) is an existing record")
+    assert "approving deletes it, because dnslb has no IPv6 address" in row.sentence
     answer = world.command("approve", *world.held())
     assert answer.sentence == f"approved: the deletion of {WWW} AAAA (2001:db8::9)"
     assert world.dns(WWW, "AAAA") == ()

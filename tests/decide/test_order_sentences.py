@@ -26,11 +26,13 @@ def last(world: World) -> str:
 def test_a_forced_address_names_who_forced_it_and_who_no_longer_does() -> None:
     world = opened()
     world.vote_all({A: "down"})
-    assert last(world) == f"withdraws {A}: 2 of 3 addresses live"
+    assert last(world) == f"withdraws {A}: 2 of 3 addresses healthy"
     assert world.command("force-up", A).ok
-    assert last(world) == f"adds {A}: forced up by kim: test; 3 of 3 addresses live"
+    assert last(world) == f"adds {A}: forced up by kim: test; 3 of 3 addresses healthy"
     assert world.command("clear", A).ok
-    assert last(world) == f"withdraws {A}: no longer forced up by kim: test; 2 of 3 addresses live"
+    assert (
+        last(world) == f"withdraws {A}: no longer forced up by kim: test; 2 of 3 addresses healthy"
+    )
 
 
 def test_what_the_agents_do_after_an_order_ended_is_not_laid_to_it() -> None:
@@ -41,7 +43,7 @@ def test_what_the_agents_do_after_an_order_ended_is_not_laid_to_it() -> None:
     world.wait(70)
     world.vote_all({A: "up"})
     world.wait(70)
-    assert last(world) == f"adds {A}: 3 of 3 addresses live"
+    assert last(world) == f"adds {A}: 3 of 3 addresses healthy"
 
 
 def test_only_the_address_that_was_ordered_out_is_laid_to_the_order() -> None:
@@ -50,7 +52,7 @@ def test_only_the_address_that_was_ordered_out_is_laid_to_the_order() -> None:
     world.vote_all({B: "down"})
     assert world.command("drain", A).ok
     assert world.command("resume").ok
-    assert last(world) == f"withdraws {A}, {B}: {A} drained by kim: test; 1 of 3 addresses live"
+    assert last(world) == f"withdraws {A}, {B}: {A} drained by kim: test; 1 of 3 addresses healthy"
 
 
 def test_a_long_reason_is_cut_and_orders_are_counted() -> None:
@@ -60,7 +62,7 @@ def test_a_long_reason_is_cut_and_orders_are_counted() -> None:
     many = {f"192.0.2.{i}": f"drained by kim: {i}" for i in range(1, 7)}
     assert phrases.by_orders(many, 6, "why") == (
         "192.0.2.1 drained by kim: 1; 192.0.2.2 drained by kim: 2; 192.0.2.3 drained by kim: 3; "
-        "3 more orders; why"
+        "3 more overrides; why"
     )
     assert phrases.by_orders({A: "o", B: "o"}, 2, "why") == "o; why"
     assert phrases.by_orders({A: "o"}, 2, "why") == f"{A} o; why"

@@ -286,7 +286,7 @@ def test_a_family_that_vanishes_is_a_warning() -> None:
     assert published(world) == (SIX,)
     ((severity, sentence),) = attention(world, "family-down")
     assert severity == "warning"
-    assert sentence == f"{WWW}: no IPv4 address lives, so none is in DNS; the others are"
+    assert sentence == f"{WWW}: all IPv4 addresses are down, so it has no IPv4 record in DNS"
     world.vote_all({A: "up"})
     world.wait(20)
     assert attention(world, "family-down") == []
@@ -313,7 +313,7 @@ def test_a_replacement_without_a_verdict_is_a_warning_after_a_minute() -> None:
     world.wait(20)
     ((severity, sentence),) = attention(world, "awaited")
     assert severity == "warning"
-    assert sentence.startswith(f"{WWW}: there is no verdict on {C} yet")
+    assert sentence.startswith(f"{WWW}: the health of {C} is still unknown")
     assert published(world) == (A, B)
     world.vote_all({C: "up"})
     world.wait(5)

@@ -73,18 +73,18 @@ def test_drift_is_restored_and_says_so() -> None:
     assert world.dns(WWW) == (A, B)
     change = world.applied[-1].changes[0]
     assert change.cause == "drift"
-    assert "somebody else changed it" in change.reason
+    assert "reverting a change made outside dnslb" in change.reason
 
 
 @pytest.mark.parametrize(
     ("there", "told"),
     [
         ((A, FOREIGN), f" to {A}, {FOREIGN}"),
-        ((), " to nothing"),
+        ((), ": it was deleted"),
         ((A, B, C, D, FOREIGN), f": it has {FOREIGN}"),
-        ((A, B, C, FOREIGN), f": it has {FOREIGN} and not {D}"),
+        ((A, B, C, FOREIGN), f": it has {FOREIGN} instead of {D}"),
         ((A, B, C), f" to {A}, {B}, {C}"),
-        ((A, B, C, D), ": it has another TTL"),
+        ((A, B, C, D), ": it has a different TTL"),
     ],
 )
 def test_an_edit_is_named_also_among_many_addresses(there: tuple[str, ...], told: str) -> None:
@@ -199,7 +199,7 @@ def test_an_address_that_was_never_configured_did_not_leave_the_configuration() 
     world.start()
     world.vote_all("up")
     world.wait(5)
-    assert f"{FOREIGN} is not in the configuration" in world.applied[-1].changes[0].reason
+    assert f"{FOREIGN} is no longer configured" in world.applied[-1].changes[0].reason
 
 
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
@@ -361,8 +361,8 @@ def test_where_addresses_agree_the_ttl_is_named_as_what_differs() -> None:
     world.wait(5)
     (row,) = [row for row in world.status.attention if row.kind == "held-first-contact"]
     assert row.sentence == (
-        f"{WWW} A exists (ttl 300) and differs from what dnslb would publish (ttl 60); "
-        "dnslb does not remember writing it"
+        f"{WWW} A (TTL 300) is an existing record that dnslb does not manage yet; "
+        "approving sets it to TTL 60"
     )
 
 

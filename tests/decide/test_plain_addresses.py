@@ -72,7 +72,7 @@ def test_a_server_that_never_was_healthy_is_unknown_and_stays() -> None:
     see(world, {A: ("200", "200"), B: (REFUSED, REFUSED)}, 60)
     assert world.dns(WWW) == (A, B)
     (row,) = [row for row in world.status.attention if row.kind == "visitors"]
-    assert row.sentence.startswith(f"{B} never showed {WWW}")
+    assert row.sentence.startswith(f"{B} never passed the health check of {WWW}")
     assert world.command("drain", B, lb=WWW).ok
     assert world.dns(WWW) == (A,)
 
@@ -116,7 +116,7 @@ def test_a_tool_for_certificates_teaches_nothing() -> None:
     see(world, {A: mail, B: mail})
     see(world, {A: certbot, B: mail}, 20)
     (row,) = [row for row in world.status.attention if row.kind == "visitors"]
-    assert "began to answer" in row.sentence
+    assert "started to respond" in row.sentence
     see(world, {A: mail, B: mail}, 60)
     assert f"http://{A}:80/" in urls(world)
     assert world.dns(WWW) == (A, B)
@@ -177,10 +177,7 @@ def test_an_order_on_an_address_outlives_the_way_that_it_is_checked() -> None:
     assert world.dns(WWW) == (B,)
     see(world, {A: ("200", "200"), B: ("200", "200")})
     assert world.dns(WWW) == (B,)
-    assert (
-        world.command("clear", f"https://{A}").sentence
-        == f"{A} in {WWW} is judged by the agents again"
-    )
+    assert world.command("clear", f"https://{A}").sentence == f"override cleared for {A} in {WWW}"
     see(world, {A: ("200", "200"), B: ("200", "200")})
     assert world.dns(WWW) == (A, B)
 
@@ -209,7 +206,7 @@ def test_a_store_that_refuses_is_asked_again() -> None:
     see(world, {A: ("200", "200")}, 0)
     (row,) = [row for row in world.status.attention if row.kind == "visitors"]
     assert "b did not say" in row.sentence
-    assert row.next.startswith("put right what the sentence names")
+    assert row.next.startswith("fix the storage error")
     see(world, {A: ("200", "200")}, 20)
     assert world.status.loadbalancers[WWW].state == "healthy"
 

@@ -50,7 +50,7 @@ def test_rule_3_5_a_new_leader_changes_nothing_by_its_configuration_alone() -> N
     [row] = [row for row in world.status.attention if row.kind == "held-configuration"]
     assert row.severity == "warning"
     assert f"would withdraw {C}, add {D}, set the TTL to 300 at {WWW}" in row.sentence
-    assert "give all voters the same configuration" in row.next
+    assert "reload all voters with the same configuration" in row.next
     assert not world.applied
     [change] = [view for view in world.status.changes if view.state == "held"]
     assert (change.before, change.after) == ((A, B, C), (A, B, D))
@@ -135,7 +135,7 @@ def test_a_store_that_fails_is_asked_again() -> None:
     world.log.clear()
     world.fail_commit.extend(["the disk is full"] * 2)
     world.feed(MembersCompared("new"))
-    assert ("state-store", "decisions could not be stored: the disk is full") in world.log
+    assert ("state-store", "cannot save state: the disk is full") in world.log
     assert world.dns(WWW) == (A, B)
     assert "configuration" not in [kind for kind, _ in world.log]
     world.wait(10)

@@ -44,7 +44,9 @@ def test_a_primary_is_the_reserve_of_its_replicas() -> None:
     assert (view.state, view.deaths, view.down_since) == ("healthy", (), {})
     assert not [row for row in world.status.attention if row.severity != "info"]
     texts = {one.endpoint.label: one.reason for one in view.endpoints if one.published}
-    assert texts[f"http://{HOSTS[B]['primary']}:8008/primary"].startswith("the address lives by")
+    assert texts[f"http://{HOSTS[B]['primary']}:8008/primary"].startswith(
+        "the address is healthy at"
+    )
 
     world.vote_all(roles(a="primary", b="down", c="down"))
     world.wait(5)

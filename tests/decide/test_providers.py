@@ -122,11 +122,13 @@ def test_no_provider_writes_to_a_zone_of_another() -> None:
     run(world)
     assert (world.dns(WWW), world.dns(CORP)) == (TWO, ())
     (row,) = (row for row in world.status.attention if row.kind == "zone-unknown")
-    assert row.sentence.startswith(f"{CORP}: nothing is read or written at internal: ")
+    assert row.sentence.startswith(
+        f"{CORP}: zone lookup at internal failed, so DNS is not updated: "
+    )
     assert "in the zone corp.example, which belongs to provider public" in row.sentence
     view = world.status.loadbalancers[CORP]
     assert (view.state, view.living) == ("unknown", 2)
-    assert view.sentence.endswith("; 2 of 2 addresses live")
+    assert view.sentence.endswith("; 2 of 2 addresses healthy")
 
 
 def test_a_write_that_ends_after_the_zone_went_elsewhere_makes_nothing_ours() -> None:

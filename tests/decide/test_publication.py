@@ -68,7 +68,7 @@ def test_what_all_servers_answer_is_published() -> None:
     see(world, KEY)
     assert (newest(world).state, newest(world).published_wall) == ("published", world.now.wall)
     assert newest(world, API).state == "applied"
-    assert ("published", f"{KEY}: every server asked answers it, after 0.25 s") in world.log
+    assert ("published", f"{KEY}: verified on all queried name servers after 0.25 s") in world.log
 
 
 def test_an_answer_to_what_was_expected_before_proves_nothing() -> None:
@@ -220,7 +220,7 @@ def test_a_server_that_is_overdue_is_named_until_it_catches_up() -> None:
     (row,) = world.status.attention
     assert (row.severity, row.kind, row.subject) == ("warning", "not-published", f"{ZONE} at ns2")
     assert row.sentence == (
-        "zone example.org: ns2 answers 192.0.2.9 for it; missing there: www.example.org A, "
+        "zone example.org: ns2 answers 192.0.2.9 for it; out of date for www.example.org A "
         "since 2023-11-14T22:13:20Z"
     )
     see(world, KEY)
@@ -244,7 +244,7 @@ def test_a_silent_server_is_not_said_to_answer_something_else() -> None:
     world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(silent=True),))))
     (row,) = world.status.attention
     assert row.sentence == (
-        "zone example.org: ns2 does not answer, so nobody knows whether it has www.example.org A, "
+        "zone example.org: ns2 does not answer, so www.example.org A could not be verified there "
         "since 2023-11-14T22:13:20Z"
     )
 

@@ -39,7 +39,7 @@ def test_records_that_are_gone_are_not_said_to_stay() -> None:
     assert world.command("sync").ok
     (row,) = world.status.attention
     assert row.sentence.endswith("has no addresses in DNS")
-    assert row.next == f"dnslbctl release {OLD} to forget it"
+    assert row.next == f"dnslbctl release {OLD} to stop managing it"
     assert world.command("release", OLD).ok
     assert world.status.attention == ()
 
@@ -95,7 +95,7 @@ def test_a_name_with_a_mistake_in_its_configuration_is_not_released() -> None:
         assert again.dns(OLD, "AAAA") == ("2001:db8::2",)
         [row] = [row for row in again.status.attention if row.subject == OLD]
         assert (row.severity, row.kind) == ("critical", "frozen")
-        assert row.next.startswith("correct the configuration")
+        assert row.next.startswith("fix the configuration")
     successor.settings = settings(KEPT, balancer(OLD, "192.0.2.3"))
     successor.feed(SettingsChanged(successor.settings))
     successor.vote_all("up")
@@ -138,7 +138,7 @@ def test_a_deletion_in_a_zone_that_is_gone_can_be_called_off() -> None:
     assert world.command("release", OLD, delete=True).ok
     world.wait(100)
     (row,) = [row for row in world.status.attention if row.kind == "released"]
-    assert "not done yet" in row.sentence
+    assert "still pending" in row.sentence
     assert row.next.endswith(f": dnslbctl release {OLD}")
     assert world.command("release", OLD).ok
     world.wait(5)

@@ -108,7 +108,7 @@ def test_rule_2_2_a_copy_of_the_state_directory_is_no_earlier_run() -> None:
     row = world.status.attention[0]
     assert (row.kind, row.severity) == ("resigned", "critical")
     assert "a copy of the directory" in row.sentence
-    assert "dnslb fence reset ZONE -cfg FILE" in row.next
+    assert "dnslb fence reset ZONE --config FILE" in row.next
 
 
 def test_rule_2_3_a_foreign_owner_who_takes_a_zone_closes_that_zone_only() -> None:

@@ -366,7 +366,7 @@ def test_commands_take_a_plain_name_for_all_providers_that_have_it(only_at: str)
         assert world.command("pause", scope).ok
         run(world, ALL[1])
         assert {world.dns(name) for name in called} == {ALL[1:]}
-        assert f"dnslbctl resume {scope} " in world.command("resume", f"{WWW}@in").sentence
+        assert world.command("resume", f"{WWW}@in").sentence.endswith(f"dnslbctl resume {scope}")
         run(world)
         assert world.command("resume", scope).ok
         assert world.command("sync", scope).ok

@@ -49,13 +49,13 @@ def test_a_drained_site_serves_names_for_which_nothing_else_lives() -> None:
     www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
     world = live(www, balancer(API, at("fra", FRA_2)))
     answer = world.command("drain", "site:fra")
-    assert answer.sentence.endswith(f"still serve {API}, where no other address lives")
+    assert answer.sentence.endswith(f"still serve {API}, where no other address is healthy")
     assert (world.dns(WWW), world.dns(API)) == ((AMS_1,), (FRA_2,))
 
     world.vote_all({AMS_1: "down"})
     world.wait(5)
     assert world.dns(WWW) == (FRA_1,)
-    assert "since no other address does" in world.status.loadbalancers[WWW].sentence
+    assert "because no other address is healthy" in world.status.loadbalancers[WWW].sentence
     world.vote_all({AMS_1: "up"})
     world.wait(5)
     assert world.dns(WWW) == (AMS_1,)
@@ -102,7 +102,7 @@ def test_min_published_holds_for_sites_unless_the_operator_insists() -> None:
     world = live(balancer(WWW, *ends, min_published=2))
     answer = world.command("drain", "site:fra")
     assert not answer.ok
-    assert answer.sentence.startswith(f"{WWW} would keep fewer living addresses")
+    assert answer.sentence.startswith(f"{WWW} would have fewer healthy addresses")
     assert world.command("drain", "site:fra", insist=True).ok
     assert world.dns(WWW) == (AMS_1,)
 

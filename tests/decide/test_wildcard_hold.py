@@ -33,8 +33,9 @@ def test_one_approval_publishes_both_address_families() -> None:
     world = started(balancer(SHOP, A, V6))
     (row,) = world.status.attention
     assert (row.kind, world.records) == ("held-wildcard", {})
-    assert f"ends its MX answers, and the wildcard's answers for all names below {SHOP}" in (
-        row.sentence
+    assert (
+        f"removes its MX answers, and stops the wildcard from matching all names below {SHOP}"
+        in (row.sentence)
     )
     assert world.command("approve", row.subject).ok
     assert (world.dns(SHOP), world.dns(SHOP, "AAAA")) == ((A,), (V6,))

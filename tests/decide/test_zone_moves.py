@@ -80,7 +80,7 @@ def test_a_new_zone_that_refuses_us_is_said_to_hide_the_name() -> None:
     world.wait(60)
     (row,) = [row for row in world.status.attention if row.subject == SUB]
     assert row.sentence.startswith(
-        f"{ONE} is in the zone {SUB} now, so what stands for it in {ORG} is not answered any more."
+        f"{ONE} is now in zone {SUB}, so its records in {ORG} are no longer served."
         " the key may not write here"
     )
     world.fail_fence.clear()
@@ -111,14 +111,14 @@ def test_a_name_that_a_new_zone_hides_does_not_count_as_served() -> None:
     }
     assert views[ONE].published is None
     assert not any(endpoint.published for endpoint in views[ONE].endpoints)
-    assert views[ONE].sentence.startswith(f"it is in the zone {SUB} now")
+    assert views[ONE].sentence.startswith(f"it has moved to zone {SUB}")
     assert world.kinds() == ["zone-error"]
 
 
 @pytest.mark.parametrize(
     ("given", "sentence"),
     [
-        ({"hidden": frozenset({WWW})}, f"another zone answers for it, not {ORG}"),
+        ({"hidden": frozenset({WWW})}, f"a zone other than {ORG} is authoritative for it"),
         ({"cnames": {WWW: "elsewhere.example"}}, "it is a CNAME to elsewhere.example"),
         ({"zones": ("example.net",)}, "the provider has no zone for it"),
     ],
@@ -132,7 +132,7 @@ def test_a_name_that_cannot_be_published_is_not_healthy(
     world.wait(5)
     view = world.status.loadbalancers[WWW]
     assert (view.state, view.published or ()) == ("unknown", ())
-    assert view.sentence == f"{sentence}; 1 of 1 addresses live"
+    assert view.sentence == f"{sentence}; 1 of 1 addresses healthy"
 
 
 def test_what_a_zone_hid_for_a_while_is_withdrawn_as_usual() -> None:
@@ -191,7 +191,7 @@ def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     world.wait(301)
     here, gone = (world.status.loadbalancers[name] for name in (WWW, "www.example.net"))
     assert (here.state, gone.state, gone.published) == ("healthy", "unknown", None)
-    assert gone.sentence.startswith("the provider has no zone example.net any more")
+    assert gone.sentence.startswith("zone example.net no longer exists at the provider")
     assert world.kinds() == ["zone-error"]
     world.zones = (ORG, "example.net")
     world.command("sync")

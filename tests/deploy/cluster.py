@@ -28,7 +28,7 @@ WORKLOADS = ("StatefulSet", "Deployment")
 # A Lease that is made anew is nobody's for its duration; 15 s is too long for a test.
 SHORT_LEASE = {"K8S_LEASE_DURATION": "5", "K8S_RENEW_DEADLINE": "4", "K8S_RETRY_PERIOD": "0.5"}
 # What a person would do again: a busy machine loses leaders, and stalls a plan.
-AGAIN = re.compile(f"{MOVING.pattern}|after a stall of our own")
+AGAIN = re.compile(f"{MOVING.pattern}|after an event loop stall")
 
 
 class Cluster:

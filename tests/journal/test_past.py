@@ -191,7 +191,7 @@ def test_what_a_leader_wrote_is_known_where_its_journal_is_out_of_reach(tmp_path
         states.append(reduce(StoredState.apply, commit.changes, states[-1]))
         follower.feed(StateLoaded(states[-1], 0.0))
     assert [text for kind, text in follower.log if kind == "elsewhere"] == [
-        f"{NAME} A: {what}: another instance wrote this"
+        f"{NAME} A: {what}: applied by the leader"
         for what in (f"adds {', '.join(LIVING)}", "withdraws 192.0.2.2", "adds 192.0.2.2")
     ]
 
@@ -201,7 +201,7 @@ def test_what_a_leader_wrote_is_known_where_its_journal_is_out_of_reach(tmp_path
     assert {one["reason"].partition(": ")[2] for one in alone} == {
         "m1 wrote this, and its journal has the reason"
     }
-    assert both[1]["reason"] == "withdraws 192.0.2.2: 2 of 3 addresses live"
+    assert both[1]["reason"] == "withdraws 192.0.2.2: 2 of 3 addresses healthy"
 
     # It starts again with what it had stored, and hears the rest once more.
     again = World(member, now=follower.now.later(5), state=states[-4])

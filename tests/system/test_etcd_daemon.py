@@ -192,7 +192,7 @@ def test_a_clock_that_is_wrong_is_shown_and_counts_for_nothing(
         def is_told() -> bool:
             """A Time has whole seconds."""
             (ams,) = [a for a in stage.json("status")["agents"] if a["name"] == "ams"]
-            ahead = re.search("(59|60) s ahead of ours, so none of them counts", ams["sentence"])
+            ahead = re.search("(59|60) s ahead of this host's, so its reports", ams["sentence"])
             return bool(ahead) and -61.5 < ams["skew_seconds"] < -58.5
 
         stage.wait(is_told)

@@ -174,7 +174,7 @@ def test_addresses_at_another_provider_are_ours_only_where_its_marker_says_so(
         scene.wait_values(BOTH)
     else:
         stage.wait(lambda: scene.row("held-first-contact") is not None)
-        assert "dnslb does not remember writing it" in str(scene.row("held-first-contact"))
+        assert "that dnslb does not manage yet" in str(scene.row("held-first-contact"))
         assert scene.ground.values(WWW) == {"192.0.2.99"}
     assert stage.stop() == 0
 

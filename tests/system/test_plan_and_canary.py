@@ -20,7 +20,7 @@ from tests.system.stage import Stage
 
 WWW = f"www.{ZONE}"
 OURS = marker.to_text(FencingToken("tests", 1_700_000_000, 0, "n1"))
-STALLED = "after a stall of our own loop"
+STALLED = "after an event loop stall"
 """A busy machine does that, and a plan then says that it cannot know."""
 THEIRS = marker.to_text(FencingToken("them", 1_700_000_000, 3, "n0"))
 

@@ -81,7 +81,7 @@ async def test_a_server_that_does_not_know_the_key_is_asked_without(named: Start
     assert refused == Silence("refuses the key (BADSIG)")
     assert isinstance(refused, Silence)
     lag = Lag("ns1", True, str(refused), (WWW,), 1, 0.0, True, rcode=refused.rcode)
-    assert "nobody knows whether it has" in of_lag(lag)
+    assert "could not be verified there" in of_lag(lag)
     assert "the same key" in way_to_the_newest(lag, "bind")
 
 
