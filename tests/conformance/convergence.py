@@ -172,7 +172,7 @@ class ConvergenceSuite:
         assert {key.name for key in reading.rrsets} == {beside, parent}
         (row,) = [row for row in driven.world.status.attention if row.kind == "held-wildcard"]
         assert row.sentence == (
-            f"{served} is answered by the wildcard *.wild.{ZONE} (A, AAAA); publishing {A} there "
+            f"{served} resolves through the wildcard *.wild.{ZONE} (A, AAAA); publishing {A} there "
             f"removes its AAAA answers, and stops the wildcard from matching b.wild.{ZONE} "
             "and all other "
             "names below it"

@@ -66,7 +66,7 @@ def test_an_endpoint_is_dead(live: Live, watch: Watch) -> None:
 
 def test_one_agent_is_blind(live: Live, watch: Watch) -> None:
     live.servers.unheard = b"X-Member: m3\r\n"
-    watch.sees("ACTION REQUIRED", "m3 sees everything down", "from the host of agent m3")
+    watch.sees("ACTION REQUIRED", "m3 reports all endpoints down", "from the host of agent m3")
     watch.press("x", "on m3 (localhost): try what other agents see up", "> curl -vk")
 
 

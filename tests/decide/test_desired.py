@@ -78,7 +78,7 @@ def test_no_sentence_says_that_all_stays_while_an_address_leaves() -> None:
         published = [*(c.address for c in candidates if c.published), "192.0.2.9"]
         decided = decide(Policy(), candidates, published)
         if not {*published} <= {*decided.addresses}:
-            assert "as it is" not in decided.sentence, (candidates, decided)
+            assert "DNS is unchanged" not in decided.sentence, (candidates, decided)
             assert "records are kept" not in decided.sentence, (candidates, decided)
 
 

@@ -235,7 +235,7 @@ def test_what_is_wanted_again_while_a_write_is_under_way_does_not_make_that_drif
     world.wait(60)
     assert world.dns(WWW) == (A, B)
     assert "drift" not in " ".join(world.kinds())
-    assert not [text for kind, text in world.log if "somebody else" in text]
+    assert not [text for kind, text in world.log if "outside dnslb" in text]
 
 
 @pytest.mark.parametrize("drift", ["restore", "report", "hold"])
@@ -260,7 +260,7 @@ def test_another_wish_while_a_write_is_under_way_does_not_make_that_drift(
         world.feed(LeaseChanged(world.lease(1)))
     world.wait(60)
     assert world.dns(WWW) == (C,)
-    assert not [text for kind, text in world.log if "somebody else" in text]
+    assert not [text for kind, text in world.log if "outside dnslb" in text]
 
 
 def overlapping(drift: str = "report") -> World:
@@ -300,7 +300,7 @@ def test_an_heir_knows_every_write_that_may_have_landed_as_ours(
     world.publish(WWW, *landed)
     heir = heir_of(world)
     assert heir.dns(WWW) == (C,)
-    assert not [text for kind, text in heir.log if "somebody else" in text]
+    assert not [text for kind, text in heir.log if "outside dnslb" in text]
     assert "drift" not in " ".join(heir.kinds())
 
 

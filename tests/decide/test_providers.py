@@ -125,7 +125,7 @@ def test_no_provider_writes_to_a_zone_of_another() -> None:
     assert row.sentence.startswith(
         f"{CORP}: zone lookup at internal failed, so DNS is not updated: "
     )
-    assert "in the zone corp.example, which belongs to provider public" in row.sentence
+    assert "in zone corp.example, which is assigned to provider public" in row.sentence
     view = world.status.loadbalancers[CORP]
     assert (view.state, view.living) == ("unknown", 2)
     assert view.sentence.endswith("; 2 of 2 addresses healthy")

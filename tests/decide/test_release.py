@@ -139,7 +139,7 @@ def test_a_deletion_in_a_zone_that_is_gone_can_be_called_off() -> None:
     world.wait(100)
     (row,) = [row for row in world.status.attention if row.kind == "released"]
     assert "still pending" in row.sentence
-    assert row.next.endswith(f": dnslbctl release {OLD}")
+    assert row.next.endswith(f"run dnslbctl release {OLD}")
     assert world.command("release", OLD).ok
     world.wait(5)
     assert not world.status.released

@@ -167,7 +167,7 @@ def test_events_and_changes_outlive_a_restart(tmp_path) -> None:
     started(tmp_path, before=world)
     past = Past(tmp_path)
     said = [entry.message for entry in past.events(0)]
-    assert sum("a1 reports" in message for message in said) == 2
+    assert sum("a1 is reporting" in message for message in said) == 2
     assert not list(past.events(world.now.wall + 10_000))
     back, gone, first = past.changes(0)
     assert (set(first.before), set(first.after)) == (set(), {*LIVING})

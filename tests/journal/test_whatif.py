@@ -121,7 +121,7 @@ def test_agents_that_fall_silent_change_nothing(run) -> None:
     code, text = run(simulate, "--down", "agent:a1", "--down=agent:a2")
     assert code == 0
     assert "DNS would not change" in text
-    assert "1 of 3 agents report and 2 must" in text
+    assert "1 of 3 agents reporting (quorum 2)" in text
 
 
 @pytest.mark.parametrize(

@@ -62,7 +62,7 @@ def what_it_says(cluster: Cluster) -> None:
         assert "m3 is a dry run and does not participate in its cluster" in done.stderr, word
     assert "m1" in cluster.raft("m3", "get_configuration")
     done = cluster.ctl("m3", "drain", "192.0.2.1", "--reason", "x")
-    assert "this is a dry run" in done.stderr
+    assert "disabled in a dry run" in done.stderr
 
 
 def what_the_others_say(cluster: Cluster) -> None:

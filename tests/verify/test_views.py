@@ -82,7 +82,7 @@ async def test_a_server_that_does_not_know_the_key_is_asked_without(named: Start
     assert isinstance(refused, Silence)
     lag = Lag("ns1", True, str(refused), (WWW,), 1, 0.0, True, rcode=refused.rcode)
     assert "could not be verified there" in of_lag(lag)
-    assert "the same key" in way_to_the_newest(lag, "bind")
+    assert "the same TSIG key" in way_to_the_newest(lag, "bind")
 
 
 async def test_a_key_that_is_replaced_counts_for_the_next_question(named: StartNamed) -> None:
