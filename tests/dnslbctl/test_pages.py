@@ -226,3 +226,10 @@ def test_why_shows_the_blockers_of_its_name(blocked: str, expected: list[str]) -
     of = replace(TROUBLE, zones={"example.org": replace(ANSWERED, blockers=blockers)})
     shown = why_page(why_message(of, of.loadbalancers["www.example.org"], NOW), AT, WIDE)
     assert [line for line in shown if "FAIL OVER" in line] == expected
+
+
+@pytest.mark.parametrize(("ttl_before", "shown"), [(60, "serial only"), (300, "ttl 60")])
+def test_serial_increment_is_not_shown_as_a_ttl_change(ttl_before: int, shown: str) -> None:
+    view = change(before=("192.0.2.1",), cause="drift", ttl_before=ttl_before)
+    _, line = changes_page([serializers.change_message(view)], AT, WIDE)
+    assert shown in line
