@@ -1,6 +1,6 @@
-"""The console's commands: from the row under the cursor to a form.
+"""The console's commands: each finds its target from the selected row and opens a form.
 
-Every command goes through a form, and none opens while the picture is out of date.
+Every command is sent through a form, and no form opens while the console is disconnected.
 """
 
 from __future__ import annotations
@@ -65,40 +65,46 @@ PALETTE = (
     ("transfer", "Transfer leadership", "dnslbctl raft leadership_transfer"),
     ("snapshot", "Take a snapshot", "dnslbctl raft snapshot"),
 )
+"""The entries of the command palette: action name, title and equivalent shell command."""
 
 FORETOLD_S = 1.0
-"""So long a form waits for what the daemon says of it before it opens."""
+"""Seconds to wait for the daemon's preview of a command before its form opens without one."""
 _OF_SITES = ("site-down", "site-degraded", "site-overridden")
 READ_ONLY = "this console is read-only: start dnslbctl without --read-only to give orders"
 
 
 class Actions(App[None]):
-    """The console's orders; what it shows is its heir's business."""
+    """The base class of the console that implements its commands; subclasses do the display."""
 
     client: Connection
     picture: Picture
     rows: Rows
     ink: Ink
     active: str
+    """The name of the pane that has the focus."""
     offline: str
-    """Why the picture is old; "": it is not."""
+    """Why the console is disconnected from the daemon; empty while it is connected."""
     marks: dict[str, Marks]
-    """Of the panes whose rows can be marked."""
+    """The marked rows of each pane that supports multiple selection."""
     read_only: bool
     _clock: Callable[[], float]
     _said: tuple[str, float] = ("", 0.0)
+    """The last notification shown, and when."""
 
     def cursor(self) -> Hashable | None:
-        """The key of the row under the cursor of the active pane."""
+        """Return the key of the selected row in the active pane."""
         return None
 
     def paint(self) -> None:
-        """Everything that looks different by now."""
+        """Repaint whatever has changed. Implemented by subclasses."""
 
     # ---------------------------------------------------------------------------------- targets
 
     def _say(self, sentence: str) -> None:
-        """Not again while it stands there: a key that is held down would fill the screen."""
+        """Show a notification, unless the same one is still visible.
+
+        Otherwise holding a key down would fill the screen with copies.
+        """
         now = self._clock()
         said, at = self._said
         if said == sentence and now - at < self.NOTIFICATION_TIMEOUT:
@@ -107,7 +113,7 @@ class Actions(App[None]):
         self.notify(self.ink.words(sentence), severity="warning", markup=False)
 
     def _may_order(self) -> bool:
-        """Whether orders can be given now; else says why not."""
+        """Return whether commands can be sent now; if not, show the reason."""
         if self.read_only:
             self._say(READ_ONLY)
         elif self.offline:
@@ -117,11 +123,12 @@ class Actions(App[None]):
         return False
 
     def _attention(self) -> messages.Attention | None:
+        """Return the selected alert, or None if the alerts pane is not active."""
         key = self.cursor()
         return self.rows.attention(key) if self.active == "now" and isinstance(key, tuple) else None
 
     def _endpoint(self) -> tuple[Key, Row] | None:
-        """The endpoint under the cursor; in Now, the one that the row is about."""
+        """Return the selected endpoint, or the endpoint that the selected alert refers to."""
         key = self.cursor()
         if self.active == "endpoints" and isinstance(key, tuple):
             row = self.picture.find(key)
@@ -135,7 +142,11 @@ class Actions(App[None]):
         return None
 
     def _endpoints(self) -> Sequence[Key]:
-        """The marked endpoints, or those below the name under the cursor, or the one there."""
+        """Return the endpoints that a command applies to.
+
+        These are the marked endpoints, or else those of the selected load balancer, or else the
+        selected one.
+        """
         if self.active == "endpoints":
             if marked := self.marks["endpoints"].keys:
                 return [key for key in marked if isinstance(key, tuple)]
@@ -145,17 +156,19 @@ class Actions(App[None]):
         return [] if found is None else [found[0]]
 
     def below(self, name: str) -> Sequence[Key]:
-        """The endpoints of this name that the list has, or would have if it were unfolded."""
+        """Return the listed endpoints of a load balancer, or all of them if it is collapsed."""
         return []
 
     def _site(self) -> str:
-        """The site that the row in Now is about; "": none."""
+        """Return the site that the selected alert refers to, or "" if there is none."""
         about = self._attention()
         return about["subject"] if about is not None and about["kind"] in _OF_SITES else ""
 
     def _at_site(self, subject: str) -> tuple[Key, Row] | None:
-        """Any endpoint that an order on the site ``subject`` holds: forms about it are about all
-        of them."""
+        """Return any one endpoint covered by the site override `subject` ("site:NAME").
+
+        Any one will do, because a form opened for it acts on the whole site.
+        """
         return next(
             (
                 ((name, row.id), row)
@@ -167,7 +180,7 @@ class Actions(App[None]):
         )
 
     def _balancer_name(self) -> str | None:
-        """The load balancer that the row under the cursor is about."""
+        """Return the name of the load balancer that the selected row refers to."""
         key = self.cursor()
         match self.active:
             case "endpoints":
@@ -187,7 +200,7 @@ class Actions(App[None]):
         return None
 
     def _member(self) -> messages.Member | None:
-        """The member under the cursor; in Now, the one that the row is about."""
+        """Return the selected member, or the member that the selected alert refers to."""
         about = self._attention()
         if self.active != "members" and about is None:
             return None
@@ -197,7 +210,7 @@ class Actions(App[None]):
     # ------------------------------------------------------------------------------------ forms
 
     def judge(self, form: Form, values: dict[str, str]) -> Judgement:
-        """A form's own judgement, unless nobody could carry out any order now."""
+        """Evaluate a form, and block it if the console is disconnected or there is no leader."""
         found, status = form.judge(values, self.picture), self.picture.status
         if self.offline:
             why = f"orders are off: there is no connection ({self.offline})"
@@ -208,7 +221,9 @@ class Actions(App[None]):
         return replace(found, forbids=f"{why}. What you typed stays, and can be sent afterwards")
 
     async def send(self, judgement: Judgement) -> Sequence[submit.Outcome]:
-        """Sends the order once; what became of it. What is done is not marked any more."""
+        """Send a form's command once, unmark the rows for which it succeeded, and return the
+        outcomes.
+        """
         outcomes = await submit.send(self.client, judgement)
         done = [one.about for one in outcomes if one.is_good]
         for marks in self.marks.values():
@@ -217,24 +232,24 @@ class Actions(App[None]):
         return outcomes
 
     async def open_form(self, form: Form, propose: Propose | None = None) -> None:
-        """Returns when the form stands: the keys that follow are meant for it."""
+        """Open a form, and return only once it is mounted, so that the next keys go to it."""
         if self.read_only:
             self._say(READ_ONLY)
             return
         self.picture.foretold.clear()
-        with suppress(TimeoutError):  # the form asks again
+        with suppress(TimeoutError):  # the open form requests the preview again
             await asyncio.wait_for(self.foretell(form), FORETOLD_S)
         await self.push_screen(FormScreen(form, self.ink, self.judge, self.send, propose))
 
     async def foretell(self, form: Form) -> None:
-        """Asks the daemon what each choice of the form would do now."""
+        """Fetch the daemon's preview for each choice that the form offers, and cache it."""
         orders = [*choices(form)]
         if not orders:
             return
         try:
             told = (await self.client.post("/preview", {"orders": orders})).value
         except Unreached:
-            return  # there is no connection, which is said elsewhere
+            return  # the banner already reports the lost connection
         except Failed:
             told = [UNKNOWN] * len(orders)
         self.picture.foretold.update(zip(map(key_of, orders), told, strict=True))
@@ -242,7 +257,10 @@ class Actions(App[None]):
     async def _open_for_endpoints(
         self, of_one: Callable[[Key, Row], Form | str], of_several: Callable[[Sequence[Key]], Form]
     ) -> None:
-        """``of_one``: the form, or why there is none."""
+        """Open the form for one endpoint or for several, depending on the selection.
+
+        `of_one` returns either the form or a message that explains why there is none.
+        """
         if not self._may_order():
             return
         keys = self._endpoints()
@@ -302,7 +320,7 @@ class Actions(App[None]):
                 self._say("nothing is paused")
 
     async def action_decide(self) -> None:
-        """What the row asks for: the held change, the released name, the pause."""
+        """Open the form or page that resolves the selected alert or held change (the `x` key)."""
         if self.offline:
             await self.action_repair()
             return
@@ -341,8 +359,9 @@ class Actions(App[None]):
             await self.open_form(approvals.decide(wanted or held[0], self.picture))
 
     async def action_repair(self) -> None:
-        """Commands for what the row is about, to be copied; without a connection those that bring
-        the daemon back."""
+        """Show shell commands that help to fix the selected alert, or to restart an unreachable
+        daemon.
+        """
         remedies = Remedies(self.picture, in_pods="KUBERNETES_SERVICE_HOST" in os.environ)
         if self.offline:
             said, steps = [self.offline], remedies.start_daemon(self.client.host)
@@ -356,7 +375,7 @@ class Actions(App[None]):
 
     def copy(self, text: str) -> None:
         self.copy_to_clipboard(text)
-        # No terminal says whether it took it, and many do not.
+        # Terminals do not acknowledge a clipboard request, and many ignore it.
         self._say(f"{plain(text)}: sent to the terminal, which copies it if it may (OSC 52)")
 
     async def action_release(self) -> None:
@@ -378,6 +397,7 @@ class Actions(App[None]):
     # ---------------------------------------------------------------------------------- members
 
     def _administers(self) -> bool:
+        """Return whether membership commands can be sent now; if not, show the reason."""
         if not self._may_order():
             return False
         if (election := self.picture.status["election"]) != "raft":
@@ -386,13 +406,15 @@ class Actions(App[None]):
         return True
 
     async def _index(self) -> tuple[str, str] | None:
-        """The index of the configuration that the operator sees: if somebody
-        has changed it meanwhile, the daemon refuses."""
+        """Fetch the current Raft configuration index as a default for the form's index field.
+
+        The daemon then rejects the command if someone else changes the membership in the meantime.
+        """
         asked = {"command": "get_configuration", "arguments": []}
         try:
             index = str((await self.client.post(membership.TARGET, asked)).value["values"]["index"])
         except Failed:
-            return None  # 0 stands there, and says what it means
+            return None  # the field keeps its default of 0, which its hint explains
         return membership.PREVIOUS, index
 
     async def action_add_voter(self) -> None:
@@ -453,7 +475,7 @@ class Actions(App[None]):
         await self.open_page("$ dnslbctl overrides", fetch)
 
     def _printed(self, page: Callable[[Terminal], list[str]], width: int) -> Text:
-        """A page as the scripting verb prints it."""
+        """Render a page exactly as the corresponding `dnslbctl` command prints it."""
         terminal = Terminal(width=width, colour=self.ink.colour, unicode=self.ink.unicode)
         return Text.from_ansi(self.ink.words("\n".join(page(terminal))))
 

@@ -1,7 +1,7 @@
-"""The console: follows the daemon's stream and handles keys.
+"""The console application: follows the daemon's event stream and handles keys.
 
-Paints at most a few times a second. Without a connection the picture is marked as old, and no
-command can be given.
+It repaints at most a few times per second. While disconnected, it marks the data as stale and
+disables all commands.
 """
 
 from __future__ import annotations
@@ -41,6 +41,7 @@ from dnslbctl.output import plain
 from dnslbctl.viewmodel import Key
 
 AGES_S = 1.0
+"""Seconds between repaints that keep the displayed ages current."""
 RETRY_S, RETRY_S_MAX = 0.25, 4.0
 VOTES_AFTER_S, VOTES_EVERY_S = 0.15, 2.0
 
@@ -71,13 +72,16 @@ _KEYS = {
 
 
 def _key(key: str, action: str) -> Binding:
-    """Keys may come faster than one after the other is done, over a slow line all at once. What
-    each does is done before the next one is looked at, and so meets what it was meant for."""
+    """Create a key binding whose action finishes before the next key is handled.
+
+    Over a slow link, keys arrive in bursts. Handling them strictly in order ensures that each one
+    reaches the row or form it was meant for.
+    """
     return Binding(key, f"key({action})", priority=True)
 
 
 class Console(Board):
-    """Runs until somebody quits."""
+    """The interactive console, which runs until the user quits."""
 
     ENABLE_COMMAND_PALETTE = True
     BINDINGS: ClassVar[list[BindingType]] = [
@@ -94,7 +98,7 @@ class Console(Board):
     ]
 
     crash: BaseException | None = None
-    """What ended it, when nobody quit."""
+    """The exception that ended the console, or None after a normal exit."""
     _votes_timer: Timer | None = None
 
     def get_driver_class(self) -> type[Driver]:
@@ -105,27 +109,27 @@ class Console(Board):
         if not self.is_headless:
             for number in (signal.SIGTERM, signal.SIGHUP):
                 asyncio.get_running_loop().add_signal_handler(number, self.exit)
-        # After ctrl+z and fg the terminal is empty, and Textual draws only what changed.
+        # After ctrl+z and fg the terminal is blank, but Textual only redraws what changed.
         self.app_resume_signal.subscribe(self, lambda _: self.refresh())
         background.start(self, self._follow, "follow")
         self.set_interval(AGES_S, self.paint)
         self.set_interval(VOTES_EVERY_S, self._ask_votes)
 
     def _fatal_error(self) -> None:
-        # Textual would print the locals of every frame: the operator's terminal is no place for
-        # whatever is in them.
+        # Textual's handler prints the local variables of every frame, which may contain secrets.
         failed = self._exception
         self.crash = failed.error if isinstance(failed, WorkerFailed) else failed
         self._close_messages_no_wait()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """Keys of the board mean nothing under a form or a page, nor while a filter is typed."""
+        """Disable the main screen's keys while a form, a page or the filter input is open."""
         if len(self.screen_stack) > 1:
             saves = parameters == ("save",) and isinstance(self.screen, Page | Repair)
             return saves or action not in _OWN
         return action != ("key" if isinstance(self.focused, Input) else "keep_filter")
 
     async def action_key(self, action: str, *parameters: object) -> None:
+        """Run a key's action, unless the selected row changed just before the key was pressed."""
         if action in _ON_ROWS and self._panes[self.active].rows.has_jumped():
             self._say(
                 "another row came under the cursor just now: press the key again if you mean it"
@@ -138,6 +142,7 @@ class Console(Board):
     # --------------------------------------------------------------------------------- following
 
     async def _follow(self) -> None:
+        """Apply the daemon's event stream forever, reconnecting with exponential backoff."""
         delay = RETRY_S
         while True:
             try:
@@ -152,6 +157,7 @@ class Console(Board):
             delay = min(delay * 2, RETRY_S_MAX)
 
     def _take(self, event: dict[str, Any]) -> None:
+        """Apply one event to the view model, and schedule a repaint."""
         first = not self.picture.known
         try:
             changed = self.picture.apply(event)
@@ -191,7 +197,7 @@ class Console(Board):
 
     @on(DescendantFocus)
     def _follow_focus(self) -> None:
-        # Focus that moved on since then is told once more.
+        # This event may be outdated, so read the current focus instead.
         widget = self._base.focused
         if isinstance(widget, RowList) and widget.id and widget.id != self.active:
             self.active = widget.id
@@ -202,15 +208,17 @@ class Console(Board):
         self._arrange()
 
     def action_mark(self) -> None:
-        """The row under the cursor, or all below a name; then the next row, so that the key can be
-        held down. Where nothing can be marked, the next page."""
+        """Toggle the mark on the selected row, or on all endpoints of the selected load balancer.
+
+        The cursor then moves down, so the key can be held. In panes without marks, this pages down.
+        """
         rows, marks = self._panes[self.active].rows, self.marks.get(self.active)
         key = rows.key
         if marks is None or self.read_only:
             rows.action_page(1)
         elif self.active == "endpoints" and isinstance(key, str):
             if key in self.rows.folded:
-                self.action_fold(False)  # nobody would see the marks
+                self.action_fold(False)  # expand it, or the marks would be invisible
             marks.turn([one for one in self.below(key) if marks.can(one)])
         elif key is not None and marks.can(key):
             marks.turn([key])
@@ -220,7 +228,7 @@ class Console(Board):
         self._show_marks()
 
     def action_mark_range(self) -> None:
-        """From the row that was marked last to this one."""
+        """Mark all rows between the last marked row and the selected one."""
         rows, marks = self._panes[self.active].rows, self.marks.get(self.active)
         if marks is not None and rows.key is not None and not self.read_only:
             marks.extend(rows.keys, rows.key)
@@ -238,7 +246,7 @@ class Console(Board):
         return found or ([] if balancer is None else balancer.ordered)
 
     def action_sort(self) -> None:
-        """The next way to sort this pane."""
+        """Switch the active pane to its next sort order."""
         if sorts := [*row_selection.SORTS.get(self.active, ())]:
             at = sorts.index(self._sorts[self.active])
             self._sorts[self.active] = sorts[(at + 1) % len(sorts)]
@@ -269,12 +277,12 @@ class Console(Board):
             self._paint_edge(pane)
 
     def action_copy(self) -> None:
-        """The addresses, or whatever the row is about that commands take."""
+        """Copy the selected row's address or other identifier to the clipboard."""
         if (text := self._named()) is not None:
             self.copy(text)
 
     def action_save(self) -> None:
-        """What is on the screen, for those who do not see it."""
+        """Save the screen to a text file, so that it can be shared."""
         if self.read_only or not self.picture.known:
             self._say(READ_ONLY if self.read_only else "there is nothing to save yet")
             return
@@ -287,6 +295,7 @@ class Console(Board):
             self._say(f"saved as {plain(path)}")
 
     def _named(self) -> str | None:
+        """Return the text that the copy key takes from the selected row."""
         if (found := self._endpoint()) is not None:
             return found[1].address
         if (member := self._member()) is not None:
@@ -309,7 +318,7 @@ class Console(Board):
         self._base.set_focus(words)
 
     def _show_filter(self, is_shown: bool) -> None:
-        """In place of the keys, which are text now: so no pane changes its size."""
+        """Show or hide the filter input. It replaces the key bar, so no pane changes size."""
         self._base.query_one("#filter").set_class(is_shown, "shown")
         self._bars["keys"].display = not is_shown
 
@@ -320,7 +329,7 @@ class Console(Board):
             self._list_anew(self.active)
 
     async def action_keep_filter(self) -> None:
-        """Also of words that were typed so fast that their field has not read them yet."""
+        """Apply the filter and close its input, after waiting for keys that are still queued."""
         words = self._base.query_one("#words", Input)
         are_read = asyncio.Event()
         words.call_later(are_read.set)
@@ -331,6 +340,7 @@ class Console(Board):
         self._base.set_focus(self._panes[self.active].rows)
 
     def action_leave(self) -> None:
+        """Clear the active pane's filter or, if it has none, its marks (the escape key)."""
         self._show_filter(False)
         if self._words.pop(self.active, ""):
             self._list_anew(self.active)
@@ -353,7 +363,7 @@ class Console(Board):
             self._votes_timer = self.set_timer(VOTES_AFTER_S, self._ask_votes)
 
     def _ask_votes(self) -> None:
-        """Each agent's message on the endpoint under the cursor, where they are in sight."""
+        """Fetch the agents' detailed votes on the selected endpoint, if its details are visible."""
         pane = self._panes["endpoints"]
         key = pane.rows.key
         shown = pane.detail.display and self._in_sight("endpoints")
@@ -370,7 +380,7 @@ class Console(Board):
         try:
             reply = await self.client.get("/endpoints" + query(lb=key[0], called=key[1]))
         except Failed:
-            return None  # the votes without their messages stand there already
+            return None  # the votes are already shown, only without their messages
         row = self.picture.find(key)
         for one in reply.value:
             if row is not None and one["address"] == row.address:
@@ -394,12 +404,12 @@ class Console(Board):
                 )
 
     async def _go_to(self, key: tuple[str, str]) -> None:
-        """From a need to the thing itself."""
+        """Jump from an alert to the change, endpoint, load balancer or member that it refers to."""
         subject = key[1]
         if self.picture.held_change(subject) is not None:
             self._lead_to("changes", subject, key)
         elif key[0] == "outage":
-            # Called by the address that died first, and sometimes more.
+            # An outage's subject starts with the address that failed first.
             self._lead_to("endpoints", self.picture.at_address(subject.split()[0]), key)
         elif self._balancer_name() is not None:
             await self.action_why()
@@ -411,14 +421,19 @@ class Console(Board):
             await self._open_lines("Now", details.of_attention(self.rows, key))
 
     def _lead_to(self, pane: str, row: Hashable, need: tuple[str, str]) -> None:
+        """Select a row in another pane, and remember which alert led there."""
         about = self.rows.attention(need)
         self.action_pane(pane)
         if self._panes[pane].rows.select(row) and about is not None:
             self._led_to[pane] = (row, need, about["since"])
 
     def _return_cursor(self, pane: str) -> None:
-        """To the worst row, if a need that is over led it to where it stands. Not while somebody
-        looks at the pane: the next key may be meant for that row."""
+        """Move the cursor back to the most urgent row if the alert that led to its row has
+        resolved.
+
+        This happens only on entering the pane: while it is active, the next key may be meant for
+        the selected row.
+        """
         row, need, since = self._led_to.pop(pane, (None, ("", ""), ""))
         rows = self._panes[pane].rows
         if row is None or rows.key != row:
@@ -467,8 +482,12 @@ class Console(Board):
 _ON_ROWS = frozenset(
     {"drain", "force", "clear", "demote", "remove", "transfer", "mark", "mark_range"}
 )
-"""Keys whose row must be the one that somebody saw. ``x`` is none: it only shows what helps, and
-rows come and go when it is needed."""
+"""Actions that are refused if the selected row has just changed by itself.
+
+`x` is not among them: it only opens advice or a form, and is needed exactly when alerts change
+quickly.
+"""
 _OWN = frozenset(
     {"key", "command_palette", "leave", "keep_filter", "next_pane", *_KEYS.values(), "pane", "fold"}
 )
+"""Actions of the main screen, which are disabled while a form or page is open."""

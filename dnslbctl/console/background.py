@@ -1,4 +1,4 @@
-"""Work beside the message loop, which ends with what started it."""
+"""Runs background tasks that are cancelled together with the widget that started them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from textual.dom import DOMNode
 
 
 def start(node: DOMNode, work: Callable[[], Awaitable[None]], group: str = "") -> None:
-    """Begins ``work``; of a named group the one before is cancelled. It is handed over as a
-    callable, since a coroutine that is cancelled before it began warns that nobody awaited it."""
+    """Run `work` in a Textual worker, cancelling the previous worker of the same named `group`.
+
+    `work` is a callable rather than a coroutine, because a coroutine that is cancelled before it
+    starts causes a "never awaited" warning.
+    """
     begin: Any = work
     node.run_worker(begin, group=group or "default", exclusive=bool(group))

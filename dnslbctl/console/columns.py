@@ -1,6 +1,6 @@
-"""The columns of the five panes, and which of them a narrow one does without.
+"""Defines the columns of the five panes, and which ones a narrow pane omits. No I/O.
 
-Pure. What stands in them is `rows`' business.
+The cell contents come from the `rows` module.
 """
 
 from __future__ import annotations
@@ -12,31 +12,38 @@ from dnslbctl.console.rows import Rows
 
 AGENT_COLUMNS_MAX = 8
 _ENDPOINT_MIN = 26
-"""``https://198.51.100.1:443`` below its name."""
+"""The width of an indented endpoint such as `https://198.51.100.1:443`."""
 _WITHOUT_VOTES = 83
-"""What the other columns of the endpoints need."""
+"""The width that the endpoints pane needs for all columns except the agents' votes."""
 _MINUTES = ((15, 95), (10, 78), (6, 0))
-"""How many minutes are shown, from which width on."""
+"""Pairs of (minutes of health history shown, minimum pane width)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Column:
-    """``width`` in cells; 0: at least ``least``, and a share of what is left, by ``weight``.
-    ``drop``: where there is no room, the highest number goes first; 0 never goes. ``prose``: a
-    sentence, which keeps its verb where it is too long."""
+    """The title and sizing rules of one table column."""
 
     title: str
     width: int = 0
+    """The fixed width in cells, or 0 for a flexible column."""
     drop: int = 0
+    """When space is short, the column with the highest value is hidden first; 0 is never hidden."""
     right: bool = False
+    """Whether the text is right-aligned."""
     weight: int = 1
+    """A flexible column's relative share of the spare width."""
     least: int = 12
+    """A flexible column's minimum width."""
     prose: bool = False
+    """Whether the cells are sentences, in which long names are abbreviated before the end is cut.
+    """
 
 
 def columns(pane: str, rows: Rows, width: int) -> Sequence[Column]:
-    """What fits into ``width`` cells; for the endpoints it decides whether each agent gets a
-    column of its own."""
+    """Return the columns of a pane that is `width` cells wide.
+
+    For the endpoints pane, this also sets `rows.minutes` and `rows.per_agent`.
+    """
     match pane:
         case "now":
             return (Column("what", 10), Column("why", 0, prose=True), Column("for", 4, 1, True))
@@ -71,7 +78,7 @@ def _endpoint_columns(rows: Rows, width: int) -> Sequence[Column]:
     votes = [Column(head, max(len(head), 6)) for head in heads]
     room = width - _WITHOUT_VOTES - sum([column.width + 2 for column in votes])
     rows.per_agent = len(agents) <= AGENT_COLUMNS_MAX and room >= 0
-    if len(agents) == 1 and not rows.per_agent:  # its last letter would tell it from nobody
+    if len(agents) == 1 and not rows.per_agent:  # an initial is pointless with a single agent
         votes = [Column("vote", 4, 3)]
     elif not rows.per_agent:
         initials = "".join(name[-1] for name in agents)
@@ -90,8 +97,7 @@ def _endpoint_columns(rows: Rows, width: int) -> Sequence[Column]:
 
 
 def _head(name: str, agents: Sequence[str]) -> str:
-    """Nine cells by which an agent is told from the others: names often begin alike, so its end
-    where its beginning is another's too."""
+    """Shorten an agent's name to nine characters, using its end if the start is ambiguous."""
     alike = sum(other[:9] == name[:9] for other in agents) > 1
     return name[-9:] if alike else name[:9]
 

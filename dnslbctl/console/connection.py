@@ -1,4 +1,4 @@
-"""The console's connection to the daemon: the blocking `Client` of all verbs, in threads."""
+"""Connects the console to the daemon by running the blocking `Client` in threads."""
 
 from __future__ import annotations
 
@@ -16,8 +16,11 @@ T = TypeVar("T")
 
 
 class Connection:
-    """Watches and asks the first of ``clients``; `move_on` turns to the next one. ``read_only``:
-    whether it sends no order, whoever asks it to."""
+    """An asynchronous client that talks to one of several daemons at a time.
+
+    It starts with the first of `clients`, and `move_on` switches to the next. With `read_only`,
+    every POST is refused.
+    """
 
     def __init__(self, clients: Sequence[Client], *, read_only: bool = False) -> None:
         self._clients = deque(clients)
@@ -29,32 +32,36 @@ class Connection:
 
     @property
     def path(self) -> str:
-        """The socket or address of the daemon that is watched."""
+        """The socket path or network address of the current daemon."""
         return self._client.path
 
     @property
     def host(self) -> str:
-        """See `Client.host`."""
+        """The host of the current daemon; see `Client.host`."""
         return self._client.host
 
     def move_on(self) -> None:
+        """Switch to the next daemon in the list."""
         self._clients.rotate(-1)
 
     async def get(self, target: str) -> Reply:
-        """See `Client.get`."""
+        """Send a GET request; see `Client.get`."""
         client = self._client
         return await _in_thread(lambda: client.get(target))
 
     async def post(self, target: str, value: object, wait_s: float = 0.0) -> Reply:
-        """See `Client.post`."""
+        """Send a POST request, unless the console is read-only; see `Client.post`."""
         if self._read_only:
             raise Refused("this console is read-only")
         client = self._client
         return await _in_thread(lambda: client.post(target, value, wait_s))
 
     async def watch(self) -> AsyncGenerator[dict[str, Any], None]:
-        """See `Client.watch`. The next event is read when the last one was used, so a slow console
-        holds up the daemon's stream, which then leaves out what is outdated."""
+        """Yield the events of the daemon's watch stream; see `Client.watch`.
+
+        The next event is read only after the previous one was consumed. A slow console therefore
+        applies backpressure, and the daemon skips outdated updates.
+        """
         client = self._client
         connect_s = min(client.timeout_s, PROBE_S) if len(self._clients) > 1 else None
         events = client.watch(connect_s)
@@ -63,13 +70,16 @@ class Connection:
 
 
 async def _in_thread(call: Callable[[], T]) -> T:
-    """What ``call`` returns or raises. A daemon thread, unlike one of an executor, does not hold up
-    the end of the program: an order may wait for its effect for half a minute."""
+    """Run a blocking call in a daemon thread, and return its result or raise its exception.
+
+    Unlike an executor's thread, a daemon thread does not delay program exit. That matters because a
+    command may block for 30 seconds.
+    """
     loop = asyncio.get_running_loop()
     future: asyncio.Future[T] = loop.create_future()
 
     def settle(set_outcome: Callable[[], None]) -> None:
-        if not future.done():  # otherwise it was cancelled
+        if not future.done():  # a done future here means that the caller was cancelled
             set_outcome()
 
     def run() -> None:
@@ -79,7 +89,7 @@ async def _in_thread(call: Callable[[], T]) -> T:
             outcome = partial(future.set_exception, error)
         else:
             outcome = partial(future.set_result, result)
-        with suppress(RuntimeError):  # the loop has ended
+        with suppress(RuntimeError):  # the event loop is already closed
             loop.call_soon_threadsafe(settle, outcome)
 
     threading.Thread(target=run, daemon=True).start()

@@ -1,7 +1,7 @@
-"""What a pane says about the row under its cursor: finds it in the picture, for which `pages` has
-the words.
+"""Builds the details shown for the selected row of each pane. No I/O.
 
-Pure. Longer explanations come from the daemon (`why`); this is what is at hand at once.
+This module looks the row up in the view model, and `dnslbctl.pages` renders it. Longer
+explanations, such as `why`, are fetched from the daemon instead.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from dnslbctl.viewmodel import Key
 
 Votes = Mapping[str, messages.AgentVote]
 UNASKED: Votes = MappingProxyType({})
+"""The placeholder for detailed votes that have not been fetched yet."""
 
 
 def of_attention(rows: Rows, key: tuple[str, str]) -> list[Line]:
@@ -37,7 +38,7 @@ def of_attention(rows: Rows, key: tuple[str, str]) -> list[Line]:
 
 
 def _kept_out(rows: Rows, row: messages.Attention) -> Iterator[Line]:
-    """What could serve the names that are down, if a person had not taken it out."""
+    """Yield a hint for each down load balancer whose healthy endpoints are overridden."""
     if row["kind"] != OUTAGE or not rows.picture.status["loadbalancers"]["down"]:
         return
     for name, balancer in rows.picture.lbs.items():
@@ -52,7 +53,10 @@ def _kept_out(rows: Rows, row: messages.Attention) -> Iterator[Line]:
 
 
 def of_endpoint(rows: Rows, key: Key | str, votes: Votes) -> list[Line]:
-    """``votes``: each agent's, with its message, once the daemon was asked."""
+    """Return the details of an endpoint, or of a load balancer if `key` is a name.
+
+    `votes` holds each agent's detailed vote, and is empty until those have been fetched.
+    """
     picture = rows.picture
     if isinstance(key, str):
         if (balancer := picture.lbs.get(key)) is None:

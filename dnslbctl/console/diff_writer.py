@@ -1,7 +1,7 @@
-"""Sends the terminal only the cells that differ from what it shows.
+"""Reduces terminal output to the cells that changed.
 
-Textual paints whole widgets, and names the colours of each piece: some 20 kB a second in a large
-terminal while nothing happens. A slow line does not carry that, and keys wait behind it.
+Textual repaints whole widgets with full colour codes, which is about 20 kB/s on a large idle
+screen. That saturates a slow link and delays keys.
 """
 
 from __future__ import annotations
@@ -23,28 +23,38 @@ _TOKEN = re.compile(
     r"|(?P<mode>\x1b\[[?<>=][\d;]*\$?[a-z]|\x1b\](?!8;)[^\x07\x1b]*\x07)"
     r"|(?P<text>[^\x00-\x1f\x7f]+)"
 )
-"""Modes, the mouse pointer and the clipboard (OSC 22 and 52) change no cell; links (OSC 8) do."""
+"""Matches the terminal output that this module understands.
+
+Mode changes, pointer shapes (OSC 22) and clipboard writes (OSC 52) affect no cell and pass through.
+Hyperlinks (OSC 8) do affect cells, so they do not match.
+"""
 _OTHER_SCREEN = "\x1b[?1049"
 _BRIDGED_MAX = 8
-"""As many cells that are the same cost no more than to move past them."""
+"""The longest run of unchanged cells that is resent, since a cursor move would cost as much."""
 
 _Cell = tuple[str, str]
-"""Its style and its character."""
+"""One screen cell: its style and its character."""
 
 
 class Painted:
-    """What the terminal shows, as far as that is known. ``size``: its columns and lines."""
+    """A shadow copy of the terminal's screen, used to drop redundant output.
+
+    `size` is the terminal's (columns, lines). Output that cannot be parsed is passed through
+    unchanged and invalidates the copy, which is then rebuilt from later writes.
+    """
 
     def __init__(self, size: tuple[int, int]) -> None:
         self.is_known = False
-        """Whether nobody else has changed it. Any thread may set it to False."""
+        """Whether the copy still matches the terminal. Any thread may set this to False."""
         self.size = size
         self._rows: dict[int, list[_Cell | None]] = {}
         self._cursor = 0, 0
 
     def reduced(self, data: str) -> str:
-        """The part of ``data`` that changes something. If not all of ``data`` is understood, all
-        of it, and nothing is known then."""
+        """Return only the parts of `data` that change the screen.
+
+        If `data` cannot be fully parsed, return it unchanged and invalidate the copy.
+        """
         if not self.is_known or _OTHER_SCREEN in data:
             self.is_known = True
             self._rows.clear()
@@ -79,7 +89,8 @@ class Painted:
                         self._cursor = row, column + cell_len(text[:end])
                     column += cell_len(text)
                     if column > self.size[0] + 1 or row > self.size[1]:
-                        # Drawn before a change of size was known: it now stands somewhere else.
+                        # This was drawn for the size before a resize, so its real position is
+                        # unknown.
                         self.is_known = False
                 case _:
                     yield token[0]
@@ -90,7 +101,7 @@ class Painted:
             self._cursor = row, column
 
     def _differing(self, row: int, column: int, style: str, text: str) -> Iterator[tuple[int, int]]:
-        """The parts of ``text`` that the terminal lacks: where each begins and ends."""
+        """Record `text` in the shadow copy, and yield the (start, end) of each changed part."""
         known = self._rows.setdefault(row, [])
         known += [None] * (column + cell_len(text) - len(known))
         here = slice(column, column + cell_len(text))
@@ -113,7 +124,7 @@ class Painted:
 
 
 class ThriftyDriver(LinuxDriver):
-    """Textual's own, which writes less."""
+    """A Textual terminal driver that writes only changed cells and reassembles split arrow keys."""
 
     def write(self, data: str) -> None:
         if less := self._painted.reduced(data):
@@ -134,7 +145,7 @@ class ThriftyDriver(LinuxDriver):
         signal.signal(signal.SIGWINCH, forget)
 
     def process_message(self, message: Message) -> None:
-        """Some terminals tell their new size by a message."""
+        """Forward an input message, and invalidate the screen copy if it reports a resize."""
         if isinstance(message, Resize):
             self._painted.is_known = False
         self._pieces.take(message)

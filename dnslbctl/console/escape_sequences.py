@@ -1,6 +1,7 @@
-"""Puts an arrow key together whose bytes arrive in two pieces, as over a slow line.
+"""Reassembles arrow-key escape sequences that a slow link splits across reads.
 
-Textual takes the first byte for the escape key if the others come late, which would close a form.
+If the remaining bytes arrive late, Textual treats the first byte as the escape key, which would
+close a form.
 """
 
 from __future__ import annotations
@@ -12,13 +13,16 @@ from textual.events import Key
 from textual.message import Message
 
 LATE_S = 0.3
-"""Added to the tenth of a second that Textual waits; so much later ``esc`` does its work."""
+"""Seconds to wait for the rest of a sequence, on top of Textual's 0.1 s. This also delays `esc`."""
 _KEYS = {"A": "up", "B": "down", "C": "right", "D": "left", "H": "home", "F": "end"}
 _BEGINNINGS = ("\x1b", "\x1b[", "\x1bO")
 
 
 class Pieces:
-    """``send``: takes each message in its turn, from any thread."""
+    """Buffers keys that may start an escape sequence until it completes or times out.
+
+    All messages are passed to `send` in order, possibly from a timer thread.
+    """
 
     def __init__(self, send: Callable[[Message], None]) -> None:
         self._send = send
@@ -35,7 +39,8 @@ class Pieces:
                     message = Key(_KEYS[text[-1]], None)
                 elif text in _BEGINNINGS or message.character == _BEGINNINGS[0]:
                     if text not in _BEGINNINGS:
-                        self._release()  # it was esc, and this one may begin another key
+                        # the buffered key was a real esc; this one may start a sequence
+                        self._release()
                     self._held.append(message)
                     self._wait()
                     return
@@ -53,7 +58,7 @@ class Pieces:
             self._release()
 
     def _release(self) -> None:
-        """What was held is no arrow key."""
+        """Forward the buffered keys unchanged, because they did not form an arrow key."""
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None

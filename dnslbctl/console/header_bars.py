@@ -1,7 +1,7 @@
-"""The lines above and below the panes: header, tabs, banner, keys.
+"""The content of the header, the tab bar and the banner. No I/O.
 
-No I/O. The status label is the `headline` that `dnslbctl status` shows, unless the console has
-lost its connection.
+The status label is the `headline` that `dnslbctl status` shows, unless the console has lost its
+connection.
 """
 
 from __future__ import annotations
@@ -22,14 +22,15 @@ _MEANWHILE = "Trying again; x shows what helps."
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """Why the picture is no longer kept, and how old it is; ``age_s`` None: there is none."""
+    """The reason why the console is disconnected, and the age of its data."""
 
     why: str
     age_s: float | None
+    """Seconds since the last update, or None if the console has never been connected."""
 
 
 def word(rows: Rows, trouble: Trouble | None) -> Span:
-    """One word for everything."""
+    """Return the overall status label, such as HEALTHY or STALE, and its tone."""
     if trouble is not None:
         return ("STALE" if rows.picture.known else "CONNECTING"), "bad"
     said, tone, _ = headline(rows.picture.status, rows.picture.members)
@@ -37,8 +38,10 @@ def word(rows: Rows, trouble: Trouble | None) -> Span:
 
 
 def header(rows: Rows, width: int) -> list[Span]:
-    """What follows the word: who leads, what is borne, what is unusual; the least important
-    is left out first."""
+    """Return the header fields after the status label: leader, voters, warnings and version.
+
+    The least important fields are dropped until the rest fit into `width`.
+    """
     if not rows.picture.known:
         return []
     status = rows.picture.status
@@ -74,13 +77,13 @@ def header(rows: Rows, width: int) -> list[Span]:
 
 
 def _uptime_s(rows: Rows) -> float:
-    """By the picture's clock: no delta is sent just because time goes by."""
+    """Return the daemon's uptime, extrapolated because no update is sent just for passing time."""
     status = rows.picture.status
     return float(status["uptime_seconds"] + max(rows.now_s - from_time(status["at"]), 0.0))
 
 
 def _continues(part: Sequence[Span]) -> bool:
-    """Whether it is about what stands before it."""
+    """Return whether a header field continues the previous one, and so needs no separator."""
     return part[0][0].startswith((",", " ("))
 
 
@@ -108,7 +111,7 @@ def _voters(rows: Rows) -> list[tuple[int, list[Span]]]:
 
 
 def name(rows: Rows) -> str:
-    """The owner id, which all instances of an installation have in common, else the instance."""
+    """Return the installation's name for the header: the owner id, or else the instance id."""
     if not rows.picture.known:
         return ""
     status = rows.picture.status
@@ -120,7 +123,7 @@ def clock(rows: Rows) -> str:
 
 
 def counts(rows: Rows) -> dict[str, tuple[str, Span]]:
-    """For each pane a number, and what is wrong in it."""
+    """Return, for each tab, its row count and a short problem indicator."""
     if not rows.picture.known:
         return {}
     picture, status = rows.picture, rows.picture.status
@@ -143,7 +146,7 @@ def counts(rows: Rows) -> dict[str, tuple[str, Span]]:
 
 
 def banner(rows: Rows, trouble: Trouble | None) -> Span | None:
-    """What must not be overlooked, in one line. That people are hurt comes first."""
+    """Return the banner for conditions that must not be missed, with client impact first."""
     known = _banner(rows, trouble)
     if trouble is not None or not (said := hurt(rows.picture.status, rows)):
         return known

@@ -1,6 +1,6 @@
-"""Header, tabs and key line as painted text, each fitted to the width that there is.
+"""Renders the header, the tab bar and the key bar as styled, clickable text of a given width.
 
-What they say is `headline`'s business; here it gets its place, and what can be clicked an action.
+The content of the header and tabs comes from `header_bars`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dnslbctl.console.styles import Ink
 from dnslbctl.console.widgets.styled_text import GO
 
 Hint = tuple[str, str, str]
-"""Key, word, action."""
+"""One entry of the key bar: key, label and action."""
 
 _MORE: tuple[Hint, ...] = (
     ("/", "Filter", "filter"),
@@ -25,7 +25,7 @@ _MORE: tuple[Hint, ...] = (
     ("q", "Quit", "quit"),
 )
 _LAST: tuple[Hint, ...] = (("space", "Mark", "mark"), ("e", "Save as text", "save"))
-"""Where there is room."""
+"""Key hints that are shown only if there is room."""
 _HINTS: dict[str, tuple[Hint, ...]] = {
     "now": (("w", "Why", "why"), ("p", "Pause", "pause")),
     "endpoints": (
@@ -54,7 +54,7 @@ _CHANGE_NOTHING = ("why",)
 
 
 class Frame:
-    """Paints by one picture and one ink. ``read_only``: whether there are no orders."""
+    """Renders the header, tab bar and key bar. With `read_only`, command keys are omitted."""
 
     def __init__(self, rows: Rows, ink: Ink, *, read_only: bool = False) -> None:
         self._rows = rows
@@ -84,7 +84,9 @@ class Frame:
         return text
 
     def tabs(self, width: int, active: str) -> Text:
-        """As much as fits: first the numbers go, then room, then what is wrong."""
+        """Render the tab bar, dropping row counts, then spacing, then problem indicators until it
+        fits.
+        """
         for numbers, wrong, gap in ((True, True, 2), (False, True, 2), (False, True, 1)):
             text = self._tabs(active, gap, numbers=numbers, wrong=wrong)
             if text.cell_len <= width:
@@ -114,9 +116,12 @@ class Frame:
     def keys(
         self, width: int, pane: str, *, on: bool, raft: bool, step: str, marked: int = 0
     ) -> Text:
-        """``on``: whether orders can be given; ``raft``: whether there are members to order;
-        ``step``: what ``x`` does about a problem, "" where it does nothing; ``marked``: how many
-        rows an order is about, 0 for the one under the cursor."""
+        """Render the key bar for a pane.
+
+        `on` is whether commands can be sent, and `raft` whether membership commands apply. `step`
+        is the label of the `x` key, or "" if it does nothing. `marked` is the number of marked
+        rows.
+        """
         hints = _HINTS[pane] if pane != "members" or raft else ()
         if self._read_only:
             hints = tuple(hint for hint in hints if hint[2] in _CHANGE_NOTHING)

@@ -1,4 +1,4 @@
-"""The page behind ``?``: keys and marks."""
+"""The help page (the `?` key), which explains the keys and status symbols."""
 
 from __future__ import annotations
 

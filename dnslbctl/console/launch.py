@@ -1,6 +1,6 @@
-"""Runs the console at a terminal, and restores the terminal afterwards.
+"""Runs the console in a terminal, and restores the terminal afterwards.
 
-After a crash it prints where it happened, and nothing of what was in memory.
+After a crash it prints the stack trace without any values, which might contain secrets.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ HUNG_UP = 128 + signal.SIGHUP
 
 
 def run(clients: Sequence[Client], terminal: Terminal, *, read_only: bool = False) -> int:
-    """Until the operator quits; the exit code."""
+    """Run the console until the user quits, and return the exit code."""
     _end_with_the_terminal()
     console = Console(Connection(clients, read_only=read_only), terminal, read_only=read_only)
-    # What was imported stays; and a picture of thousands of rows is no garbage each time that it
-    # is told anew. Looking through all of it costs more than the picture.
+    # Make garbage collection rare. Imported objects live forever, and scanning thousands of
+    # long-lived rows would cost more than updating them.
     gc.freeze()
     gc.set_threshold(GARBAGE_CHECK_OBJECTS)
     console.run()
@@ -44,11 +44,14 @@ def run(clients: Sequence[Client], terminal: Terminal, *, read_only: bool = Fals
 
 
 def _end_with_the_terminal() -> None:
-    """A terminal that is gone (a connection that broke) cannot be restored, and Textual would wait
-    for it for ever: its reader at full speed, its writer for a thread that has died. So a thread
-    of its own waits for the hang-up, and ends the process."""
+    """Start a thread that exits the process when the terminal hangs up.
+
+    After a dropped SSH connection Textual would never exit: its reader spins, and its writer waits
+    for a dead thread.
+    """
     poll = select.poll()
-    poll.register(sys.stdin.fileno(), 0)  # a hang-up is told unasked
+    # poll always reports a hang-up, even with an empty event mask
+    poll.register(sys.stdin.fileno(), 0)
 
     def wait() -> None:
         poll.poll()

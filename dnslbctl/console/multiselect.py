@@ -1,6 +1,6 @@
-"""The rows of a pane that a person marked, so that one order is about all of them.
+"""Multiple selection: the rows that the user marked so that one command applies to all. No I/O.
 
-Pure. Marks are on keys, not on lines: what comes into the list later is not marked.
+Marks belong to row keys rather than positions, so rows that appear later are not marked.
 """
 
 from __future__ import annotations
@@ -8,30 +8,33 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Sequence
 
 MARKED_MAX = 100
-"""So many one order takes, and so many a person can still look through in its form."""
+"""The maximum number of marked rows in one command; more could not be reviewed in its form."""
 
 
 class Marks:
-    """In the order in which they were made. ``can``: whether a key may be marked at all."""
+    """The marked row keys of one pane, in the order of marking.
+
+    `can` tests if a key is markable.
+    """
 
     def __init__(self, can: Callable[[Hashable], bool]) -> None:
         self.keys: dict[Hashable, None] = {}
         self.can = can
         self._last: Hashable | None = None
-        """Where a range begins."""
+        """The most recently marked key, where a range selection starts."""
 
     def __len__(self) -> int:
         return len(self.keys)
 
     def turn(self, keys: Sequence[Hashable]) -> None:
-        """Marks all of them; if they are marked, none of them."""
+        """Mark all of `keys`, or unmark them if all are already marked."""
         if all(key in self.keys for key in keys):
             self.forget(keys)
         else:
             self._add(keys)
 
     def extend(self, listed: Sequence[Hashable], key: Hashable) -> None:
-        """Marks what the list has from the row that was marked last to ``key``."""
+        """Mark the rows of `listed` from the most recently marked one to `key`."""
         first = last = listed.index(key)
         if self._last in self.keys and self._last in listed:
             first = listed.index(self._last)
@@ -48,5 +51,5 @@ class Marks:
             self.keys.pop(key, None)
 
     def keep(self) -> None:
-        """Only what may still be marked: what left and comes back is not marked any more."""
+        """Unmark rows that are no longer markable, so a row that disappears comes back unmarked."""
         self.forget([key for key in self.keys if not self.can(key)])

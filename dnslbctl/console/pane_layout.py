@@ -1,6 +1,6 @@
-"""The five panes and the bars around them: layout, and painting what changed.
+"""Lays out the five panes and the bars around them, and repaints what changed.
 
-The cost of painting follows what is visible and differs, not the number of endpoints.
+The cost of a repaint depends on the visible changes, not on the number of endpoints.
 """
 
 from __future__ import annotations
@@ -34,10 +34,11 @@ from dnslbctl.pages.overview import overview, users
 from dnslbctl.viewmodel import Picture
 
 PAINT_S = 0.2
-"""The least time between two paintings."""
+"""The minimum number of seconds between repaints caused by events."""
 MEMBERS_MAX = 9
 WIDE, TALL, ROOMY = 130, 36, 30
-"""From so many columns and lines all panes are shown; from so many lines one has all details."""
+"""The minimum columns and lines for showing all panes, and the minimum lines for endpoint details.
+"""
 SIDES = {"left": ("now", "endpoints"), "right": ("members", "changes", "events")}
 _EMPTY = {
     "now": "nothing needs you",
@@ -53,6 +54,7 @@ _DEPENDS = {
     "changes": {"changes"},
     "events": {"events"},
 }
+"""The parts of the view model that determine each pane's list of rows."""
 
 
 def _is_endpoint(key: Hashable) -> bool:
@@ -60,8 +62,10 @@ def _is_endpoint(key: Hashable) -> bool:
 
 
 class Board(Actions):
-    """``clock``: seconds that only go forward; ``client``: whom to ask; ``read_only``: whether
-    nobody may give orders here."""
+    """The console's main screen: the panes, the bars, and their repainting.
+
+    `clock` returns monotonic seconds. With `read_only`, all commands are disabled.
+    """
 
     CSS_PATH = "app.tcss"
     TITLE = "dnslbctl"
@@ -74,7 +78,7 @@ class Board(Actions):
         *,
         read_only: bool = False,
     ) -> None:
-        # Without colours also the ground is the terminal's own.
+        # Without colours, also use the terminal's own background.
         super().__init__(ansi_color=None if terminal.colour else True)
         self.client = client
         self.picture = Picture()
@@ -89,18 +93,21 @@ class Board(Actions):
         self._frame = Frame(self.rows, self.ink, read_only=read_only)
         self._changed: set[str] = set()
         self._outdated: set[str] = set()
-        """Panes whose rows have another order by now."""
+        """The panes whose row lists must be rebuilt."""
         self._painted_at = -PAINT_S
         self._paint_due = False
         self._sorts = {pane: next(iter(sorts)) for pane, sorts in row_selection.SORTS.items()}
         self._words: dict[str, str] = {}
         self._led_to: dict[str, tuple[Hashable, tuple[str, str], str]] = {}
-        """For each pane the row to which `enter` led, and the need that did, with its beginning."""
+        """For each pane, the row that `enter` jumped to, and the key and start time of its alert.
+        """
         self._zoomed = False
         self._votes: tuple[Hashable, details.Votes] | None = None
         self._wide = False
         self._asks = self._changed_since_asked = False
-        """Whether the daemon is asked what the open form would do, and whether that is outdated."""
+        """Whether a preview request is in flight, and whether the state has changed since it was
+        sent.
+        """
         self._arrangement: tuple[bool, str, bool] | None = None
         self._base: Screen[object]
         bars = ("header", "tabs", "banner", "keys")
@@ -161,7 +168,7 @@ class Board(Actions):
         return theme.variables(DARK)
 
     def watch_theme(self, name: str) -> None:
-        """Another one was chosen in the palette of commands."""
+        """Apply the theme that the user chose in the command palette."""
         palette = theme.PALETTES.get(name)
         if palette is not None and palette is not self.ink.palette:
             self.ink.use(palette)
@@ -180,17 +187,17 @@ class Board(Actions):
         self.start()
 
     def start(self) -> None:
-        """Called once everything stands."""
+        """Start background work once the screen is mounted. Implemented by subclasses."""
 
     def on_resize(self) -> None:
         self.call_after_refresh(self._arrange)
 
     def _arrange(self) -> None:
-        """One pane or all of them, and which columns fit."""
+        """Show either all panes or only the active one, depending on terminal size and zoom."""
         size = self._base.size
         wide = size.width >= WIDE and size.height >= TALL and not self._zoomed
         self._wide = wide
-        # Styles of a whole screen are slow to change: only for another arrangement.
+        # Restyling the whole screen is slow, so do it only when the arrangement changes.
         arrangement = (wide, "" if wide else self.active, size.height >= ROOMY)
         if arrangement == self._arrangement:
             self.paint()
@@ -204,12 +211,12 @@ class Board(Actions):
             self._base.query_one(f"#{side}").set_class(self.active in panes, "active")
         self._fit_members()
         if self.picture.known:
-            # What came into sight must not show for a moment what was true when it was left.
+            # Repaint now, or a pane that becomes visible would briefly show outdated details.
             self._paint_details()
         self.call_after_refresh(self.paint)
 
     def _fit_members(self) -> None:
-        """Beside the others this pane takes no more than it needs."""
+        """Size the members pane to its content when all panes are shown."""
         lines = min(max(len(self.picture.members), 1), MEMBERS_MAX) + 5
         self._panes["members"].styles.height = lines if self._wide else "1fr"
 
@@ -222,7 +229,7 @@ class Board(Actions):
         return self._wide or pane == self.active
 
     def lay_out(self) -> None:
-        """There may be other columns: agents came or went."""
+        """Recompute the columns of all panes and repaint, for example after the agents changed."""
         for pane in self._panes.values():
             pane.paint_frame()
             pane.rows.lay_out()
@@ -232,14 +239,14 @@ class Board(Actions):
 
     @property
     def trouble(self) -> header_bars.Trouble | None:
-        """Why the picture is old, or None."""
+        """The details of the lost connection, or None while connected."""
         if not self.offline:
             return None
         age_s = self._clock() - self._heard_at if self.picture.known else None
         return header_bars.Trouble(self.offline, age_s)
 
     def paint(self) -> None:
-        """Everything in sight that looks different by now."""
+        """Repaint everything visible that has changed."""
         self._paint_due = False
         self._painted_at = self._clock()
         trouble = self.trouble
@@ -264,15 +271,18 @@ class Board(Actions):
             pane.fit()
             self._paint_edge(name)
         self._paint_details()
-        for screen in self.screen_stack[-1:]:  # empty once it ends
+        for screen in self.screen_stack[-1:]:  # the stack is empty during shutdown
             if isinstance(screen, FormScreen):
                 screen.consider()
                 if changed or not self.picture.foretold:
                     self._foretell_again(screen)
 
     def _foretell_again(self, screen: FormScreen) -> None:
-        """Something changed, so the open form may do something else by now. A change that comes
-        while the daemon is asked is asked about afterwards."""
+        """Refresh the open form's preview after a state change.
+
+        At most one request is in flight; a change that arrives meanwhile triggers another
+        afterwards.
+        """
 
         async def ask() -> None:
             while self._changed_since_asked:
@@ -294,7 +304,9 @@ class Board(Actions):
         return change is not None and change["state"] == "held"
 
     def _is_used(self, pane: str) -> bool:
-        """Whether somebody chooses a row there, or has a form open about one."""
+        """Return whether a pane must keep its row order, because the user is selecting or has a
+        form open.
+        """
         if pane != self.active:
             return False
         rows = self._panes[pane].rows
@@ -312,7 +324,7 @@ class Board(Actions):
         return row_selection.KEYS[pane](self.picture, words, sort)
 
     def _paint_edge(self, pane: str) -> None:
-        """What the list is sorted and filtered by, and how many rows are marked."""
+        """Show the pane's sort order or filter, and its number of marks, in its bottom border."""
         text, marks = self._words.get(pane, ""), self.marks.get(pane)
         said = f"filter: {text}" if text else self._sorts.get(pane, "")
         if marks:
@@ -358,7 +370,7 @@ class Board(Actions):
                 pane.detail.show(self._detail_of(name, pane.rows.key))
 
     def _page_of(self, pane: str, key: Any) -> list[Line]:
-        """What `enter` shows: of a member also what its row has no room for."""
+        """Return the full-page details of a row, which for a member include its hidden columns."""
         about = details.of_member(self.rows, key) if pane == "members" else []
         return [*about, *self._detail_of(pane, key)]
 

@@ -1,6 +1,6 @@
-"""What ends a trouble that the console cannot end itself: commands to copy, and where they run.
+"""Suggests shell commands for problems that the console cannot fix itself. No I/O.
 
-Pure. Services and namespaces are called as in docs/deploy.
+Service names and the Kubernetes namespace are those used in docs/deploy.
 """
 
 from __future__ import annotations
@@ -22,32 +22,33 @@ _CONFIG = "/etc/dnslb/dnslb.toml"
 
 
 class Step(NamedTuple):
-    """``what``: where the command runs, and what for."""
+    """One suggested shell command. `what` says where to run it and why."""
 
     what: str
     command: str
 
 
 def _step(what: str, *words: str) -> Step:
-    """Names and URLs come from elsewhere: the shell into which people paste it expands none."""
+    """Build a step with shell-quoted arguments, since names and URLs are untrusted input."""
     return Step(plain(what), shlex.join(map(plain, words)))
 
 
 @dataclass(frozen=True)
 class Remedies:
-    """``in_pods``: whether dnslb runs in Kubernetes; otherwise systemd starts it."""
+    """Builds troubleshooting steps for alerts from the current cluster state."""
 
     picture: Picture
     in_pods: bool = False
+    """Whether dnslb runs in Kubernetes; otherwise systemd is assumed."""
 
     def of(self, row: messages.Attention) -> Sequence[Step]:
-        """The likeliest first."""
+        """Return the troubleshooting steps for an alert, the most promising first."""
         return self._known(row) or self._see_more(row)
 
     def _known(self, row: messages.Attention) -> Sequence[Step]:
         match row["kind"]:
             case "raft-refused" if row["severity"] != "info":
-                return ()  # it runs, and its sentence says what it needs
+                return ()  # the member is running, and the alert already says what to fix
             case "raft-silent" | "raft-refused" | "raft-no-reserve" | "raft-no-leader":
                 return self._return_members(row["subject"])
             case "agent-silent":
@@ -77,7 +78,7 @@ class Remedies:
         return ()
 
     def _see_more(self, row: messages.Attention) -> list[Step]:
-        """Of trouble that no command ends, or of which the row itself names it."""
+        """Return general diagnostic steps for an alert that has no specific remedy."""
         subject, status = row["subject"], self.picture.status
         about = [
             (name, one)
@@ -96,8 +97,10 @@ class Remedies:
         ]
 
     def start_daemon(self, host: str) -> Sequence[Step]:
-        """The one that the console watches does not answer. ``host``: where it runs, "" for this
-        machine."""
+        """Return the steps to restart the daemon that the console cannot reach.
+
+        `host` is where it runs, or "" for this machine.
+        """
         name = self.picture.status["instance_id"] if self.picture.known else "dnslb"
         where = f"on {host}" if host else "here"
         others = [one for one in self.picture.members if one["id"] != name and not is_lost(one)]
@@ -132,7 +135,7 @@ class Remedies:
         return steps
 
     def _recover(self, absent: Sequence[str]) -> list[Step]:
-        """Nothing while those that are left could elect a leader."""
+        """Return the step that recovers from a lost quorum, or nothing if a quorum remains."""
         voters = [m["id"] for m in self.picture.voters()]
         if self.picture.spare(sum(one not in absent for one in voters)) >= 0:
             return []
@@ -145,7 +148,9 @@ class Remedies:
         return [_step(what, "dnslb", "raft", "recover", "-cfg", _CONFIG, *dead)]
 
     def _compare_files(self, member: str) -> list[Step]:
-        """That of the leader, and its own."""
+        """Return the steps to compare a member's configuration file with the leader's, and reload
+        it.
+        """
         leader = self.picture.status["leader"]
         host = (self._address(member) or "").rpartition(":")[0].strip("[]")
         if leader is None or not host:
@@ -160,7 +165,9 @@ class Remedies:
         return [*steps, *(self._look(name, "see why it is silent") for name in names[:1])]
 
     def _free_agent(self, name: str) -> list[Step]:
-        """Probably its own network is broken."""
+        """Return the steps to diagnose an agent that disagrees, probably because of its own
+        network.
+        """
         row = self._seen_by_others(name)
         where = f"on {self._place(name)}"
         return [
@@ -170,7 +177,7 @@ class Remedies:
         ]
 
     def _seen_by_others(self, name: str) -> Row | None:
-        """An endpoint that this agent sees down, and another one up."""
+        """Return an endpoint that this agent reports as down and another agent as up."""
         place = next((i for i, a in enumerate(self.picture.agents) if a["name"] == name), None)
         rows = (row for lb in self.picture.lbs.values() for row in lb.rows if "u" in row.votes)
         return next((row for row in rows if place is not None and row.votes[place] == "d"), None)
@@ -183,7 +190,9 @@ class Remedies:
         return steps + self._ask(host, port, zones[0]["name"], "SOA") if zones else steps
 
     def _correct_server(self, zone: str, server: str) -> list[Step]:
-        """``server`` gives another answer, or none."""
+        """Return the steps to diagnose a name server that returns outdated records or does not
+        respond.
+        """
         zones = self.picture.status["zones"]
         lags = (lag for one in zones if one["name"] == zone for lag in one["lagging"])
         lag = next((lag for lag in lags if lag["server"] == server), None)
@@ -195,7 +204,9 @@ class Remedies:
         return [*steps, _step(f"on {host}: see what it says of transfers", *_journal("named"))]
 
     def _ask(self, host: str, port: str, name: str, rtype: str) -> list[Step]:
-        """From where it matters that the answer arrives."""
+        """Return a step that queries a name server from the leader, which is the member that
+        verifies DNS.
+        """
         if (leader := self.picture.status["leader"]) is None:
             return []
         words = ("dig", "+tcp", "+norecurse", f"@{host}", "-p", port, name, rtype)
@@ -217,7 +228,7 @@ class Remedies:
         return self.in_pods and self._address(name) is not None
 
     def _unit(self, name: str) -> str:
-        """Members check the endpoints themselves."""
+        """Return the systemd unit that runs an agent; a member has its agent built in."""
         return "dnslb-agent" if self._address(name) is None else "dnslb"
 
     def _place(self, name: str) -> str:
@@ -225,13 +236,15 @@ class Remedies:
         return f"{name} ({host})" if host else name
 
     def _address(self, name: str) -> str | None:
-        """Of a member; None if it is none."""
+        """Return a member's Raft address, or None if `name` is not a member."""
         return next((m["address"] for m in self.picture.members if m["id"] == name), None)
 
 
 def _address_of(server: str) -> tuple[str, str]:
-    """Address and port of a name server as dnslb calls it: ``ns1.example.org (192.0.2.53)``,
-    ``192.0.2.53:5353``, ``[2001:db8::1]:5353``."""
+    """Extract the address and port from a name server's display name.
+
+    Examples are `ns1.example.org (192.0.2.53)`, `192.0.2.53:5353` and `[2001:db8::1]:5353`.
+    """
     where = server.rpartition("(")[2].rstrip(")")
     if where.startswith("[") or where.count(":") == 1:
         host, _, port = where.rpartition(":")
@@ -251,6 +264,7 @@ def _journal(unit: str) -> tuple[str, ...]:
 
 
 def _attempt(row: Row) -> tuple[str, ...]:
+    """Return a shell command that checks an endpoint manually."""
     protocol, _, rest = row.endpoint.partition("://")
     if protocol in ("http", "https"):
         return "curl", "-vk", "-m", "5", "-o", "/dev/null", row.endpoint

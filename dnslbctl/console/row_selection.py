@@ -1,6 +1,6 @@
-"""Which rows each pane has, and in what order: the picture, a filter and a sort → keys.
+"""Filters and sorts the rows of each pane, returning their keys. No I/O.
 
-Pure. A filter is words that must all occur in a row's text, in any order and case.
+A filter is a list of words that must all occur in a row's text, in any order and ignoring case.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ SORTS: dict[str, dict[str, str]] = {
     "members": {PROBLEMS: "state", NAMES: "member"},
     "changes": {PROBLEMS: "state", NAMES: "record", NEWEST: "when"},
 }
-"""How a pane can be sorted, the usual way first, and the column whose heading stands for it."""
+"""The sort orders of each pane, default first, and the column heading that selects each one."""
 _ENDED = ("published", "superseded")
 
 
@@ -33,7 +33,7 @@ def words_of(text: str) -> tuple[str, ...]:
 
 
 def now_keys(picture: Picture, words: Sequence[str], _: str) -> list[Hashable]:
-    """The daemon has put the worst first."""
+    """Return the keys of the matching alerts, in the daemon's order (most severe first)."""
     return [
         (row["kind"], row["subject"])
         for row in incidents(picture.status)
@@ -45,7 +45,7 @@ def now_keys(picture: Picture, words: Sequence[str], _: str) -> list[Hashable]:
 def endpoint_keys(
     picture: Picture, words: Sequence[str], sort: str, folded: Collection[str]
 ) -> list[Hashable]:
-    """Load balancers' names, each followed by the keys of its endpoints."""
+    """Return the names of the matching load balancers, each followed by its endpoints' keys."""
     keys: list[Hashable] = []
     balancers: Iterable[Balancer] = picture.balancers(by_name=sort == NAMES)
     if sort == NEWEST:
@@ -62,7 +62,10 @@ def endpoint_keys(
 
 
 def _ordered(balancer: Balancer, sort: str) -> Sequence[Key]:
-    """Its endpoints; a shorter address of the same network comes first."""
+    """Return a load balancer's endpoint keys in sort order.
+
+    Sorting by name compares lengths first, so that 10.0.0.9 precedes 10.0.0.10.
+    """
     if sort == PROBLEMS:
         return balancer.ordered
     pairs = [*zip(balancer.places, balancer.rows, strict=True)]
@@ -78,7 +81,7 @@ def _newest(balancer: Balancer) -> str:
 
 
 def member_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hashable]:
-    """Those that are lost first, then those that are behind; or by name."""
+    """Return the ids of the matching members: by name, or unreachable first and then lagging."""
     found = [
         m
         for m in picture.members
@@ -92,8 +95,11 @@ def member_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hasha
 
 
 def change_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hashable]:
-    """What waits for somebody first, then what is under way, then the newest of what is done. A
-    change that was made again has the same id, and one row."""
+    """Return the ids of the matching changes, with one row per id.
+
+    By default, held and failed changes come first, then those in progress, then finished ones,
+    newest first.
+    """
     order = {state: place for place, state in enumerate((*OPEN, *_ENDED))}
     found = sorted(picture.newest_changes.values(), key=lambda c: c["created_at"], reverse=True)
     if sort == NAMES:
@@ -113,7 +119,7 @@ def change_keys(picture: Picture, words: Sequence[str], sort: str) -> list[Hasha
 
 
 def event_keys(picture: Picture, words: Sequence[str], _: str) -> list[Hashable]:
-    """The newest first."""
+    """Return the sequence numbers of the matching events, newest first."""
     return [
         event["seq"]
         for event in reversed(picture.events)

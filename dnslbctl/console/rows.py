@@ -1,6 +1,6 @@
-"""The rows of the five panes as cells of text and tone; pure.
+"""Formats the rows of the five panes as cells of text and colour tone. No I/O.
 
-Text from outside is escaped, and no mark stands without its word.
+Untrusted text is escaped, and every status symbol is accompanied by a word.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from dnslbctl.pages.endpoints import is_odd, strip
 from dnslbctl.viewmodel import Balancer, Key, Picture, Row
 
 BEHIND_ENTRIES = 100
-"""So many entries behind, and more, a member is catching up."""
+"""The replication lag, in log entries, at which a member is shown as catching up."""
 VOTES = {"u": ("good", "dim"), "d": ("bad", "bad"), "?": ("unknown", "dim")}
 CHANGES = {**words.CHANGES, "applying": ("to", "key"), "applied": ("good", "ok")}
-"""Here people look on while they are carried out."""
+"""The symbol and tone of each change state; the console highlights changes in progress."""
 DECIDE, CLEAR, RELEASE = "Decide", "Clear", "Release"
 RESUME, SYNC, PROLONG = "Resume", "Sync", "Prolong"
 """Labels of what ``x`` does about an alert. Code compares them by these names only."""
 REPAIR = "Repair"
-"""The step for which the console has only commands to copy: that of each problem without a form."""
+"""The label of `x` for alerts that have no form, where it shows suggested shell commands."""
 ZONE_ERRORS = ("zone-error", "zone-errors")
 _UNNAMED = ("outage", "server-silent")
-"""Kinds whose sentence is enough."""
+"""Kinds of alert that are listed without their subject, because the message is enough."""
 _STEPS = {
     "released": RELEASE,
     "paused": RESUME,
@@ -42,14 +42,15 @@ _WARNING_EVENTS = frozenset({"held", "notice", "stall", "config-refused", "confi
 
 
 class Rows(Sight):
-    """Reads one picture. ``per_agent``: whether each agent has a column of its own."""
+    """Formats table rows from the view model."""
 
     def __init__(self, picture: Picture, terminal: Terminal) -> None:
         super().__init__(terminal)
         self.picture = picture
+        # Whether each agent's vote has its own column.
         self.per_agent = False
         self.folded: set[str] = set()
-        """Load balancers whose endpoints are not listed."""
+        """The load balancers that are collapsed, hiding their endpoints."""
         self._events: dict[int, dict[str, Any]] = {}
 
     @property
@@ -59,13 +60,13 @@ class Rows(Sight):
     # ---------------------------------------------------------------------------------------- now
 
     def attention(self, key: tuple[str, str]) -> messages.Attention | None:
-        """The row of this kind and subject."""
+        """Return the alert with this (kind, subject), or None if it has resolved."""
         rows = self.picture.status["attention"]
         return next((row for row in rows if (row["kind"], row["subject"]) == key), None)
 
     def now(self, key: tuple[str, str]) -> Sequence[Span]:
         row = self.attention(key)
-        if row is None:  # it went between two paints
+        if row is None:  # the alert resolved since the list was built
             return ()
         mark, word, tone = SEVERITIES[row["severity"]]
         return (
@@ -75,28 +76,31 @@ class Rows(Sight):
         )
 
     def _told(self, row: messages.Attention) -> str:
-        """One sentence, so that a narrow pane shows as much of it as it can."""
+        """Return an alert's message, prefixed with its subject unless it already names it."""
         subject, sentence = self.subject_of(row), row["sentence"]
         is_named = row["kind"] in _UNNAMED or subject in sentence.partition(": ")[0]
         return sentence if is_named else f"{subject}: {sentence}"
 
     def subject_of(self, row: messages.Attention) -> str:
-        """The id of a held change tells nobody anything; what it would change does. An outage is
-        known by one of many that died."""
+        """Return a readable subject for an alert.
+
+        A held change is shown by its record instead of its id. An outage is shown as "outage",
+        because its subject names only one of many failed endpoints.
+        """
         if row["kind"] == "outage":
             return "outage"
         held = self.picture.held_change(row["subject"])
         return row["subject"] if held is None else f"{held['name']} {held['type']}"
 
     def step_of(self, row: messages.Attention) -> str:
-        """What ``x`` does about it here; "": nothing."""
+        """Return the label of what `x` does for an alert, or "" if it does nothing."""
         kind = row["kind"]
         if self.picture.held_in(row):
             return DECIDE
         if kind.startswith("endless-"):
             return CLEAR
         if kind in ZONE_ERRORS and "server" in row["about"]:
-            return REPAIR  # a comparison would fail, too
+            return REPAIR  # a sync would fail too
         if kind in _STEPS:
             return _STEPS[kind]
         if row["severity"] != "info" or "command" in row["about"]:
@@ -107,7 +111,7 @@ class Rows(Sight):
     # --------------------------------------------------------------------------------- endpoints
 
     def endpoint(self, key: str | Key) -> Sequence[Span]:
-        """A heading for a load balancer's name, a row for an endpoint's key."""
+        """Return the cells of an endpoint, or of a load balancer's heading if `key` is a name."""
         if isinstance(key, str):
             balancer = self.picture.lbs.get(key)
             return () if balancer is None else self._heading(balancer)
@@ -148,7 +152,8 @@ class Rows(Sight):
             *self._votes(row),
             *self._strip(sparkline.shares(levels)),
             self.in_dns(lb, row),
-            # The verdict may be much older than the order that stands in its place.
+            # Hide the age under an override: it belongs to the health state, which may be much
+            # older.
             (self.since(None if row.override else row.since), "dim"),
         )
 
@@ -163,13 +168,15 @@ class Rows(Sight):
         ]
 
     def _strip(self, health: Sequence[float | None]) -> Sequence[Span]:
-        """One cell, or none if the daemon does not tell it."""
+        """Return the health history cell, or no cell if the daemon does not send history."""
         if not self.picture.tells_history:
             return ()
         return (strip(health, self.terminal),)
 
     def in_dns(self, lb: str, row: Row) -> Span:
-        """Whether it is in DNS, and what is on its way."""
+        """Return the cell that shows whether an endpoint is in DNS, and any unfinished change to
+        that.
+        """
         if self.picture.lbs[lb].head["published"] is None:
             return "?", "warn"
         word = "in" if row.published else "out"
@@ -177,7 +184,7 @@ class Rows(Sight):
             goes = row.address in change["before"] and row.address not in change["after"]
             comes = row.address in change["after"] and row.address not in change["before"]
             if change["state"] == "applied":
-                continue  # it is done at the provider, and `published` says so
+                continue  # `published` already reflects an applied change
             if (goes and row.published) or (comes and not row.published):
                 state = {"pending": "waits", "applying": "now"}.get(change["state"])
                 to = self.mark("to")
@@ -228,7 +235,9 @@ class Rows(Sight):
         )
 
     def when(self, change: messages.Change) -> Span:
-        """What time has to do with it: how long it waits, or how long the truth took."""
+        """Return a change's timing cell: its remaining wait, its age, or how long it took to
+        publish.
+        """
         match change["state"]:
             case "held":
                 return "waits for you", "held"
@@ -262,7 +271,7 @@ class Rows(Sight):
         )
 
     def forget_events(self) -> None:
-        """The numbers of another daemon's events mean others."""
+        """Clear the event cache, since another daemon reuses the same sequence numbers."""
         self._events = {}
 
 
@@ -273,10 +282,10 @@ def is_lagging(member: messages.Member) -> bool:
 
 
 def condition(member: messages.Member) -> tuple[str, str, str]:
-    """A member's state as mark, word and tone."""
+    """Return the symbol, label and tone of a member's connection state."""
     if member["self"]:
         return "good", "here", "ok"
-    reached = member.get("reached")  # a daemon of before does not say it
+    reached = member.get("reached")  # older daemons omit this field
     if reached is None:
         return "unknown", "not seen", "dim"
     if not reached:

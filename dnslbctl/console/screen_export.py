@@ -1,4 +1,4 @@
-"""Saves what is on the screen as text, for the channel of an incident."""
+"""Saves the screen as a text file, for pasting into an incident channel."""
 
 from __future__ import annotations
 
@@ -12,13 +12,16 @@ _FRAMES = str.maketrans(dict.fromkeys("│┃╭╮╰╯", " "))
 
 
 def text_of(screen: Screen[object]) -> str:
-    """Its lines as they stand, without the sides of frames."""
+    """Return the screen's text, without the vertical borders of panes."""
     strips = screen._compositor.render_strips(screen.size)
     return "".join(f"{strip.text.translate(_FRAMES).rstrip()}\n" for strip in strips)
 
 
 def save(text: str, wall_s: float) -> str:
-    """Writes a new file in the current directory, and returns its path. Raises OSError."""
+    """Write `text` to a new timestamped file in the current directory, and return its path.
+
+    Raises OSError if the file exists or cannot be written.
+    """
     when = to_time(wall_s)[:19].replace(":", "")
     path = os.path.abspath(f"dnslb-{when}Z.txt")
     with open(path, "x", encoding="utf-8") as file:

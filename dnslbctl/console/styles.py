@@ -1,7 +1,7 @@
-"""How the console paints text: tones and their colours.
+"""Maps the console's semantic tones (ok, warn, bad...) to text styles.
 
-Marks and words carry the meaning, colour only helps. The colours are Okabe and Ito's, which people
-with any common kind of colour blindness can tell apart.
+Symbols and words carry the meaning, and colour only supports it. The colours follow the Okabe-Ito
+palette, which is distinguishable with all common kinds of colour blindness.
 """
 
 from __future__ import annotations
@@ -17,8 +17,7 @@ from dnslbctl.output import Line
 
 @dataclass(frozen=True, slots=True)
 class Palette:
-    """Colours as ``#rrggbb``. ``muted``: for what is said beside; ``quiet``: for frames, and for
-    what is off."""
+    """The colours of one theme, each as `#rrggbb`."""
 
     background: str
     surface: str
@@ -27,7 +26,9 @@ class Palette:
     field: str
     foreground: str
     muted: str
+    """The colour of secondary text."""
     quiet: str
+    """The colour of borders and disabled keys."""
     blue: str
     orange: str
     vermilion: str
@@ -93,14 +94,14 @@ _GREY = {
     "key": "bold",
     "off": "dim",
 }
-"""Without colours, on the terminal's own ground."""
+"""The style of each tone when colours are disabled."""
 
 
 TONES = frozenset(_coloured(DARK))
 
 
 class Ink:
-    """Paints tones, with or without colour, and says what the terminal has a sign for."""
+    """Styles text for the terminal's capabilities: colour or monochrome, Unicode or ASCII."""
 
     def __init__(self, *, colour: bool, unicode: bool, light: bool = False) -> None:
         self.colour = colour
@@ -113,7 +114,7 @@ class Ink:
         self._styles = {tone: Style.parse(text) for tone, text in tones.items()}
 
     def cursor(self, *, has_focus: bool) -> Style:
-        """Of the row under the cursor."""
+        """Return the style of the selected row."""
         if not self.colour:
             return Style(reverse=True) if has_focus else Style(underline=True)
         return Style(bgcolor=self.palette.cursor, bold=has_focus or None)
@@ -122,13 +123,13 @@ class Ink:
         return self._styles[tone]
 
     def words(self, text: str) -> str:
-        """``text`` in signs that the terminal has."""
+        """Return `text`, converted to ASCII if the terminal does not support Unicode."""
         if self.unicode or text.isascii():
             return text
         return text.replace("→", "->").encode("ascii", "backslashreplace").decode()
 
     def text(self, lines: Iterable[Line]) -> Text:
-        """One Rich text of several lines, wrapped where it is shown."""
+        """Join lines of toned spans into one Rich text."""
         text = Text()
         for number, line in enumerate(lines):
             if number:
@@ -138,5 +139,5 @@ class Ink:
         return text
 
     def label(self, tone: str) -> Style:
-        """A ground of the tone's colour."""
+        """Return a badge style that uses the tone's colour as the background."""
         return self._styles[tone] + Style(reverse=True, bold=True)

@@ -1,4 +1,4 @@
-"""The console's colours as themes of Textual. Colours of text are in `styles`."""
+"""Defines the console's dark and light Textual themes. Text styles are in `styles`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def name_of(palette: Palette) -> str:
 
 
 def variables(palette: Palette) -> dict[str, str]:
-    """What app.tcss needs beside the names that every theme has."""
+    """Return the custom CSS variables that app.tcss uses."""
     return {
         "muted": palette.muted,
         "quiet": palette.quiet,

@@ -1,7 +1,6 @@
-"""Forms about what a person ordered on an endpoint or a site: end it, or prolong a drain.
+"""Forms that clear an existing override on an endpoint or site, or extend a drain. No I/O.
 
-Pure. The daemon keeps one order on each endpoint and on each site, so that a second drain takes the
-place of the first.
+The daemon keeps one override per endpoint and per site, so a second drain replaces the first.
 """
 
 from __future__ import annotations
@@ -26,14 +25,15 @@ from dnslbctl.output import Line, clock, plain
 from dnslbctl.viewmodel import Key, Picture
 
 PROLONGED = frozenset({"for", "reason"})
-"""Fields that only a drain that goes on needs."""
+"""The fields that apply only when a drain is extended."""
 
 
 @dataclass(frozen=True)
 class Clear(Foretold):
-    """``subject``: an endpoint of ``lb``, or a whole site."""
+    """The form that clears the override on an endpoint or site."""
 
     subject: str = ""
+    """An endpoint of `lb`, or "site:NAME"."""
     lb: str | None = None
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
@@ -61,14 +61,15 @@ def _what(key: Key, override: messages.EndpointOverride, at: str) -> tuple[Line,
 
 @dataclass(frozen=True)
 class Drained(Form):
-    """Of the endpoint or site ``subject``, see `find_drain`. ``ending``: the form that ends it."""
+    """The form for an existing drain, which either clears or extends it."""
 
     subject: str = ""
     lb: str | None = None
     ending: Form | None = None
+    """The form to delegate to when the user chooses to clear the drain."""
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
-        """That it goes on changes nothing."""
+        """Return the commands to preview: none for an extension, which does not change DNS."""
         if self.ending is None or values["act"] != "clear":
             return ()
         return self.ending.orders({})
@@ -95,7 +96,10 @@ class Drained(Form):
 
 
 def find_drain(picture: Picture, subject: str, lb: str | None) -> messages.StandingOrder | None:
-    """The drain of this endpoint or site. ``lb`` None: that of the site in all load balancers."""
+    """Return the active drain of an endpoint or site, if any.
+
+    With `lb` None, look for a site drain that covers all load balancers.
+    """
     return next(
         (
             order
@@ -107,12 +111,12 @@ def find_drain(picture: Picture, subject: str, lb: str | None) -> messages.Stand
 
 
 def drained(key: Key, override: messages.EndpointOverride, picture: Picture) -> Form:
-    """To put it back, or to keep it out for longer."""
+    """Build the form that clears or extends an endpoint's drain."""
     site = override.get("site")
     subject = f"site:{site}" if site else key[1]
     order = find_drain(picture, subject, key[0]) or find_drain(picture, subject, None)
     ending = clear(key, override, picture.at)
-    if order is None:  # the next event brings the orders
+    if order is None:  # the list of overrides arrives with the next event
         return ending
     acts = (("clear", "put it back"), ("drain", "prolong the drain"))
     fields = (

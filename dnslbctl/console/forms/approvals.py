@@ -1,7 +1,8 @@
-"""Forms in which a person decides: held changes, and names that left the configuration.
+"""Forms that approve or drop held changes, and release names removed from the configuration. No
+I/O.
 
-Pure. An approval is for exactly the change that was shown: its id is a digest, and one more
-address makes another.
+An approval applies only to the exact change that was shown: its id is a digest of the content, so
+any other change has another id.
 """
 
 from __future__ import annotations
@@ -17,16 +18,17 @@ from dnslbctl.pages.changes import difference_lines, record
 from dnslbctl.viewmodel import Picture
 
 RETURN = "held-return"
-"""The kind of the rows about addresses that wait to return."""
+"""The kind of alert for recovered addresses that need approval to be published again."""
 APPROVED_MAX = 100
-"""So many ids one command takes."""
+"""The maximum number of change ids in one command."""
 
 
 @dataclass(frozen=True)
 class Decide(Foretold):
-    """``ids``: the one that it was opened for first, then all others that are held."""
+    """The form that approves or drops one or more held changes."""
 
     ids: tuple[str, ...] = ()
+    """The ids of the held changes, starting with the one that the form was opened for."""
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
         asked = self.ids[:1] if values.get("which") == "one" else self.ids
@@ -39,7 +41,7 @@ class Decide(Foretold):
     def sent(
         self, values: Mapping[str, str], orders: Sequence[Order], insists: Sequence[Order]
     ) -> Judgement:
-        """One order on all of them."""
+        """Combine all selected changes into a single request."""
         kind, ids = values["act"], [order["subjects"][0] for order in orders]
         return Judgement(verb_line(kind, *ids), command(kind, ids))
 
@@ -48,7 +50,7 @@ _ACTS = (("drop", "drop: DNS stays"), ("approve", "approve: let it go out"))
 
 
 def decide_together(said: str, held: Sequence[messages.Change]) -> Decide:
-    """Exactly these. ``said``: why they are held, where a row says it."""
+    """Build the form for exactly these held changes. `said` is the alert's explanation, if any."""
     return Decide(
         f"Decide {count(len(held), 'held change')}",
         ([(plain(said), "")],) if said else (),
@@ -60,6 +62,7 @@ def decide_together(said: str, held: Sequence[messages.Change]) -> Decide:
 
 
 def decide(change: messages.Change, picture: Picture) -> Decide:
+    """Build the form for one held change, with an option to include all others."""
     others = [c["id"] for c in picture.changes if c["state"] == "held" and c["id"] != change["id"]]
     ids = (change["id"], *others[: APPROVED_MAX - 1])
     reason: Line = [(plain(change["reason"]), "")]
@@ -75,9 +78,10 @@ def decide(change: messages.Change, picture: Picture) -> Decide:
 
 @dataclass(frozen=True)
 class Return(Foretold):
-    """``subject``: the site or load balancer whose addresses wait to return."""
+    """The form that approves or drops the return of recovered addresses to DNS."""
 
     subject: str = ""
+    """The site or load balancer whose addresses are awaiting approval."""
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
         return ({"kind": values["act"], "subjects": [self.subject]},)
@@ -99,6 +103,10 @@ def come_back(row: messages.Attention) -> Return:
 
 @dataclass(frozen=True)
 class Release(Foretold):
+    """The form that releases a name removed from the configuration, optionally deleting its
+    records.
+    """
+
     name: str = ""
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:

@@ -1,7 +1,7 @@
-"""A form as a value: its fields, and what would follow from what was typed so far; pure.
+"""The data model of forms: their fields, and the evaluation of the values entered. No I/O.
 
-A form stays about the thing that it was opened for, and is judged again at every key and every
-change of the picture. What lowers safety has to be typed, not clicked.
+A form stays bound to the object that it was opened for. It is evaluated again after every key and
+every update from the daemon. Risky commands need an explicit confirmation.
 """
 
 from __future__ import annotations
@@ -18,27 +18,29 @@ from dnslbctl.output import Line
 from dnslbctl.viewmodel import Picture
 
 COMMAND_S = 30.0
+"""Seconds that the daemon may wait for a command to take effect before it replies."""
 Order = messages.CommandRequest
 CONFIRM = "confirm"
-"""The name of the field in which is typed what lowers safety."""
+"""The name of the field that confirms a risky command."""
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """``choices``: (value, label) to choose from; without any it is written freely. ``settled``:
-    right as it is for nearly everybody, so nobody begins there."""
+    """One input field of a form."""
 
     name: str
     label: str
     value: str = ""
     hint: str = ""
     choices: tuple[tuple[str, str], ...] = ()
+    """The (value, label) options; empty for a free-text field."""
     settled: bool = False
+    """Whether the default is nearly always right, so that the initial focus skips this field."""
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One POST: ``target`` below the API's prefix."""
+    """A POST request to the control API. `target` is the path after the API's prefix."""
 
     target: str
     body: Mapping[str, object]
@@ -46,69 +48,77 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """One of several orders of a form. ``about``: the key of its row; ``name``: what people call
-    it."""
+    """One of several requests that a form sends, each for one row."""
 
     about: Hashable
+    """The key of the row that this request applies to."""
     name: str
+    """The row's display name, used in error messages."""
     request: Request
 
 
 @dataclass(frozen=True, slots=True)
 class Judgement:
-    """What a form says about the present and the values typed so far.
+    """The result of evaluating a form's values against the daemon's current state.
 
-    ``so``: the consequences. ``lacks``: what is still to be typed; ``forbids``: why it cannot be
-    done at all. Either keeps the button off. ``typed``: what has to be typed to confirm it; "":
-    nothing. ``verb``: the same by the command line. ``unused``: fields that mean nothing beside
-    what the others say; they are hidden. ``what``: how that is now which the form is about; empty:
-    as the form has it. ``parts``: sent in place of ``request``.
+    The submit button is disabled while `lacks` or `forbids` is set.
     """
 
     verb: str
+    """The equivalent `dnslbctl` command line."""
     request: Request
     so: tuple[Line, ...] = ()
+    """The predicted consequences."""
     lacks: str = ""
+    """A prompt for input that is missing or invalid."""
     forbids: str = ""
+    """The reason why the command cannot be run at all."""
     typed: str = ""
     unused: frozenset[str] = frozenset()
+    """The fields to hide, because other values make them irrelevant."""
     what: tuple[Line, ...] = ()
+    """The current state of the form's target; if empty, `Form.what` is shown."""
     wait_s: float = COMMAND_S
     parts: tuple[Part, ...] = ()
+    """The requests to send instead of `request`, if the form applies to several rows."""
 
 
 @dataclass(frozen=True)
 class Form(ABC):
-    """``danger``: whether its frame warns. ``needs_leader``: whether only the leader can carry it
-    out. Heirs judge, and may keep what they are about."""
+    """The base class of forms. Subclasses store their target and implement `judge`."""
 
     needs_leader: ClassVar[bool] = True
+    """Whether only the leader can run the command."""
     title: str
     what: tuple[Line, ...] = ()
+    """The description of the form's target, shown above the fields."""
     fields: tuple[Field, ...] = ()
     button: str = "Do it"
     danger: bool = False
+    """Whether the form gets a warning frame."""
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
-        """Of which the daemon is asked beforehand what they would do."""
+        """Return the commands that the daemon should preview for these values."""
         return ()
 
     @abstractmethod
     def judge(self, values: Mapping[str, str], picture: Picture) -> Judgement:
-        """What follows from ``values``, by the newest picture."""
+        """Evaluate the entered values against the daemon's current state."""
 
 
 @dataclass(frozen=True, slots=True)
 class Length:
-    """How long an order holds: ``seconds`` None without end; ``wrong``: why it is none."""
+    """The parsed duration of an override."""
 
     seconds: float | None = None
+    """The duration, or None for no expiry."""
     wrong: str = ""
+    """The error message, if the input is invalid."""
     text: str = ""
 
 
 def length_of(text: str) -> Length:
-    """Reads ``30m``, ``2h`` or ``forever``. An empty field is a slip, not an order without end."""
+    """Parse a duration such as `30m`, `2h` or `forever`. Empty input is an error, not `forever`."""
     if text == cli.FOREVER:
         return Length(text=text)
     if not text:
@@ -120,14 +130,14 @@ def length_of(text: str) -> Length:
 
 
 def command(kind: str, subjects: list[str], **more: object) -> Request:
-    """A request to ``/commands``; what is None or False is left out."""
+    """Build a request to `/commands`, omitting options that are None or False."""
     kept = {key: value for key, value in more.items() if value is not None and value is not False}
     body = {"kind": kind, "subjects": subjects, "timeout": COMMAND_S, **kept}
     return Request("/commands", body)
 
 
 def verb_line(*words: str, **options: str | None) -> str:
-    """The command line that does the same, to be copied: ``lb`` and ``yes`` stand in front."""
+    """Format a shell-quoted `dnslbctl` command line, with `--lb` and `--yes` before the command."""
     front = ["dnslbctl"]
     if (lb := options.pop("lb", None)) is not None:
         front += ["--lb", lb]

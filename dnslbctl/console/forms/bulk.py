@@ -1,6 +1,6 @@
-"""Forms that order something for several endpoints at once.
+"""Forms that drain, force or clear several endpoints at once. No I/O.
 
-Pure. What an order may not do to a name is left out, and all else is done.
+Endpoints for which the daemon would refuse the command are skipped, and the rest are applied.
 """
 
 from __future__ import annotations
@@ -17,14 +17,15 @@ from dnslbctl.viewmodel import Key, Picture
 
 @dataclass(frozen=True)
 class Together(Foretold):
-    """``keys``: the endpoints, which may leave while the form is open. ``kind``: of the orders,
-    unless a field has it."""
+    """The form that applies one kind of override to several endpoints."""
 
     keys: tuple[Key, ...] = ()
+    """The selected endpoints; some may be removed while the form is open."""
     kind: str = ""
+    """The kind of command, unless the form has a "kind" field."""
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
-        """Name by name, as the daemon tells of them."""
+        """Return one command per endpoint, grouped by load balancer like the daemon's preview."""
         kind = values.get("kind", self.kind)
         names = [*dict.fromkeys(lb for lb, _ in self.keys)]
         keys = sorted(self.keys, key=lambda key: names.index(key[0]))
@@ -45,7 +46,7 @@ class Together(Foretold):
     def sent(
         self, values: Mapping[str, str], orders: Sequence[Order], insists: Sequence[Order]
     ) -> Judgement:
-        """An order for each."""
+        """Build a separate request for each endpoint."""
         made = [to_part(values, order, insist=order in insists) for order in orders]
         more = f"\n# and the same for {len(made) - 1} more" if len(made) > 1 else ""
         parts = tuple(part for part, _ in made)

@@ -1,7 +1,7 @@
-"""Forms for the members of a raft cluster: add, demote, remove, transfer, snapshot.
+"""Forms for Raft administration: add, demote, remove, transfer leadership and snapshot. No I/O.
 
-Pure. Who may be elected by whom is arithmetic on the voters as the picture has them; the daemon
-judges again, by its log.
+Quorum is predicted from the console's view of the voters. The daemon checks each command again
+against its own log.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _OUTCOMES = {
 
 
 def outcome(body: Mapping[str, object], values: Mapping[str, object]) -> str:
-    """What the values in the daemon's answer to `raft` say, as a sentence."""
+    """Describe the result of a successful Raft command in one sentence."""
     command, arguments = str(body["command"]), body["arguments"]
     if "term" in values:
         return f"{values['id']} leads now, in term {values['term']}"
@@ -51,7 +51,7 @@ def outcome(body: Mapping[str, object], values: Mapping[str, object]) -> str:
 
 
 def leaderless(picture: Picture) -> str:
-    """Why nobody carries out an order while there is no leader, and what to do about it."""
+    """Explain why there is no leader to run commands, and what to do about it."""
     status, voters = picture.status, picture.voters()
     if status["election"] != "raft":
         return "nobody holds the lease, so nobody can carry it out; dnslbctl status says why"
@@ -91,7 +91,7 @@ def _bears(spare: int) -> str:
 
 
 def _index_of(values: Mapping[str, str]) -> tuple[str, str, Line]:
-    """The index as written, what is wrong with it, and what it means."""
+    """Validate the previous-index field; return its text, an error or "", and an explanation."""
     text = values[PREVIOUS]
     if not (text.isascii() and text.isdecimal() and len(text) <= INDEX_DIGITS_MAX):
         return text, "the previous index is a whole number; 0: any", say("")
@@ -102,7 +102,7 @@ def _index_of(values: Mapping[str, str]) -> tuple[str, str, Line]:
 
 @dataclass(frozen=True)
 class Add(Form):
-    """``command``: add_voter or add_nonvoter."""
+    """The form that adds a member. `command` is "add_voter" or "add_nonvoter"."""
 
     command: str = "add_voter"
 
@@ -157,7 +157,7 @@ def _is_address(text: str) -> bool:
 
 
 def add(picture: Picture, command: str) -> Add:
-    """Proposes the non-voter that is there, where a voter is to be added."""
+    """Build the form that adds a member; for a voter, prefill it with an existing non-voter."""
     known = [m for m in picture.members if m["suffrage"] != "voter"]
     first = known[0] if known and command == "add_voter" else None
     fields = (
@@ -172,9 +172,10 @@ def add(picture: Picture, command: str) -> Add:
 
 @dataclass(frozen=True)
 class Leave(Form):
-    """``command``: demote_voter or remove_server; ``id``: whom it was opened for."""
+    """The form that demotes or removes the member `id`."""
 
     command: str = "remove_server"
+    """Either "demote_voter" or "remove_server"."""
     id: str = ""
 
     def judge(self, values: Mapping[str, str], picture: Picture) -> Judgement:
@@ -250,15 +251,18 @@ class Transfer(Form):
 
 
 def able_to_lead(picture: Picture) -> list[messages.Member]:
-    """Voters that could be elected now, the most current first, as the daemon chooses."""
+    """Return the voters that could become leader, least lagging first, in the daemon's order."""
     able = [m for m in picture.voters() if m["role"] != "leader" and not is_lost(m)]
     able.sort(key=itemgetter("id"), reverse=True)
     return sorted(able, key=lambda m: math.inf if m["lag"] is None else m["lag"])
 
 
 def transfer(able: Sequence[messages.Member], chosen: str) -> Transfer:
-    """``able``: who could lead, at least one. ``chosen``: the member under the cursor. One is
-    always named, so that nobody else is elected than the form said."""
+    """Build the leadership transfer form for the candidates `able`, preselecting `chosen`.
+
+    `able` must not be empty. The request always names its target, so the new leader is the one that
+    the form showed.
+    """
     choices = [(m["id"], f"{plain(m['id'])}{_behind(m)}") for m in able]
     first = chosen if any(m["id"] == chosen for m in able) else able[0]["id"]
     fields = (Field("to", "to", first, choices=tuple(choices)),)

@@ -1,4 +1,4 @@
-"""Forms that steer: drain, force, pause, resume, sync; pure."""
+"""Forms for the drain, force, pause, resume and sync commands. No I/O."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ _SHOWN_MAX = 5
 
 @dataclass(frozen=True)
 class OnEndpoint(Foretold):
-    """About one endpoint, which may leave while the form is open."""
+    """The base of forms for a single endpoint, which may be removed while the form is open."""
 
     key: Key = ("", "")
 
     def present(self, picture: Picture) -> tuple[Line, ...]:
-        """With the order that a new one replaces."""
+        """Describe the endpoint's current state, and any override that this one would replace."""
         lb, id_ = self.key
         if (row := picture.find(self.key)) is None:
             return ()
@@ -47,7 +47,7 @@ class OnEndpoint(Foretold):
 
 @dataclass(frozen=True)
 class Drain(OnEndpoint):
-    """``site``: that of the endpoint, which can be drained as a whole."""
+    """The form that drains an endpoint, or optionally its whole `site`."""
 
     then: str = "it returns"
     site: str = ""
@@ -83,7 +83,7 @@ class DrainSite(Foretold):
 
 
 def drain_site(site: str) -> DrainSite:
-    """Where the row is about a site, and not about one of its endpoints."""
+    """Build the form that drains a whole site, opened from an alert about that site."""
     what: tuple[Line, ...] = ([(f"site {plain(site)}", "bold")],)
     return DrainSite("Drain", what, (REASON, LENGTH), "Drain", danger=True, site=site)
 
@@ -149,7 +149,7 @@ class Resume(Form):
 
 
 def _to_write(picture: Picture) -> list[Line]:
-    """What waits to be written; a pause of a name may be one of several reasons to wait."""
+    """List the pending changes that resuming may write; some may have other reasons to wait."""
     waiting = [c for c in picture.changes if c["state"] == "pending"]
     if not waiting:
         return [say("nothing waits to be written")]

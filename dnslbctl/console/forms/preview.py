@@ -1,8 +1,8 @@
-"""Forms whose orders the daemon judges beforehand: what it says would follow, and what is sent.
+"""The base of forms that show the daemon's preview of their commands. No I/O.
 
-Pure. `actions` asks the daemon about each choice that a form offers; the answers stand in the
-picture (`Picture.foretold`). A daemon up to 0.2.0 says nothing, so that every order has to be
-confirmed, and none goes below ``min-published``.
+The `actions` module fetches a preview for each choice that a form offers, and caches it in
+`Picture.foretold`. Daemons up to 0.2.0 have no previews; every command then needs confirmation, and
+none may go below `min-published`.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ UNKNOWN: messages.Preview = {
     "left_out": [],
     "insist": [],
 }
+"""The preview used for a daemon that does not support previews."""
 
 
 def warn(text: str) -> Line:
@@ -47,7 +48,7 @@ def say(text: str, tone: str = "") -> Line:
 
 
 def ends(length: Length, picture: Picture, then: str) -> list[Line]:
-    """When the order ends; nothing while its length is not said."""
+    """Describe when an override will expire; return nothing if its duration is invalid."""
     if length.wrong:
         return []
     if length.seconds is None:
@@ -57,12 +58,12 @@ def ends(length: Length, picture: Picture, then: str) -> list[Line]:
 
 
 def key_of(orders: Sequence[Order]) -> bytes:
-    """By which `Picture.foretold` knows what these orders do."""
+    """Return the key under which `Picture.foretold` caches the preview of these commands."""
     return encode(orders)
 
 
 def choices(form: Form) -> Iterator[Sequence[Order]]:
-    """The orders of each choice that the form offers."""
+    """Yield the commands for every combination of the form's choices."""
     options = [
         [value for value, _ in field.choices] if field.choices else [field.value]
         for field in form.fields
@@ -84,20 +85,21 @@ def _line(effect: messages.Effect) -> Line:
 
 @dataclass(frozen=True)
 class Foretold(Form):
-    """``then``: what happens when an order ends by itself."""
+    """A form whose consequences come from the daemon's preview."""
 
     then: str = ""
+    """The phrase that describes what happens when the override expires."""
 
     @abstractmethod
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
-        """Each on one subject, without reason and length."""
+        """Return the commands to preview, each with one subject and without reason or duration."""
 
     @abstractmethod
     def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
         """What is typed to confirm ``done``, where that lowers safety."""
 
     def present(self, picture: Picture) -> tuple[Line, ...]:
-        """How that is now which it is about; empty: as the form has it."""
+        """Describe the current state of the form's target; if empty, `Form.what` is shown."""
         return ()
 
     def judge(self, values: Mapping[str, str], picture: Picture) -> Judgement:
@@ -124,14 +126,14 @@ class Foretold(Form):
     def sent(
         self, values: Mapping[str, str], orders: Sequence[Order], insists: Sequence[Order]
     ) -> Judgement:
-        """What the button sends, and the command line that does the same."""
+        """Build the request to send, and the equivalent command line."""
         (order,) = orders
         part, verb = to_part(values, order, insist=order in insists)
         return Judgement(verb, part.request)
 
 
 def to_part(values: Mapping[str, str], order: Order, *, insist: bool) -> tuple[Part, str]:
-    """The request for one order, and its command line."""
+    """Build the request for one command, and return it with the equivalent command line."""
     kind, subject, lb = order["kind"], order["subjects"][0], order.get("lb")
     reason, delete = values.get("reason"), order.get("delete", False)
     length = length_of(values["for"]) if "for" in values else Length()

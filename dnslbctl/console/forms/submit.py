@@ -1,4 +1,4 @@
-"""Sends what a form orders, each request once, and tells what became of it."""
+"""Sends a form's requests, each exactly once, and collects the outcomes."""
 
 from __future__ import annotations
 
@@ -14,20 +14,24 @@ if TYPE_CHECKING:
     from dnslbctl.console.forms.base import Judgement, Part, Request
 
 AT_ONCE_MAX = 8
-"""The daemon answers each order when its effect shows, so one after the other takes long."""
+"""The maximum number of concurrent requests. Each blocks until its command has taken effect."""
 
 
 class Outcome(NamedTuple):
-    """``about``: the row that it is about, where a form orders something for several."""
+    """The result of one request, as text for the user."""
 
     text: str
     is_good: bool = True
     about: Hashable = None
+    """The key of the affected row, if the form applies to several rows."""
 
 
 async def send(client: Connection, judgement: Judgement) -> Sequence[Outcome]:
-    """What the daemon says. Raises `Failed` if nothing was done, and `Unreached` if that is not
-    known."""
+    """Send a form's requests, and return their outcomes.
+
+    Raises `Failed` if nothing was applied. If a reply is lost, a single request raises `Unreached`,
+    and one of several is reported as a failed outcome.
+    """
     if not judgement.parts:
         said = await _send(client, judgement.request, judgement.wait_s)
         return [Outcome(sentence) for sentence in said]

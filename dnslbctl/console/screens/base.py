@@ -1,4 +1,4 @@
-"""The screen of the panes, and what all that opens above it has in common."""
+"""Base classes for the main screen and for modal screens, tuned for fast repaints."""
 
 from __future__ import annotations
 
@@ -16,14 +16,17 @@ from textual.widget import Widget
 
 
 class BaseScreen(Screen[object]):
-    """Textual's own is painted as a whole whenever the focus moves, which at 200 x 60 takes as long
-    as all else that a key does; what shows the focus is repainted anyway."""
+    """A screen that is not repainted as a whole when the focus moves.
+
+    Textual's default repaint doubles the cost of a key at 200 x 60. Widgets that show the focus
+    repaint themselves.
+    """
 
     focused: Reactive[Widget | None] = Reactive(None, repaint=False)
 
 
 class OverScreen(ModalScreen[None]):
-    """A form or a page: the panes behind it are seen darker."""
+    """The base of forms and pages, which are shown over the dimmed panes."""
 
     def render(self) -> RenderableType:
         drawn = super().render()
@@ -31,8 +34,11 @@ class OverScreen(ModalScreen[None]):
 
 
 class Behind(BackgroundScreen):
-    """Textual's own mixes the colours of each word anew, of which there are thousands in only a few
-    styles."""
+    """A dimmed background that caches blended styles.
+
+    Textual blends the colours of each segment separately, although thousands of segments share a
+    few styles.
+    """
 
     @classmethod
     def process_segments(cls, segments: Iterable[Segment], color: Color) -> Iterable[Segment]:

@@ -1,6 +1,6 @@
-"""Shows a form, sends its command once, and stays to show the outcome.
+"""The modal screen that shows a form, submits it, and displays the outcome.
 
-The outcome is what the daemon answers; where the answer is lost, the form says so.
+If the daemon's reply is lost, the screen reports that the outcome is unknown.
 """
 
 from __future__ import annotations
@@ -32,17 +32,24 @@ Judge = Callable[[Form, dict[str, str]], Judgement]
 Send = Callable[[Judgement], Awaitable[Sequence[Outcome]]]
 Propose = Callable[[], Awaitable[tuple[str, str] | None]]
 _OUTCOMES_MAX = 6
-"""More lines do not leave the foot room for its button in a small terminal."""
+"""The maximum number of outcome lines in the footer; more would hide its button at 80 x 24."""
 ROOMY = 20
-"""On a terminal with fewer lines there are no empty ones between the fields."""
+"""The minimum terminal height for blank lines between fields."""
 
 
 class FormScreen(OverScreen):
-    """``judge``: by the newest picture; ``send``: what became of it, or `Failed`;
-    ``propose``: a field and what the daemon has for it, None when it has nothing."""
+    """The modal screen for one form.
+
+    It moves from "opening" to "open" when mounted, to "sent" on submission, and to "done" when the
+    outcome arrives. A refused command returns it to "open" for correction. If it was closed before
+    the reply, the outcome appears as a notification.
+
+    `judge` evaluates the form against the current state. `send` submits it and may raise `Failed`.
+    `propose` fetches a default as (field, value), or returns None.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
-        # What is typed after one of these, however fast, goes to the next field.
+        # Priority bindings move the focus before the next key is handled, however fast it follows.
         Binding("escape", "leave", priority=True),
         Binding("tab", "go(1)", priority=True),
         Binding("shift+tab", "go(-1)", priority=True),
@@ -105,7 +112,7 @@ class FormScreen(OverScreen):
             background.start(self, partial(self._fill_in, self._propose))
 
     def _first(self) -> Widget:
-        """Where one begins: what the form asks for, else the button that does it."""
+        """Return the widget to focus first: a field that needs input, or else a button."""
         for name in (*(field.name for field in self.form.fields if not field.settled), CONFIRM):
             if self.query_one(f"#row-{name}").display:
                 return self.query_one(f"#{name}")
@@ -123,20 +130,20 @@ class FormScreen(OverScreen):
         return found
 
     async def _fill_in(self, propose: Propose) -> None:
-        """Fills in a field that nobody has touched."""
+        """Fill in a default fetched from the daemon, unless the user has edited that field."""
         if (found := await propose()) is None or self._state != "open":
             return
         name, value = found
         field = next(field for field in self.form.fields if field.name == name)
-        # None when the form was closed while it was being asked for.
+        # The query is empty if the form was closed during the request.
         for widget in self.query(f"#{name}").results(Input):
             if widget.value == field.value:
                 widget.value = value
 
     def consider(self) -> None:
-        """Judges anew: at each key, and whenever the picture changed."""
-        # The last key before it was closed may be told after that, and a change of the picture
-        # while its widgets come or go.
+        """Evaluate the form and update the screen; called after each key and each state change."""
+        # A key event may arrive after the form has closed, and a state change while its widgets are
+        # being mounted or removed.
         if self._state != "open" or not self._is_seen() or not self._is_whole():
             return
         found = self.judgement = self._judge(self.form, self.values())
@@ -148,7 +155,8 @@ class FormScreen(OverScreen):
         confirm = self.query_one(f"#{CONFIRM}", Input)
         confirm.placeholder = found.typed
         if not found.forbids:
-            # It stays while something forbids the order: whoever types there goes on afterwards.
+            # Keep the confirmation row while the command is blocked, so that it does not lose the
+            # focus.
             self.query_one(f"#row-{CONFIRM}").display = bool(found.typed)
         for field in self.form.fields:
             self.query_one(f"#row-{field.name}").display = field.name not in found.unused
@@ -181,15 +189,17 @@ class FormScreen(OverScreen):
         self.consider()
 
     def check_action(self, action: str, parameters: tuple[object, ...]) -> bool | None:
-        """In other fields these keys are text."""
+        """Enable the option keys (j, k, space) only on a choice; in other fields they are text."""
         return action != "choose" or isinstance(self.focused, Choice)
 
     def action_choose(self, by: int) -> None:
         self.action_arrow(by)
 
     def action_go(self, by: int) -> Widget:
-        """To the next field or button. Textual learns only later that the key before this one
-        called for another field."""
+        """Move the focus by `by` fields or buttons, and return the focused widget.
+
+        The form is evaluated first, because the previous key may have revealed another field.
+        """
         self.consider()
         names = [*(field.name for field in self.form.fields), CONFIRM]
         shown = [self.query_one(f"#{n}") for n in names if self.query_one(f"#row-{n}").display]
@@ -200,7 +210,7 @@ class FormScreen(OverScreen):
         return found
 
     def action_arrow(self, by: int) -> None:
-        """Through the options of a choice, else to the next field or button."""
+        """Select the next option of a choice, or else move to the next field or button."""
         if isinstance(self.focused, Choice):
             self.focused.step(by)
         else:
@@ -217,18 +227,21 @@ class FormScreen(OverScreen):
             self.call_after_refresh(self.focused.scroll_visible, animate=False)
 
     def _fit(self) -> None:
-        """The body takes what the foot leaves, and scrolls where that is less than it needs."""
+        """Limit the body to the height that the footer leaves, and show a hint if it scrolls."""
         if not self._is_whole():
             return
         box, body, foot = (self.query_one(name) for name in (".form", "#body", "#foot"))
         body.styles.max_height = max(self.size.height - foot.outer_size.height - 2, 1)
         more = "PgUp PgDn: the rest" if body.max_scroll_y else ""
-        if (box.border_subtitle or "") != more:  # to set it is to paint it
+        # assigning always repaints, so skip it if unchanged
+        if (box.border_subtitle or "") != more:
             box.border_subtitle = more
 
     def action_accept(self) -> None:
-        """The next field, or what the button says. The one that orders is pressed as by the mouse:
-        by then all that was typed has been read."""
+        """Handle enter: move to the next field, or press the focused button.
+
+        The submit button is pressed through a message, so all earlier keys are processed first.
+        """
         match self.focused:
             case Button(id="cancel"):
                 self.action_leave()
@@ -238,14 +251,14 @@ class FormScreen(OverScreen):
                 self.consider()
                 order = self.query_one("#do", Button)
                 if self.action_go(1) is self.query_one("#cancel"):
-                    # Who types on and on with enter means to order, not to cancel.
+                    # Skip Cancel: a user who presses enter after each field wants to submit.
                     self.set_focus(field if order.disabled else order)
 
     # ---------------------------------------------------------------------------------- sending
 
     @on(Button.Pressed, "#cancel")
     def action_leave(self) -> None:
-        """An order that was sent goes on; its outcome is told below."""
+        """Close the form. A command already sent continues, and reports by notification."""
         self.dismiss(None)
 
     @on(Button.Pressed, "#do")
@@ -259,7 +272,7 @@ class FormScreen(OverScreen):
         self._show_verdict([[("waiting until its effect shows", "key")]])
         self.query_one("#cancel", Button).label = "Leave"
         self.set_focus(self.query_one("#cancel"))
-        # The app's worker: it outlives this screen.
+        # Run this in the app's worker, so that it survives closing the screen.
         background.start(self.app, partial(self._carry_out, self.judgement))
 
     def _enable(self, on: bool) -> None:
@@ -278,7 +291,7 @@ class FormScreen(OverScreen):
             self._tell_outcomes(outcomes)
 
     def _tell_outcomes(self, outcomes: Sequence[Outcome]) -> None:
-        """What failed comes first."""
+        """Show the outcomes, failures first."""
         good, bad = ("✓ ", "✗ ") if self._ink.unicode else ("+ ", "x ")
         failed = [[(bad, "bad"), (plain(one.text), "bad")] for one in outcomes if not one.is_good]
         done = [[(good, "ok"), (plain(one.text), "ok")] for one in outcomes if one.is_good]
@@ -287,7 +300,7 @@ class FormScreen(OverScreen):
         self._end([*failed, *done], "error" if failed else "information")
 
     def _refuse(self, sentence: str) -> None:
-        """The daemon said no and nothing was changed: the form stays to be corrected."""
+        """Show the daemon's refusal, and reopen the form for correction."""
         bad = "✗ " if self._ink.unicode else "x "
         self._refused = [[(bad, "bad"), (plain(one), "bad")] for one in sentence.splitlines()]
         if not self._is_seen():
@@ -308,7 +321,7 @@ class FormScreen(OverScreen):
             for widget in self.query(selector):
                 widget.display = False
         self._show_verdict(lines[:_OUTCOMES_MAX])
-        if rest := lines[_OUTCOMES_MAX:]:  # the body can be scrolled
+        if rest := lines[_OUTCOMES_MAX:]:  # the rest goes into the scrollable body
             self.query_one("#so", Prose).show(rest)
             self.query_one("#so").display = True
         cancel = self.query_one("#cancel", Button)

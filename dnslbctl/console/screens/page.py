@@ -1,4 +1,4 @@
-"""A page of text over the panes: help, and what the daemon explains."""
+"""A modal page of text, used for help, details and the daemon's explanations."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Fetch = Callable[[int], Awaitable[Text]]
 
 
 class Page(OverScreen):
-    """``fetch``: makes the text for so many cells of width; it may fail with `Failed`."""
+    """A scrollable modal page. `fetch` returns its text for a given width, or raises `Failed`."""
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,question_mark,enter", "dismiss", priority=True),
@@ -36,7 +36,7 @@ class Page(OverScreen):
 
     def compose(self) -> ComposeResult:
         with VerticalScroll(classes="page") as box:
-            box.border_title = Content(self._title)  # a plain text would be markup
+            box.border_title = Content(self._title)  # a str would be parsed as markup
             box.border_subtitle = "esc closes"
             yield Static("asking the daemon", id="text", markup=False)
 
@@ -53,7 +53,8 @@ class Page(OverScreen):
             text = await self._fetch(max(box.scrollable_content_region.width, 20))
         except Failed as error:
             text = Text(plain(str(error)))
-        for shown in self.query("#text").results(Static):  # none if it was closed meanwhile
+        # empty if the page was closed during the fetch
+        for shown in self.query("#text").results(Static):
             shown.update(text)
 
     def action_scroll(self, lines: int) -> None:

@@ -1,4 +1,4 @@
-"""A page of commands, of which one is chosen and copied."""
+"""A modal page of suggested shell commands that can be selected and copied."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from dnslbctl.output import Line
 
 
 class Repair(ModalScreen[None]):
-    """``about``: what is wrong, and what helps. ``copy`` gets the command at the mark."""
+    """The page of troubleshooting commands for one problem.
+
+    `about` describes the problem, and `copy` is called with the selected command.
+    """
 
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("escape,q,enter", "leave", priority=True),

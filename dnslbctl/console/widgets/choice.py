@@ -1,4 +1,4 @@
-"""One of a few: chosen by the mouse, or by keys that the form knows."""
+"""A radio-button widget, operated with the mouse or through the form's key bindings."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ from textual.widget import Widget
 from dnslbctl.console.styles import Ink
 
 LINES_MAX = 5
-"""More options than these are shown in part: those around the chosen one."""
+"""The maximum number of visible options; a longer list scrolls around the selected one."""
 
 
 class Choice(Widget, can_focus=True):
-    """``options``: (value, label). They stand in one line if they fit, else each has its own."""
+    """A single choice among (value, label) options, shown on one line if they fit."""
 
     chosen: reactive[int] = reactive(0)
 
     class Changed(Message):
-        """Another one is chosen."""
+        """Posted when another option is selected."""
 
     def __init__(self, options: Sequence[tuple[str, str]], value: str, ink: Ink, name: str) -> None:
         super().__init__(id=name)
@@ -38,7 +38,7 @@ class Choice(Widget, can_focus=True):
         return self._options[self.chosen][0]
 
     def _fits(self, width: int) -> bool:
-        """Whether one line has room for all of them."""
+        """Return whether all options fit on one line."""
         mark = 2 if self._ink.unicode else 4
         return sum(len(label) + mark + 3 for label in self._labels) - 3 <= width
 

@@ -1,4 +1,4 @@
-"""One of the five panes: a frame, a list, and what it says about the row under the cursor."""
+"""The pane widget: a bordered list of rows, with the details of the selected row below it."""
 
 from __future__ import annotations
 
@@ -15,12 +15,14 @@ from dnslbctl.console.widgets.rowlist import RowList
 from dnslbctl.console.widgets.styled_text import Prose
 
 DETAIL_LINES = 6
-"""So many are left to what is said about the row, however many rows there are."""
+"""The number of lines reserved for details, however long the list is."""
 
 
 class Pane(Vertical):
-    """``title`` stands in the frame. ``is_told``: what is said below matters more than rows, which
-    get no more lines than they need."""
+    """A titled pane with a row list and a details area.
+
+    With `is_told`, the list takes only the lines that it needs, and the details get the rest.
+    """
 
     def __init__(
         self, name: str, title: str, rows: RowList, ink: Ink, *, is_told: bool = False
@@ -47,9 +49,11 @@ class Pane(Vertical):
         self.paint_frame()
 
     def paint_frame(self) -> None:
-        """The pane that has the focus stands out. With `:focus-within` in app.tcss Textual would
-        style every widget within anew whenever the focus moves, which takes longer than all else
-        that a key does."""
+        """Draw the border and title, highlighted if the pane has the focus.
+
+        A `:focus-within` rule in app.tcss would restyle every child on each focus change, which is
+        slower than everything else that a key does.
+        """
         palette, has_focus = self._ink.palette, self.has_focus_within
         style = f"bold {palette.blue}" if has_focus else palette.muted
         self.border_title = Content.styled(self._title, style)
@@ -59,7 +63,7 @@ class Pane(Vertical):
             self.styles.set_rule(edge, (kind, colour) if has_focus else None)
 
     def say(self, subtitle: str) -> None:
-        """In the lower edge of the frame."""
+        """Show `subtitle` in the bottom border."""
         if self._said != subtitle:
             self._said = subtitle
             self.border_subtitle = Content(subtitle)
@@ -71,7 +75,7 @@ class Pane(Vertical):
         layout: bool = False,
         recompose: bool = False,
     ) -> Self:
-        """Only the frame is its own: what stands within paints itself."""
+        """Repaint only the border; the children repaint themselves."""
         width, height = self.outer_size
         sides = (Region(-1, -1, 1, height), Region(width - 2, -1, 1, height))
         frame = (Region(-1, -1, width, 1), Region(-1, height - 2, width, 1), *sides)

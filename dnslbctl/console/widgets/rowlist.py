@@ -1,8 +1,8 @@
-"""A list that draws only the visible rows; its cursor follows the key of a row, not its position.
+"""A table widget that draws only its visible rows, and keeps the cursor on a row when rows move.
 
-Rows are sorted again while the operator looks at them, and nobody may drain the wrong endpoint for
-that. Textual's DataTable needs more than a fifth of a core to keep ten thousand rows current; this
-one repaints only the lines that differ.
+Rows are re-sorted while the operator watches, which must never cause a command to hit the wrong
+endpoint. Textual's DataTable needs over 20% of a core to keep 10,000 rows current; this widget
+repaints only the lines that changed.
 """
 
 from __future__ import annotations
@@ -38,18 +38,22 @@ if TYPE_CHECKING:
 
 WHEEL_ROWS = 3
 NAME_MAX = 40
-"""A name in a sentence that is too long keeps so many characters: most addresses have fewer."""
+"""The length to which a long name in a sentence may be abbreviated; most addresses are shorter."""
 STILL_S = 3.0
-"""So long after a person moved the cursor the list keeps its order."""
+"""Seconds for which the list keeps its order after the user moves the cursor."""
 JUMPED_S = 1.5
-"""A key that comes so soon after another row came under the cursor was meant for the one before."""
+"""Seconds after the selected row changes by itself during which a key is assumed to mean the old
+row.
+"""
 _HERE, _FOCUSED = 1, 2
-"""The cursor's row, without and with the keyboard's attention."""
+"""The states of the selected row: in an unfocused list, and in the focused list."""
 
 
 class Moved(Message):
-    """The cursor of a list stands on another row, or the list has another size. What is told about
-    the row depends on both. ``key`` is None for an empty list."""
+    """Posted when the selected row or the list's size changes, since the details depend on both.
+
+    `key` is None if the list is empty.
+    """
 
     def __init__(self, rows: RowList, key: Hashable | None) -> None:
         super().__init__()
@@ -58,11 +62,11 @@ class Moved(Message):
 
 
 class Picked(Moved):
-    """Enter or a second click on a row: show its details."""
+    """Posted when the user opens a row with enter or a double click."""
 
 
 class Sorted(Message):
-    """The heading of a column was clicked."""
+    """Posted when the user clicks a column heading."""
 
     def __init__(self, rows: RowList, column: str) -> None:
         super().__init__()
@@ -71,11 +75,18 @@ class Sorted(Message):
 
 
 class RowList(Widget, can_focus=True):
-    """``columns_of``: what fits into so many cells. Until somebody moves the cursor it stays on the
-    first row that ``is_worst`` of, whatever comes and goes above it; ``g`` takes it back there.
-    ``marked``: keys of rows that have a mark. ``clock``: seconds that only go forward."""
+    """A scrollable table whose rows are identified by keys and formatted on demand.
 
-    # By `app._key`: a cursor must have moved before the key that orders something for its row.
+    The cursor starts on the most urgent row and follows whichever row is first. Once the user moves
+    it, it stays on its key instead, until `g` resets it.
+
+    `row_of` returns a row's cells, and `columns_of` the columns for a width. `is_worst` is false
+    for headings, which the initial cursor skips. `marked` holds the marked keys, and `clock`
+    returns monotonic seconds.
+    """
+
+    # These have priority, as in `app._key`: the cursor must move before a following command key is
+    # handled.
     BINDINGS: ClassVar[list[BindingType]] = [
         Binding("up,k", "move(-1)", priority=True),
         Binding("down,j", "move(1)", priority=True),
@@ -101,9 +112,10 @@ class RowList(Widget, can_focus=True):
         self.columns: Sequence[Column] = ()
         self.keys: Sequence[Hashable] = ()
         self.key: Hashable | None = None
+        # The text shown when there are no rows.
         self.empty = ""
         self.sorted_by = ""
-        """The column whose heading is marked."""
+        """The title of the column that has the sort indicator."""
         self.row_of = row_of
         self._columns_of = columns_of
         self._ink = ink
@@ -118,18 +130,23 @@ class RowList(Widget, can_focus=True):
         self._sort_mark = "▾" if ink.unicode else "*"
         self._index = 0
         self._top = 0
+        # The index and width of each visible column.
         self._layout: list[tuple[int, int]] = []
         self._room = Size(0, 0)
-        """Its size, or the last one while it is hidden: there it appears again."""
+        """The widget's size, or its last size while it is hidden."""
+        # The content last drawn on each line.
         self._drawn: dict[int, object] = {}
         self._base: Style | None = None
-        """`rich_style`, which takes longer to find than a line to draw."""
+        """The cached `rich_style`, which takes longer to compute than a line takes to draw."""
 
     # ----------------------------------------------------------------------------------- content
 
     def show(self, keys: Sequence[Hashable], *, asked: bool = False) -> None:
-        """Rows by key, in order, each key once. A cursor that was moved stays on its key, or on its
-        line when that left. ``asked``: whether a person wants another list."""
+        """Replace the list with these unique keys.
+
+        A cursor that the user moved stays on its key, or on its position if the key is gone.
+        `asked` means that the user requested the new list, so a cursor jump is expected.
+        """
         before = self.key
         self.keys = keys
         if not self._is_moved or before is None:
@@ -149,7 +166,7 @@ class RowList(Widget, can_focus=True):
             self.post_message(Moved(self, self.key))
 
     def use(self) -> None:
-        """A person looks at this order of the rows, and chooses one."""
+        """Record user activity, which freezes the row order for `STILL_S` seconds."""
         self._used_at = self._clock()
 
     @property
@@ -157,30 +174,33 @@ class RowList(Widget, can_focus=True):
         return self._clock() - self._used_at < STILL_S
 
     def has_jumped(self) -> bool:
-        """Whether the row under the cursor came there by itself, and too late for a person to see
-        it before a key that comes now. Only once for each time."""
+        """Return whether the selected row changed by itself too recently for the user to have
+        noticed.
+
+        Each jump is reported only once.
+        """
         is_late = self._clock() - self._jumped_at < JUMPED_S
         self._jumped_at = -math.inf
         return is_late
 
     @property
     def _worst(self) -> int:
-        """The first row, or the one below it where that is only a heading."""
+        """The index of the most urgent row: the first, or the second if the first is a heading."""
         is_worst = self._is_worst
         return int(is_worst is not None and [*map(is_worst, self.keys[:2])] == [False, True])
 
     def select(self, key: Hashable) -> bool:
-        """Whether there is such a row, and the cursor stands on it now."""
+        """Move the cursor to the row with this key, and return whether it exists."""
         if key not in self.keys:
             return False
         self._go(self.keys.index(key))
         return True
 
     def touch(self) -> None:
-        """Repaints the lines in sight that look different by now."""
+        """Repaint the visible lines whose content changed."""
         self._base = None
         if self.size and self.size != self._room:
-            # Textual does not always tell a widget that was hidden that it is shown.
+            # Textual does not always send a resize event when a hidden widget is shown again.
             self.on_resize()
             return
         for y in range(self._room.height):
@@ -191,7 +211,7 @@ class RowList(Widget, can_focus=True):
         self.refresh(Region(0, y, self._room.width, 1))
 
     def lay_out(self) -> None:
-        """Chooses the columns anew: another width, or other columns than before."""
+        """Recompute the visible columns and their widths."""
         self.columns = self._columns_of(self._room.width)
         width = self._room.width - 3
         shown = list(enumerate(self.columns))
@@ -216,7 +236,7 @@ class RowList(Widget, can_focus=True):
     # ----------------------------------------------------------------------------------- drawing
 
     def _look(self, y: int) -> object:
-        """What line ``y`` shows, to be compared with what it showed."""
+        """Return a comparable description of line `y`, used to draw it and to detect changes."""
         n = y - 1 + self._top
         thumb = self._has_thumb(y)
         if y == 0 and self.keys:
@@ -228,7 +248,7 @@ class RowList(Widget, can_focus=True):
         return tuple(self.row_of(key)), here, thumb, key in self._marked
 
     def _has_thumb(self, y: int) -> bool:
-        """Whether the position mark, which shows what part of the list is in sight, is here."""
+        """Return whether the scrollbar thumb covers line `y`."""
         view, total = self._view_rows, len(self.keys)
         if y == 0 or total <= view:
             return False
@@ -279,8 +299,11 @@ class RowList(Widget, can_focus=True):
         return Strip([*strip, edge], self.size.width)
 
     def _tightened(self, text: str, width: int) -> str:
-        """A sentence whose verb would be cut off: without a beginning whose name comes again, and
-        with the middle left out of very long names."""
+        """Shorten a sentence so that less of its end is cut off.
+
+        This drops a leading "name: " if the name is repeated later, and abbreviates very long names
+        in the middle.
+        """
         head, _, rest = text.partition(": ")
         if any("." in word and word in rest for word in head.split()):
             text = rest
@@ -320,7 +343,7 @@ class RowList(Widget, can_focus=True):
         self._top = max(0, min(self._top, len(self.keys) - view))
 
     def _scroll(self, rows: int) -> None:
-        """Moves the view; the cursor goes along only where it would leave it."""
+        """Scroll the view, moving the cursor only as far as needed to keep it visible."""
         view = self._view_rows
         self._top = max(0, min(self._top + rows, len(self.keys) - view))
         self._go(max(self._top, min(self._index, self._top + view - 1)))
@@ -348,7 +371,7 @@ class RowList(Widget, can_focus=True):
     def on_resize(self) -> None:
         self._room = self.size
         if not self._is_moved:
-            self._top = 0  # while it was hidden it had no room for a heading above the cursor
+            self._top = 0  # while hidden, the list may have scrolled its first heading out of view
         self._scroll_to_cursor()
         self.lay_out()
         self.post_message(Moved(self, self.key))
@@ -360,9 +383,10 @@ class RowList(Widget, can_focus=True):
         self._take(event, DescendantBlur(self), has_focus=False)
 
     def _take(self, event: Event, told: Event, *, has_focus: bool) -> None:
-        """As every widget does, which would paint all rows anew; only the cursor's row differs."""
+        """Handle a focus change by repainting only the selected row, not the whole widget."""
         event.prevent_default()
-        self.set_reactive(RowList.has_focus, has_focus)  # no rule in app.tcss asks for it
+        # no rule in app.tcss depends on it, so no restyling is needed
+        self.set_reactive(RowList.has_focus, has_focus)
         if self.parent is not None:
             self.parent.post_message(told)
         self._repaint(self._index - self._top + 1)

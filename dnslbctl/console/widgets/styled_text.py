@@ -1,4 +1,4 @@
-"""Lines of toned text: repainted only when they differ, laid out only when they must."""
+"""A text widget that repaints only when its text changes, and relayouts only when its size does."""
 
 from __future__ import annotations
 
@@ -12,19 +12,21 @@ from dnslbctl.console.styles import Ink
 from dnslbctl.output import Line
 
 GO = "go"
-"""In the meta of a style: the app's action that a click on these words does. Textual's own
-``@click`` paints them as links."""
+"""The style metadata key that names the action to run when the text is clicked.
+
+Textual's own `@click` is not used, because it styles the text as a link.
+"""
 
 
 class Prose(Static):
-    """``show`` is cheap to call with what is shown already."""
+    """A block of styled text. Calling `show` with unchanged content is cheap."""
 
     def __init__(self, ink: Ink, *, name: str | None = None, classes: str = "") -> None:
         super().__init__(id=name, classes=classes, markup=False)
         self._ink = ink
         self._shown: Text | None = None
         self._fits = (0, 0)
-        """The width that the text was wrapped for, and how many lines it took."""
+        """The width at which the text was last wrapped, and the resulting number of lines."""
 
     def show(self, lines: Iterable[Line]) -> None:
         self.show_text(self._ink.text(lines))
@@ -33,7 +35,8 @@ class Prose(Static):
         if text == self._shown and text.spans == (self._shown.spans if self._shown else None):
             return
         self._shown = text
-        # Laying the whole screen out anew costs more than painting it: only for another height.
+        # A layout of the whole screen costs more than a repaint, so request one only if the size
+        # changes.
         width = self.content_region.width
         fits = width, len(text.wrap(self.app.console, width)) if width else 0
         self.update(text, layout=fits != self._fits)

@@ -1,4 +1,4 @@
-"""A line of text to be written, in which keys act in the order in which they came."""
+"""A single-line text input that handles keys strictly in the order of arrival."""
 
 from __future__ import annotations
 
@@ -15,11 +15,14 @@ _ACTIONS = {
 
 
 class Entry(Input):
-    """Textual looks for what a key is bound to only after nobody wanted the event itself. By then
-    letters that came later may be written, and a backspace would delete the wrong one."""
+    """A text input that runs editing keys immediately.
+
+    Textual resolves key bindings only after the event has bubbled up. Letters typed later may be
+    inserted by then, so a backspace would delete the wrong one.
+    """
 
     def validate_placeholder(self, placeholder: str) -> str:
-        """In brackets: not every terminal shows that it is paler than what somebody typed."""
+        """Put the placeholder in parentheses, since not every terminal can show it dimmed."""
         return f"({placeholder})" if placeholder and placeholder[0] != "(" else placeholder
 
     async def on_key(self, event: Key) -> None:
