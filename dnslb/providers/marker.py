@@ -103,7 +103,7 @@ def newest(zone: str, texts: Iterable[str]) -> FencingToken | None:
     Raises `ProviderRefusal` if a text cannot be parsed, or if the markers conflict so that the
     zone's owner is ambiguous.
     """
-    where = f"at {marker_name(zone)} ('dnslb fence reset {zone} -cfg FILE' removes it)"
+    where = f"at {marker_name(zone)} ('dnslb fence reset {zone} --config FILE' removes it)"
     tokens: set[FencingToken] = set()
     # Sort for a stable error message: 'fence reset' compares it, and servers shuffle records.
     for text in sorted(texts):

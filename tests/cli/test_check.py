@@ -83,7 +83,7 @@ def test_names_that_make_servers_refuse_a_zone(file: Path, capsys: Captured) -> 
     file.write_text(text)
     assert run(["-cfg", "dnslb.toml"], {}) == 1
     told = capsys.readouterr().err
-    assert 'error: lb."my_app.c.example": my_app.c.example has an underscore' in told
+    assert 'error: lb."my_app.c.example": my_app.c.example contains an underscore' in told
     assert 'error: lb."many.c.example": many.c.example A would have 101 records' in told
     # What stands in the file already is accepted by whoever serves it.
     addresses = "".join(f"many 60 A 198.51.100.{i}\n" for i in range(101))

@@ -122,7 +122,7 @@ def test_a_marker_is_removed_after_its_zone_was_named(
 def test_what_is_no_marker_is_shown_and_only_reset(verbs: Verbs) -> None:
     verbs.ground.set_marker("hands off")
     assert verbs.run("adopt", ZONE, "--from", "them") == 1
-    assert "'dnslb fence reset example.org -cfg FILE' removes" in verbs.err
+    assert "'dnslb fence reset example.org --config FILE' removes" in verbs.err
     assert verbs.run("fence", "reset", ZONE, "--yes") == 0
     assert "'hands off'" in verbs.out
     assert verbs.ground.markers() == []
@@ -235,7 +235,7 @@ def test_a_zone_that_cannot_be_told_keeps_no_other_from_its_turn(many: Verbs) ->
     many.cfg.write_text(f'{many.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n')
     assert many.run("fence", "reset", "--all", "--yes") == 1
     assert "www.example.edu: the provider has no zone for it" in many.out
-    assert "'dnslb fence reset example.org -cfg FILE' removes" in many.out
+    assert "'dnslb fence reset example.org --config FILE' removes" in many.out
     assert marked(many) == {"org": "hands off", "net": None, "com": None}
 
 

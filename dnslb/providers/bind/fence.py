@@ -247,14 +247,14 @@ def _token(zone: str, standing: Records) -> FencingToken | None:
         raise ProviderRefusal(
             f"There are {len(standing.rdatas)} TXT records at {marker_name(zone)} instead of "
             "one ownership marker, so the zone's owner is ambiguous. If no other instance "
-            f"writes to this zone, 'dnslb fence reset {zone} -cfg FILE' removes them."
+            f"writes to this zone, 'dnslb fence reset {zone} --config FILE' removes them."
         )
     try:
         return marker.from_text(_strings(standing.rdatas[0]))
     except InvalidValue as e:
         raise ProviderRefusal(
             f"The TXT record at {marker_name(zone)} was not written by dnslb ({e}); if nothing "
-            f"else needs it, 'dnslb fence reset {zone} -cfg FILE' removes it."
+            f"else needs it, 'dnslb fence reset {zone} --config FILE' removes it."
         ) from e
 
 

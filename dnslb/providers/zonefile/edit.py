@@ -529,9 +529,9 @@ def refuse_unservable(
     is_odd = "_" in name and before is None and CHECK_NAMES not in lifted
     if is_odd and CHECK_NAMES not in limits_lifted(text, changes):
         raise ProviderRefusal(
-            f"{name} has an underscore, and named refuses a whole zone with an address at such a "
-            "name. Choose another name; or, if your server accepts it (check-names ignore), put "
-            f"the first such address into {place} yourself."
+            f"{name} contains an underscore, and by default named refuses to load a zone with "
+            "an address at such a name. Choose another name or, if your server accepts it "
+            f"(check-names ignore), add the first such address to {place} yourself."
         )
     had = 0 if before is None else len(before.values)
     is_long = had <= RECORDS_MAX < count and _MAX_RECORDS not in lifted
