@@ -1,10 +1,10 @@
-"""JSON with a limit, and RFC 3339 times: how the values of `messages` become bytes and back.
+"""Size-limited JSON encoding and RFC 3339 timestamps for the control API.
 
-Not a schema: who decodes checks what it needs. Reads no clock and no time zone; all times are
-UTC. The calendar is computed here, since importing datetime costs a fifth of a whole
-``dnslbctl status``.
+There is no schema validation: callers check the fields that they need. Input that is too large or
+cannot be decoded raises `Malformed`.
 
-Nothing longer than its limit is decoded, and what cannot be decoded raises `Malformed`.
+All times are UTC, and no clock or time zone is read. Dates are computed here because importing
+datetime would add a fifth to the run time of ``dnslbctl status``.
 """
 
 from __future__ import annotations
@@ -12,28 +12,28 @@ from __future__ import annotations
 import json
 
 BODY_BYTES_MAX = 64 * 1024 * 1024
-"""The longest answer a client takes: 20,000 endpoints seen by 99 agents stay well below."""
+"""The largest response that a client accepts; ample for 20,000 endpoints and 99 agents."""
 
 REQUEST_BYTES_MAX = 256 * 1024
-"""The longest body a request may have."""
+"""The largest request body that the daemon accepts."""
 
-_DAYS_TO_1970 = 719_468  # from 1 March of year 0, where the calendar below begins
+_DAYS_TO_1970 = 719_468  # counted from 1 March of year 0, the epoch of the calendar below
 
 
 class Malformed(ValueError):
-    """Bytes or text that are not what they should be; ``str()`` says what was expected."""
+    """The input is not in the expected format. The message states what was expected."""
 
 
 _encoder = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False)
 
 
 def encode(value: object) -> bytes:
-    """``value`` as compact JSON in UTF-8; a lone surrogate becomes a question mark."""
+    """Encode ``value`` as compact UTF-8 JSON. A lone surrogate becomes a question mark."""
     return _encoder.encode(value).encode("utf-8", "replace")
 
 
 def decode(data: bytes, bytes_max: int = BODY_BYTES_MAX) -> object:
-    """The JSON value in ``data``; raises `Malformed`."""
+    """Decode a JSON document. Raises `Malformed` if it is invalid or larger than ``bytes_max``."""
     if len(data) > bytes_max:
         raise Malformed(f"{len(data)} bytes of JSON are more than the {bytes_max} allowed")
     try:
@@ -44,7 +44,7 @@ def decode(data: bytes, bytes_max: int = BODY_BYTES_MAX) -> object:
 
 
 def to_time(wall_s: float) -> str:
-    """Seconds since 1970 as RFC 3339 UTC, to the millisecond: ``2026-01-31T03:12:00.250Z``.
+    """Format a Unix timestamp as RFC 3339 in UTC, to the millisecond: ``2026-01-31T03:12:00.250Z``.
 
     Whole seconds are written without a fraction.
     """
@@ -59,7 +59,7 @@ def to_time(wall_s: float) -> str:
 
 
 def from_time(text: str) -> float:
-    """Seconds since 1970 of an RFC 3339 time with ``Z`` or an offset; raises `Malformed`."""
+    """Parse an RFC 3339 time with ``Z`` or an offset into a Unix timestamp. Raises `Malformed`."""
     try:
         date, clock = text[:10], text[11:]
         if text[10] not in "Tt " or date[4] != "-" or date[7] != "-":
@@ -74,7 +74,7 @@ def from_time(text: str) -> float:
 
 
 def to_second_of_day(clock: str) -> float:
-    """Seconds since midnight of ``HH:MM`` or ``HH:MM:SS[.fff]``; raises ValueError."""
+    """Parse ``HH:MM`` or ``HH:MM:SS[.fff]`` into seconds since midnight. Raises ValueError."""
     whole, dot, fraction = clock.partition(".")
     parts = [_number(part) for part in whole.split(":")]
     if any(len(part) != 2 for part in whole.split(":")) or (dot and len(parts) != 3):

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 # --------------------------------------------------------------------------------------- alerts
 
 JOINING = frozenset({"raft-waiting", "raft-removed", "raft-address"})
-"""Kinds of alerts whose next step ends with a command to run on another member."""
+"""Alert kinds whose next step ends with a command to run on another member."""
 _SILENT_SERVER = re.compile(r"server (\S+:\d+) (?:cannot be reached|gave no answer)")
 _APPROVE, _CONTROL = "dnslbctl approve ", "dnslbctl "
 
@@ -32,7 +32,7 @@ def about(
     found: messages.About = {}
     if held := step.partition(_APPROVE)[2].partition(",")[0].split():
         found["held"] = held
-    # The subject may be an RRset, too.
+    # The subject may be an RRset, written as "NAME TYPE".
     if concerned := _names_in([subject.partition(" ")[0], *step.split()], names):
         found["name"] = concerned[0]
     if kind == "outage" and (mentioned := _names_in(sentence.split(), names)):
@@ -73,7 +73,10 @@ def approve_step(ids: Iterable[str], alternative: str = "") -> str:
 # ---------------------------------------------------------------------------------- DNS changes
 
 DRY_RUN = "dry run: nothing is written"
-"""Why a change is not sent in a dry run. ``dnslb plan`` removes it from a daemon's reasons."""
+"""The reason given for not sending a change in a dry run.
+
+``dnslb plan`` strips it from a daemon's reasons.
+"""
 _ADDRESSES_MAX = 6
 
 
@@ -93,7 +96,7 @@ def _address_list(addresses: Sequence[str]) -> str:
 
 
 def blocked_reason(reason: str, blocker: str) -> str:
-    """Append to the reason of a change why it is not sent now."""
+    """Append to a change's reason the explanation of why the change is blocked."""
     return f"{reason} ({blocker})"
 
 
@@ -115,7 +118,7 @@ def change_in_event(message: str) -> tuple[str, ...]:
 # -------------------------------------------------------------------------------- Raft refusals
 
 ADDRESS_PLACEHOLDER = "HOST:PORT"
-"""Stands in a next step for an address that only the receiver of the refusal knows."""
+"""Placeholder in a next step for an address that only the receiver of the refusal knows."""
 OTHER_CLUSTER_STEP = (
     "stop the one that is in the wrong cluster, move its directory away, and start it without "
     "-raft-bootstrap; dnslbctl status then shows how to add it to the other one"
@@ -124,7 +127,11 @@ OTHER_CLUSTER_STEP = (
 _REPLACE = "dnslbctl raft remove_server"
 
 RefusalKind = Literal["other-cluster", "replaced", "other"]
-"""``replaced``: another directory or member has taken the place of the expected member."""
+"""Why a connection was refused.
+
+``replaced`` means that another state directory or member has taken the place of the expected
+member.
+"""
 
 
 class ParsedRefusal(NamedTuple):

@@ -1,10 +1,10 @@
-"""The shapes that travel over the control socket, as types without behaviour.
+"""The request and response types of the control API.
 
-The commands of `dnslbctl` import this module under ``TYPE_CHECKING`` only, because creating its
-classes would slow down every start.
+Existing keys are never removed and never change their meaning. Timestamps are RFC 3339 in UTC, and
+their keys are ``at``, ``since`` or end in ``_at``. Durations are in seconds.
 
-Keys that stand here never go and never change their meaning; times are RFC 3339 UTC,
-durations are seconds. Instants end in ``_at``, or are ``since`` and ``at``.
+`dnslbctl` commands import this module only under ``TYPE_CHECKING``, because creating its classes
+would slow down every start.
 """
 
 from __future__ import annotations
@@ -16,38 +16,47 @@ LoadBalancerState = Literal["healthy", "degraded", "down", "unknown"]
 
 
 class About(TypedDict, total=False):
-    """What an attention row is about, as far as a program can act on it. ``held``: what its next
-    step approves or drops. ``name``: the load balancer to ask `Why` of. ``names``: those that an
-    outage took. ``server``: host and port of the DNS server that is silent. ``command``: what is to
-    be run at another member."""
+    """Machine-readable facts about an alert, for programs that act on it."""
 
     held: list[str]
+    """Ids of the held changes that the alert's next step approves or rejects."""
     name: str
+    """The load balancer for which `Why` gives details."""
     names: list[str]
+    """The load balancers that an outage affects."""
     server: str
+    """Host and port of the DNS server that does not respond."""
     command: str
+    """A command to run on another member."""
 
 
 class Attention(TypedDict):
-    """``part_of``: the subject of the row that tells of this one, too; null or absent: none.
-    ``about``: absent only from daemons up to 0.2.0."""
+    """An active alert."""
 
     severity: Literal["critical", "warning", "info"]
     kind: str
     subject: str
     since: str
     sentence: str
+    """The description of the problem."""
     next: str
+    """What the operator should do next."""
     part_of: NotRequired[str | None]
+    """The subject of another alert that covers this one; null or absent if there is none."""
     about: NotRequired[About]
+    """Machine-readable facts. Absent only from daemons up to 0.2.0."""
 
 
 class Leader(TypedDict):
+    """The id and address of the current leader."""
+
     id: str
     address: str
 
 
 class LoadBalancerCounts(TypedDict):
+    """The number of load balancers in each health state."""
+
     total: int
     healthy: int
     degraded: int
@@ -56,58 +65,62 @@ class LoadBalancerCounts(TypedDict):
 
 
 class EndpointCounts(TypedDict):
-    """``living``: those that count as living, after damping and overrides."""
+    """The number of endpoints, in total and healthy."""
 
     total: int
     living: int
+    """Endpoints that count as healthy after damping and overrides."""
 
 
 class LoadBalancerSummary(TypedDict):
-    """``frozen``: why its evaluation was given up, or null. ``published`` null: never read."""
+    """The health and addresses of one load balancer, without its endpoints."""
 
     name: str
     zone: str | None
     state: LoadBalancerState
     published: list[str] | None
+    """The addresses in DNS, or null if the records have not been read."""
     desired: list[str]
     endpoints: EndpointCounts
     rule: str
     sentence: str
     frozen: str | None
+    """Why the load balancer is no longer evaluated, or null if it is."""
 
 
 class Agent(TypedDict):
-    """``age_seconds`` null: nothing was ever heard. ``skew_seconds``: its clock against ours."""
+    """The reporting status of one health agent."""
 
     name: str
     fresh: bool
     suspect: bool
     age_seconds: float | None
+    """Time since the agent's last report, or null if it has never reported."""
     seen_at: str | None
     healthy: int
     skew_seconds: float | None
+    """Offset of the agent's clock from the daemon's."""
     sentence: str
 
 
 class LaggingServer(TypedDict):
-    """A server that does not answer yet what was applied ``since`` then. ``silent``: it gives no
-    answer that counts. ``names``: the first few of the ``count`` RRsets that are missing there.
-    ``overdue``: for longer than -verify-timeout."""
+    """A name server that does not yet serve a change that was applied."""
 
     server: str
     silent: bool
+    """Whether the server gives no usable response at all."""
     sentence: str
     names: list[str]
+    """The first few of the ``count`` RRsets that are out of date on this server."""
     count: int
     since: str
+    """When the missing change was applied."""
     overdue: bool
+    """Whether the server has lagged for longer than ``--verify-timeout``."""
 
 
 class Zone(TypedDict):
-    """``blocked``: why nothing is written now, or null. ``unasked``: servers that cannot be
-    asked from here, and why. ``unverified``: why nobody can say whether changes are published.
-    ``provider``: the name of its table; "" if there is only one. ``not_serving``: those of
-    ``unasked`` that answer, and do not serve the zone."""
+    """The read, write and propagation status of one DNS zone."""
 
     name: str
     last_read_at: str | None
@@ -116,27 +129,35 @@ class Zone(TypedDict):
     failures: int
     error: str | None
     blocked: str | None
+    """Why writes to the zone are currently blocked, or null."""
     lagging: list[LaggingServer]
     unasked: list[str]
+    """Name servers that cannot be queried from this instance, each with the reason."""
     unverified: str | None
+    """Why the propagation of changes cannot be verified, or null."""
     provider: NotRequired[str]
+    """The name of the provider's configuration table; "" if there is only one provider."""
     not_serving: NotRequired[list[str]]
+    """The entries of ``unasked`` whose servers respond but do not serve the zone."""
 
 
 class Site(TypedDict):
-    """``override``: of the whole site in all ``names``, or null."""
+    """The status of one site across all load balancers."""
 
     name: str
     names: int
+    """The number of load balancers that have endpoints at the site."""
     addresses: EndpointCounts
     published_addresses: int
     override: EndpointOverride | None
+    """The override on the whole site, or null."""
 
 
 class Pause(TypedDict):
-    """``scope``: "" for everything, else a zone or a load balancer."""
+    """An active pause of DNS updates."""
 
     scope: str
+    """The paused zone or load balancer, or "" if all updates are paused."""
     reason: str
     by: str
     created_at: str
@@ -147,39 +168,49 @@ DnsState = Literal["answered", "unanswered", "unasked", "unwritten", "unknown"]
 
 
 class DeadName(TypedDict):
+    """A name for which DNS still returns failed addresses."""
+
     name: str
     addresses: list[str]
     since: str
 
 
 class DeadInDns(TypedDict):
-    """Addresses with the verdict "down" that DNS answers, by what the name servers said; if none
-    says anything (``observed`` false), by what was written. ``since``: when the first of them died;
-    null if there is none. ``of``: at most twenty of the ``names``, the oldest first."""
+    """A summary of the addresses that are down but that DNS still returns."""
 
     addresses: int
     names: int
     since: str | None
+    """When the first of the addresses failed; null if there are none."""
     observed: bool
+    """True if this is based on name server responses, false if only on what dnslb wrote."""
     of: list[DeadName]
+    """At most twenty of the affected names, oldest failure first."""
 
 
 class Answers(TypedDict):
-    """``dns``: "answered" if all name servers that can be asked answer what dnslb wrote;
-    "unanswered" if one does not; "unasked" if of some zone nobody can be asked; "unwritten" if
-    something is still to be read or written; "unknown" to an instance that does not write.
-    ``asked_zones``: of how many zones somebody could be asked."""
+    """A summary of what DNS currently serves.
+
+    ``dns`` is one of:
+
+    - "answered": all name servers that can be queried serve what dnslb wrote.
+    - "unanswered": at least one of them does not.
+    - "unasked": some zone has no name server that can be queried.
+    - "unwritten": some records have yet to be read or written.
+    - "unknown": this instance does not write to DNS.
+    """
 
     dns: DnsState
     dead_in_dns: DeadInDns
     asked_zones: NotRequired[int]
+    """The number of zones whose name servers can be queried."""
 
 
 class Status(TypedDict):
-    """``gate``: why no write may go out yet, or null. ``troubled``: load balancers that are not
-    healthy, worst first, at most twenty. ``cluster_id`` null: this instance stands alone.
-    ``overrides``: what people ordered on endpoints and sites, the oldest first, at most twenty of
-    ``overrides_total``. ``dns``, ``dead_in_dns``, ``asked_zones``: as in `Answers`."""
+    """The overall status of an instance, as shown by ``dnslbctl status``.
+
+    ``dns``, ``dead_in_dns`` and ``asked_zones`` are described in `Answers`.
+    """
 
     instance_id: str
     owner_id: str | None
@@ -202,25 +233,31 @@ class Status(TypedDict):
     at: str
     revision: int
     cluster_id: str | None
+    """Null for a standalone instance."""
     socket: str
     endpoints: EndpointCounts
     published_addresses: int
     unread_names: int
     troubled: list[LoadBalancerSummary]
+    """At most twenty load balancers that are not healthy, worst first."""
     agents: list[Agent]
     zones: list[Zone]
     pauses: list[Pause]
     gate: str | None
+    """Why the startup gate still blocks all writes, or null."""
     released: list[str]
     sites: list[Site]
     dns: NotRequired[DnsState]
     dead_in_dns: NotRequired[DeadInDns]
     asked_zones: NotRequired[int]
     overrides: NotRequired[list[StandingOrder]]
+    """The oldest twenty of the ``overrides_total`` overrides on endpoints and sites."""
     overrides_total: NotRequired[int]
 
 
 class Member(TypedDict):
+    """One member of the cluster, as seen by the responding instance."""
+
     id: str
     address: str
     suffrage: Literal["voter", "nonvoter", "staging"]
@@ -235,35 +272,35 @@ class Member(TypedDict):
 
 
 class EndpointOverride(TypedDict):
-    """``site``: the name of the site, if the order is on all of it; else null."""
+    """An override (drain or force) that applies to an endpoint."""
 
     kind: Literal["drain", "force-up", "force-down"]
     reason: str
     by: str
     expires_at: str | None
     site: str | None
+    """The name of the site if the override covers a whole site, otherwise null."""
 
 
 class AgentVote(TypedDict):
-    """What counts of an agent: one without a fresh report votes unknown. ``round_trip_seconds``:
-    of the answer to its last check, and its HTTP ``status`` if it was good, known only of the agent
-    in the instance that answers.
-    ``history``: as in `Endpoint`, of this agent alone."""
+    """One agent's vote on an endpoint. An agent without a fresh report votes unknown."""
 
     vote: Vote
     age_seconds: float | None
     message: str
     history: NotRequired[str]
+    """This agent's recent votes, in the format of `Endpoint.history`."""
     round_trip_seconds: NotRequired[float]
+    """Round-trip time of the last check.
+
+    Known only for the responding instance's built-in agent.
+    """
     status: NotRequired[int]
+    """HTTP status code of the last check, if it passed. Known only for the built-in agent."""
 
 
 class Endpoint(TypedDict):
-    """``counts_as``: what the verdict comes to after damping and overrides. ``site`` null: none is
-    configured. ``history``: a character for each of the last fifteen minutes, the present one last:
-    9 if all agents said "up", 0 if all said "down", 1 to 8 between, ? if nobody knew.
-    ``settles_at``: when ``counts_as`` will follow ``state``, if that stands; null if it does.
-    ``asks``: the page that is asked for as visitors do, where only the address is configured."""
+    """The health, votes and DNS status of one endpoint."""
 
     lb: str
     endpoint: str
@@ -275,17 +312,28 @@ class Endpoint(TypedDict):
     votes: dict[str, AgentVote]
     reason: str
     counts_as: Literal["living", "dead", "unknown", "drained"]
+    """The effective health state, after damping and overrides."""
     priority: int
     flaps: int
     site: str | None
+    """The endpoint's site, or null if none is configured."""
     history: str
+    """One character for each of the last fifteen minutes, oldest first: 9 if all agents voted up, 0
+    if all voted down, 1 to 8 in between, and ? if there was no vote.
+    """
     settles_at: str | None
+    """When ``counts_as`` will catch up with ``state`` if that stays the same; null if they agree.
+    """
     asks: NotRequired[str]
+    """The page that an auto-detected check requests. Present only for such checks."""
     unread: NotRequired[bool]
-    """Present if the name's records have not been read, so that ``published`` says nothing."""
+    """Present if the name's records have not been read, in which case ``published`` is meaningless.
+    """
 
 
 class Change(TypedDict):
+    """A planned or completed change to one RRset."""
+
     id: str
     zone: str
     name: str
@@ -304,34 +352,43 @@ class Change(TypedDict):
     cause: str
     plan_id: str | None
     failover_seconds: NotRequired[float | None]
-    """From the first failed check until the address left DNS; null if this is no failover."""
+    """Time from the first failed check until the address left DNS; null if the change is not a
+    failover.
+    """
     cached_until: NotRequired[str | None]
-    """Until when resolvers may return ``before``; null if it is not applied."""
+    """Until when resolvers may still return ``before`` from their caches; null if the change is not
+    applied.
+    """
     serial_only: NotRequired[bool]
     """Present and true if the record is rewritten unchanged to increment the zone's serial."""
 
 
 class Availability(TypedDict):
-    """``endpoint`` null: the name as a whole. ``available``: the share of the time in which its
-    state was known. ``withdrawal_seconds``: the median from the verdict "down" until the change of
-    DNS was accepted. ``covers_since``: when its state was first known."""
+    """The availability of a load balancer or one of its endpoints over a period."""
 
     lb: str
     endpoint: str | None
+    """The endpoint, or null for the load balancer as a whole."""
     address: str | None
     available: float | None
+    """The fraction of time it was up, counting only the time when its state was known."""
     up_seconds: float
     down_seconds: float
     unknown_seconds: float
     outages: int
     longest_outage_seconds: float
     withdrawal_seconds: float | None
+    """Median time from the health state "down" until the provider accepted the DNS change."""
     covers_since: str | None
+    """When its health state was first known."""
 
 
 class StandingOrder(TypedDict):
-    """What a person said and what is still in force. ``lb`` and ``endpoint`` are null where the
-    order is about something else: ``subject`` always says what."""
+    """An operator command that is still in effect: an override, pause, approval, rejection or
+    deletion.
+
+    ``subject`` always names the target. ``lb`` and ``endpoint`` are null where they do not apply.
+    """
 
     kind: Literal["drain", "force-up", "force-down", "pause", "approve", "drop", "delete"]
     subject: str
@@ -344,6 +401,8 @@ class StandingOrder(TypedDict):
 
 
 class PastDecision(TypedDict):
+    """An earlier decision about which addresses a name should have."""
+
     at: str
     desired: list[str]
     rule: str
@@ -351,11 +410,11 @@ class PastDecision(TypedDict):
 
 
 class Why(TypedDict):
-    """``at``: the moment it speaks of. Without a journal, ``endpoints`` is empty for one in the
-    past, and ``published`` is what the changes still in memory say. ``provider``: as in `Zone`.
-    ``sources``: where endpoints are found that the configuration does not list. ``answered``: what
-    all name servers together answer, where that differs from ``published``. ``alone``: what to call
-    it in a command, where ``name`` would mean other providers, too."""
+    """The explanation of a name's DNS records, as shown by ``dnslbctl why``.
+
+    For a past time without a journal, ``endpoints`` is empty and ``published`` is reconstructed
+    from the changes that are still in memory.
+    """
 
     name: str
     published: list[str] | None
@@ -366,6 +425,7 @@ class Why(TypedDict):
     plan_id: str | None
     sentence: str
     at: str
+    """The time that the explanation refers to."""
     zone: str | None
     state: LoadBalancerState
     frozen: str | None
@@ -374,16 +434,29 @@ class Why(TypedDict):
     changes: list[Change]
     history: list[PastDecision]
     provider: NotRequired[str]
+    """The name of the provider's configuration table; "" if there is only one provider."""
     sources: NotRequired[list[str]]
+    """The discovery sources of the load balancer."""
     answered: NotRequired[list[str]]
+    """All addresses that the name servers return.
+
+    Present only if they differ from ``published``.
+    """
     alone: NotRequired[str]
+    """The name to use in a command that should affect only this provider.
+
+    Present if ``name`` matches several.
+    """
     blockers: NotRequired[list[str]]
     """Each reason why the name cannot fail over, with its fix; missing if none is known."""
 
 
 class CommandRequest(TypedDict):
-    """``for_seconds`` and ``expires_at`` exclude each other; neither: without end. ``wait``: with
-    drain and clear, the answer comes when DNS answers so, or is a refusal after ``timeout``."""
+    """An operator command, such as drain, pause or approve.
+
+    ``for_seconds`` and ``expires_at`` are mutually exclusive. Without either, the override never
+    expires.
+    """
 
     kind: str
     subjects: NotRequired[list[str]]
@@ -395,65 +468,84 @@ class CommandRequest(TypedDict):
     delete: NotRequired[bool]
     timeout: NotRequired[float]
     wait: NotRequired[bool]
+    """For drain and clear: respond only once DNS serves the result, or fail after ``timeout``."""
 
 
 class PreviewRequest(TypedDict):
-    """``orders``: lists of commands of one kind that would be given together, each on one subject.
-    Reasons and lengths may be left out."""
+    """A request to preview commands without executing them."""
 
     orders: list[list[CommandRequest]]
+    """Lists of commands that would be submitted together.
+
+    The commands in a list are of one kind and have one subject each. Reasons and durations may be
+    omitted.
+    """
 
 
 class Effect(TypedDict):
-    """``name``: the load balancer or record that it is about, where there are several. ``warns``: a
-    person should think about it. ``lists``: it lists what the effect before it is about."""
+    """One line of a command preview."""
 
     text: str
     name: NotRequired[str]
+    """The load balancer or record that the line refers to, if the preview covers several."""
     warns: NotRequired[bool]
+    """Whether the line is a warning."""
     lists: NotRequired[bool]
+    """Whether the line lists the subjects of the preceding effect."""
 
 
 class Preview(TypedDict):
-    """What one list of commands would do now. ``forbids``: why it can do nothing, or null.
-    ``confirm``: it lowers safety, so a person should confirm it. By their place in the list:
-    ``left_out`` are commands that would be refused, ``insist`` those that need that field."""
+    """The predicted result of one list of commands."""
 
     effects: list[Effect]
     forbids: str | None
+    """Why none of the commands can be executed, or null."""
     confirm: bool
+    """Whether the commands are risky enough that the operator should confirm them."""
     left_out: list[int]
+    """Positions of the commands that would be refused."""
     insist: list[int]
+    """Positions of the commands that succeed only with ``insist`` set."""
 
 
 class CommandReply(TypedDict):
+    """The result of an operator command."""
+
     ok: bool
     sentences: list[str]
 
 
 class ClusterRequest(TypedDict):
+    """A Raft administration command."""
+
     command: str
     arguments: NotRequired[list[str]]
 
 
 class ClusterReply(TypedDict):
+    """The result of a Raft administration command, as text lines and as values."""
+
     lines: list[str]
     values: dict[str, object]
 
 
 class Error(TypedDict):
-    """``kind`` is "no-leader" where trying again later may help, else "refused", "bad-request",
-    "not-found" or "busy"; over the network also "denied", "control-socket" (``socket``: which)
-    and "not-leader" (``leader``: whom to ask)."""
+    """The body of an error response.
+
+    ``kind`` is "no-leader" (retrying later may help), "refused", "bad-request", "not-found" or
+    "busy". Remote clients can also get "denied", "control-socket" and "not-leader".
+    """
 
     error: str
     kind: str
     socket: NotRequired[str]
+    """With "control-socket": the path of the socket to use instead."""
     leader: NotRequired[Leader]
+    """With "not-leader": the member to send the request to."""
 
 
 WatchRow = list[object]
-"""One endpoint of the watch stream: the fields of `WATCH_ROW`, in that order."""
+"""One endpoint in the watch stream: a list of values in the order of `WATCH_ROW`."""
 
 WATCH_ROW = (
     "endpoint",
@@ -472,13 +564,16 @@ WATCH_ROW = (
     "history",
     "settles_at",
 )
-"""``votes`` is one letter for each agent, in the order of ``agents``: u up, d down, ? unknown.
-``history``: a character for each minute, as in `Endpoint`, from the minute ``history_from`` on,
-which is counted from 1970. The last one holds until the row comes again."""
+"""The field names of a `WatchRow`, in order.
+
+``votes`` has one letter per agent, in the order of ``agents``: u (up), d (down) or ? (unknown).
+``history`` has one character per minute, as in `Endpoint`, starting at ``history_from`` (minutes
+since the Unix epoch). Its last character stays valid until the row is sent again.
+"""
 
 
 class WatchLoadBalancer(TypedDict):
-    """``rows``: all of its endpoints; absent in a delta when the list itself did not change."""
+    """One load balancer in the watch stream."""
 
     zone: str | None
     state: LoadBalancerState
@@ -491,20 +586,22 @@ class WatchLoadBalancer(TypedDict):
     min_published: int
     sources: NotRequired[list[str]]
     rows: NotRequired[list[WatchRow]]
+    """All of its endpoints. Absent from a delta if the set of endpoints did not change."""
 
 
 class WatchDelta(TypedDict):
-    """What changed since ``seq`` - 1; absent keys did not. ``rows``: load balancer → index as
-    text → row. ``status`` comes without ``agents``, which stand beside it."""
+    """The changes since the previous event of the watch stream. Unchanged keys are absent."""
 
     seq: int
     at: str
     status: NotRequired[Status]
+    """The status without its ``agents`` key, which is sent separately."""
     agents: NotRequired[list[Agent]]
     members: NotRequired[list[Member]]
     changes: NotRequired[list[Change]]
     orders: NotRequired[list[StandingOrder]]
     lbs: NotRequired[dict[str, WatchLoadBalancer]]
     rows: NotRequired[dict[str, dict[str, WatchRow]]]
+    """Changed endpoints, by load balancer name and then by row index (as a string)."""
     gone: NotRequired[list[str]]
     events: NotRequired[list[dict[str, object]]]

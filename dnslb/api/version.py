@@ -1,8 +1,8 @@
-"""Which API this is: the prefix of its paths and the headers that each answer carries.
+"""The version prefix of the control API's paths, and the headers of its responses.
 
-Not the version of the program: that one is told in the header and never compared by clients.
-
-What stands under a prefix only ever grows. A shape that changes gets a new prefix.
+The API version is independent of the program version, which is sent in a header and which clients
+never compare. Under one prefix, changes are only additive; an incompatible change needs a new
+prefix.
 """
 
 from __future__ import annotations
@@ -11,17 +11,19 @@ API_VERSION = "v1"
 PREFIX = f"/{API_VERSION}"
 
 VERSION_HEADER = "Dnslb-Version"
-"""The daemon's program version; an answer without it does not come from dnslb."""
+"""Header with the daemon's program version. A response without it does not come from dnslb."""
 
 STALE_HEADER = "Dnslb-Stale"
-"""Why the answer may be out of date: the instance that knows could not be asked."""
+"""Header that explains why the response may be stale: the leader could not be queried."""
 
 MISSING_HEADER = "Dnslb-Missing"
-"""What may be missing from an answer about the past, and why."""
+"""Header that explains what may be missing from a response to a history query, and why."""
 
 HERE = "here"
-"""Parameter of a member that asks another one only for what that one knows itself."""
+"""Query parameter with which a member requests only another member's local data."""
 
 TIME_HEADER = "Dnslb-Time"
-"""The daemon's wall clock at the answer, RFC 3339: ages are computed against it, so a client
-whose clock is wrong, or who sits elsewhere, still shows the right ones."""
+"""Header with the daemon's current time (RFC 3339).
+
+Clients compute ages against it, so that they are correct even if the client's clock is wrong.
+"""

@@ -9,14 +9,17 @@ from dnslb.model.status import Attention
 
 
 def about_message(alert: Attention, names: Container[str]) -> messages.About:
-    """Return the facts that apply. ``names`` contains the names of all load balancers."""
+    """Return the machine-readable facts about an alert.
+
+    ``names`` contains the names of all load balancers.
+    """
     facts = alert.facts
     if facts is None:
         return legacy_text.about(alert.kind, alert.subject, alert.sentence, alert.next, names)
     about: messages.About = {}
     if facts.held:
         about["held"] = list(facts.held)
-    # A subject can be an RRset: a name, a space and a type.
+    # The subject may be an RRset, written as "NAME TYPE".
     candidates = (alert.subject.partition(" ")[0], facts.name)
     if name := next((one for one in candidates if one in names), None):
         about["name"] = name

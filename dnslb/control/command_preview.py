@@ -1,6 +1,7 @@
-"""What orders would do now, for people who are about to give them. Nothing is carried out.
+"""Previews the effect of operator commands without executing them. No I/O.
 
-Pure. The controller judges each order again when it is given (`decide.state.operator_commands`).
+A preview is only advisory: the controller validates each command again when it is submitted
+(`decide.state.operator_commands`).
 """
 
 from __future__ import annotations
@@ -28,15 +29,16 @@ _ON_ENDPOINTS = ("drain", "force-up", "force-down", "clear")
 
 
 class Concerned(NamedTuple):
-    """One load balancer, and those of its endpoints that the orders name. ``orders``: the place of
-    each order in the list. ``living``: addresses all of whose endpoints count as living;
-    ``remain``: those of them that no order names."""
+    """A load balancer and those of its endpoints that the previewed commands target."""
 
     view: LoadBalancerView
     endpoints: tuple[EndpointView, ...]
     orders: tuple[int, ...]
+    """Positions, in the command list, of the commands that target this load balancer."""
     living: frozenset[str]
+    """Addresses whose endpoints all count as healthy."""
     remain: frozenset[str]
+    """The healthy addresses that no command targets."""
 
     @property
     def name(self) -> str:
@@ -44,18 +46,22 @@ class Concerned(NamedTuple):
 
     @property
     def leaving(self) -> frozenset[str]:
+        """The addresses of the targeted endpoints."""
         return frozenset(one.endpoint.address for one in self.endpoints)
 
     @property
     def rest(self) -> Rest:
-        """What a drain leaves."""
+        """Whether draining the targeted endpoints would leave enough addresses, too few or none."""
         view = self.view
         return rest_of(self.living, self.leaving, view.desired, view.min_published)
 
 
 def concerned(orders: Sequence[Command], status: Status) -> Iterator[Concerned | None]:
-    """What the orders name, one load balancer after the other, so that other tasks can run in
-    between; None for one that has nothing of it. Raises `InvalidValue`."""
+    """Yield, for each candidate load balancer, the endpoints that the commands target.
+
+    Yields None for a load balancer without a match, so that the caller can let other tasks run
+    after each one. Raises `InvalidValue` for a malformed name or endpoint.
+    """
     if orders[0].kind not in _ON_ENDPOINTS:
         return
     wanted = [
@@ -70,7 +76,10 @@ def concerned(orders: Sequence[Command], status: Status) -> Iterator[Concerned |
 
 
 def _concerned(view: LoadBalancerView, wanted: Sequence[tuple[int, str]]) -> Concerned | None:
-    """``wanted``: the place of each order, and what it calls its endpoint."""
+    """Match commands against the endpoints of one load balancer; return None if none matches.
+
+    ``wanted`` holds each command's position in the list and its endpoint selector.
+    """
     by_name: dict[str, list[EndpointView]] = {called: [] for _, called in wanted}
     for one in view.endpoints:
         for called in by_name.keys() & {*one.endpoint.names}:
@@ -86,7 +95,10 @@ def _concerned(view: LoadBalancerView, wanted: Sequence[tuple[int, str]]) -> Con
 
 
 class Preview:
-    """``found``: what `concerned` said. ``changes``: those of the instance that may write."""
+    """Builds the preview of a list of commands that are all of one kind.
+
+    ``found`` holds the results of `concerned`, and ``changes`` the leader's DNS changes.
+    """
 
     def __init__(
         self,
@@ -110,7 +122,7 @@ class Preview:
         }
 
     def message(self) -> messages.Preview:
-        """Raises `InvalidValue`."""
+        """Return the preview as an API message. Raises `InvalidValue` for a malformed subject."""
         order = self._orders[0]
         if order.kind in ("approve", "drop"):
             self._decide(order.kind)
@@ -183,7 +195,10 @@ class Preview:
             self._told["insist"] += one.orders
 
     def _next_priority(self, one: Concerned) -> None:
-        """Of several priorities the lowest with a living endpoint is published, alone."""
+        """Warn if the drain fails over to the next priority.
+
+        Only the lowest priority that has a healthy endpoint is published.
+        """
         left = [e.endpoint.priority for e in one.view.endpoints if e.endpoint.address in one.remain]
         if left and min(left) > min(e.endpoint.priority for e in one.endpoints):
             takes_over = _count(left.count(min(left)), "endpoint")
@@ -228,7 +243,9 @@ class Preview:
         self._say(f"{said}: {effect}")
 
     def _is_overridden(self, order: Command) -> bool:
-        """Also an endpoint that left the configuration."""
+        """Return whether the command's endpoint has an override, even if it is no longer
+        configured.
+        """
         lb, subject = order.lb or "", order.subjects[0]
         overrides = self._status.operator.overrides
         return (lb, subject) in overrides or (lb, decode_subject(read_called(subject))) in overrides
@@ -239,7 +256,10 @@ class Preview:
     # --------------------------------------------------------------------------- several of them
 
     def _several(self, kind: str) -> None:
-        """What an order may not do to a name is left out, and all else is done."""
+        """Preview commands on several endpoints.
+
+        Those that would be refused are listed as skipped.
+        """
         for one in self._found:
             match kind:
                 case "drain":
@@ -286,8 +306,11 @@ class Preview:
         self._list(one.orders)
 
     def _clear_several(self, one: Concerned) -> None:
-        """An endpoint that an order on its site holds is not cleared: that would free others, which
-        nobody chose."""
+        """Preview clearing the overrides of several endpoints of one load balancer.
+
+        Endpoints under a site-wide override are skipped, because clearing it would also affect
+        endpoints that the operator did not select.
+        """
         held = [row for row in one.endpoints if row.override is not None]
         mine = [row for row in held if row.override and not row.override.site]
         if of_site := len(held) - len(mine):
@@ -305,7 +328,7 @@ class Preview:
         self._told["left_out"] += [i for i in one.orders if i not in cleared]
 
     def _list(self, places: Collection[int]) -> None:
-        """Each of them: nothing is ordered for a row that nobody sees here."""
+        """List the subjects of these commands, so the operator sees every affected endpoint."""
         subjects = [self._orders[place].subjects[0] for place in places]
         self._told["effects"].append({"text": ", ".join(subjects), "lists": True})
 
@@ -334,6 +357,7 @@ class Preview:
     # ------------------------------------------------------------------- held changes, old names
 
     def _decide(self, kind: str) -> None:
+        """Preview an ``approve`` or ``drop`` command."""
         subjects = [order.subjects[0] for order in self._orders]
         if site_in(subjects[0]) or subjects[0] in self._status.loadbalancers:
             self._return(kind, subjects[0])
@@ -356,7 +380,7 @@ class Preview:
                 self._say(f"{len(gone)} of them: not held any more, or another change now")
 
     def _return(self, kind: str, subject: str) -> None:
-        """Of addresses that wait for a person, at a site or of a name."""
+        """Preview approving or rejecting the held failback of a site or a load balancer."""
         waiting = {row.subject for row in self._status.attention if row.kind == "held-return"}
         if subject not in waiting:
             self._told["forbids"] = "nothing waits to return there any more"

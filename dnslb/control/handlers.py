@@ -1,10 +1,10 @@
-"""The paths of the control API, and their answers.
+"""Routes and request handlers of the control API.
 
-Every answer is JSON, errors included: ``{"error": sentence, "kind": ...}``. `views` makes the
-answers, and the controller decides whether a command is allowed.
+Every response is JSON, including errors: ``{"error": message, "kind": ...}``. `serializers` builds
+the responses, and the controller decides whether a command is allowed.
 
-The identity of a client comes from the kernel or a certificate, never from the request. A handler
-holds the event loop for a few milliseconds at most.
+A client's identity comes from the kernel or its certificate, never from the request. A handler
+blocks the event loop for a few milliseconds at most.
 """
 
 from __future__ import annotations
@@ -75,11 +75,11 @@ Reload = Callable[[], Awaitable[CommandReply]]
 
 
 class Unknown(LookupError):
-    """There is no object with the requested name."""
+    """The requested object does not exist, or its name is ambiguous (HTTP 404)."""
 
 
 class Handlers:
-    """Answers requests by the daemon's status and log. Can be used as a handler of `dnslb.net`."""
+    """The HTTP handler of the control API: serves the daemon's status, event log and commands."""
 
     def __init__(
         self,
@@ -123,7 +123,10 @@ class Handlers:
         )
 
     async def __call__(self, request: Request, permission: Permission | None = None) -> Response:
-        """``permission`` None: a client that could connect may do everything."""
+        """Route a request and turn errors into JSON responses.
+
+        If ``permission`` is None, every client that can connect has full access.
+        """
         try:
             if permission is not None:
                 permission.check(request)
@@ -141,7 +144,10 @@ class Handlers:
             return self._error(error.status, sentence, headers=error.headers)
 
     async def recall_changes(self) -> None:
-        """For an instance that begins to write. Raises `NotKept` if the journal cannot be read."""
+        """Load the last hour's DNS changes from the journals when this instance becomes the leader.
+
+        Raises `NotKept` if the journal cannot be read.
+        """
         if self.past is not None:
             self._watchers.earlier = await read_earlier(
                 self.past, self._led.heard, self._clock.now().wall
@@ -224,7 +230,10 @@ class Handlers:
         return _with_missing(self._stream(list_pieces(iter(rows))), missing)
 
     async def snapshot(self, request: Request) -> Response:
-        """A state file, as text, since it has a digest of its bytes."""
+        """Return a backup of the state.
+
+        It is sent as a JSON string because its checksum covers the exact bytes.
+        """
         try:
             if self.take_snapshot is None:
                 raise CommandRefused("this instance has no state that could be saved")
@@ -244,8 +253,11 @@ class Handlers:
         request: Request,
         answer: Callable[[str, Mapping[str, str]], Awaitable[Iterator[bytes]]],
     ) -> Response:
-        """The answer of the instance that may write. If it cannot be asked, our own answer, with
-        the reason why it may be out of date."""
+        """Return the leader's response to a read request.
+
+        If the leader cannot be queried, return the local response, with a header that explains why
+        it may be stale.
+        """
         if self._elsewhere is None:
             return self._stream(await answer(request.path, request.parameters))
         try:
@@ -258,8 +270,10 @@ class Handlers:
         return Response(200, there, headers=self._headers())
 
     async def read(self, path: str, parameters: Mapping[str, str]) -> bytes:
-        """Our own answer, for another instance that has to answer a client. Raises
-        `CommandRefused`."""
+        """Serve a read request that another instance forwarded on behalf of a client.
+
+        Raises `CommandRefused` if the request is invalid or the data is not available.
+        """
         try:
             if HERE in parameters:
                 return await self._past.own(path, parameters, self._led.heard)
@@ -298,16 +312,19 @@ class Handlers:
     async def _event_lines(
         self, after: int, follow: bool, closing: trio.Event, earlier: Sequence[LogEntry] = ()
     ) -> AsyncIterator[bytes]:
-        """A line for each event with a higher number than ``after``. An empty line now and then, so
-        that the client can see that the connection works. ``earlier``: of earlier runs, too, so
-        that their numbers may be below 1."""
+        """Yield one JSON line for each event whose sequence number is greater than ``after``.
+
+        While following, an empty line is sent periodically as a heartbeat. ``earlier`` holds
+        historical events to send first. They may come from previous runs, so their sequence numbers
+        can be less than 1.
+        """
         for begin in range(0, len(earlier), 200):
             numbered = enumerate(earlier[begin : begin + 200], after + 1 - len(earlier) + begin)
             lines = [to_json(serializers.event_message(seq, entry)) for seq, entry in numbered]
             yield b"\n".join([*lines, b""])
         log = self._operations.log
         if after > log.revision:
-            after = 0  # the number is of an earlier run of this daemon
+            after = 0  # the sequence number is from a previous run of the daemon
         while True:
             last_round = closing.is_set() or not follow
             entries, revision = log.value, log.revision
@@ -333,7 +350,7 @@ class Handlers:
     # -------------------------------------------------------------------------------- steering
 
     async def preview(self, request: Request) -> Response:
-        """What orders would do, for people who are about to give them."""
+        """Return what the posted commands would do, without executing them."""
         now, told = self._clock.now(), []
         led, status = await self._led.newest(), self._operations.status.value
         changes = led if led is not None else [*map(serializers.change_message, status.changes)]
@@ -376,7 +393,7 @@ class Handlers:
         return self._json({"lines": list(reply.lines), "values": dict(reply.values)})
 
     async def reload(self, request: Request) -> Response:
-        """Only this instance reloads: each member of a cluster has its own file."""
+        """Reload the configuration of this instance only; each cluster member has its own file."""
         if self.reload_configuration is None:
             return self._error(409, "this instance has no configuration that it could read again")
         reply = await self.reload_configuration()
@@ -385,7 +402,7 @@ class Handlers:
         return self._json({"ok": True, "sentences": list(reply.sentences)})
 
     async def _who(self, peer: Peer) -> str:
-        """The user at the other end, for the audit log."""
+        """Return the client's user name for the audit log."""
         if peer.certificate is not None:
             return peer.certificate.common_name or str(peer)
         if peer.credentials is None:
@@ -394,7 +411,7 @@ class Handlers:
         if uid not in self._names:
             if len(self._names) >= NAMES_MAX:
                 self._names.clear()
-            # The user database may be on another machine, and may be slow or fail.
+            # The user database may be remote (LDAP, for example), so the lookup can hang or fail.
             with trio.move_on_after(NAME_LOOKUP_S) as in_time:
                 name = await trio.to_thread.run_sync(_user_name, uid, abandon_on_cancel=True)
             if in_time.cancelled_caught:
@@ -405,8 +422,10 @@ class Handlers:
     # --------------------------------------------------------------------------------- answers
 
     def _called(self, text: str) -> str:
-        """What the one load balancer is called that is meant, if there is one now. Raises
-        `Unknown` if there are several."""
+        """Resolve a name from a request to the key of its load balancer.
+
+        An unknown name is returned as it is. Raises `Unknown` if several providers have the name.
+        """
         name, status = _to_name(text), self._operations.status.value
         if name in status.loadbalancers:
             return name
@@ -417,7 +436,10 @@ class Handlers:
         return name
 
     def _loadbalancer(self, text: str) -> LoadBalancerView:
-        """The load balancer of that name, however it is written; raises `Unknown`."""
+        """Return the load balancer for any spelling of its name.
+
+        Raises `Unknown` if there is none.
+        """
         name = self._called(text)
         if (view := self._operations.status.value.loadbalancers.get(name)) is None:
             raise _no_loadbalancer(name)
@@ -473,7 +495,7 @@ def _with_header(response: Response, name: str, sentence: str) -> Response:
 
 
 async def _turning(parts: Iterator[bytes]) -> AsyncIterator[bytes]:
-    """Lets other tasks run between the parts, also between those that are not sent."""
+    """Yield the non-empty chunks, letting other tasks run after every chunk, even an empty one."""
     for part in parts:
         if part:
             yield part

@@ -1,7 +1,6 @@
-"""Turns requests to the control API into values of the model, and checks who may send them over the
-network. Does no I/O.
+"""Parses control API requests into model values, and authorizes remote clients. No I/O.
 
-Unknown keys are refused: a mistyped ``expires_at`` must not mean "for ever".
+Unknown keys are rejected, so that a mistyped ``expires_at`` cannot create a permanent override.
 """
 
 from __future__ import annotations
@@ -22,12 +21,14 @@ from dnslb.net.listeners import Peer
 
 TEXT_LENGTH_MAX = 1000
 DATA_LENGTH_MAX = 64 * 1024
-"""Of an argument of `apply_log`, which is kept and applied as nothing; how many bytes it may be is
-the cluster's to say."""
+"""Maximum length of an argument of ``apply_log``, which the Raft log stores as a no-op.
+
+The cluster enforces its own limit in bytes.
+"""
 SUBJECTS_MAX = 100
 ORDERS_MAX = 50
 FORESEEN = ("drain", "force-up", "force-down", "clear", "approve", "drop", "release")
-"""Kinds of commands of which `preview` says what they would do."""
+"""The command kinds that can be previewed."""
 TIMEOUT_DEFAULT_S = 30.0
 TIMEOUT_S_MAX = 3600.0
 _KEYS = frozenset(
@@ -52,12 +53,15 @@ _SUBJECTS: Mapping[CommandKind, tuple[int, int, str]] = {
 
 
 def to_command(body: bytes, by: str, wall_s: float) -> tuple[Command, float]:
-    """The command and how many seconds to wait for its effect; raises `Malformed`."""
+    """Parse a command request. Return the command and how many seconds to wait for its effect.
+
+    Raises `Malformed` if the request is invalid.
+    """
     return _to_command(_object(body), by, wall_s)
 
 
 def to_orders(body: bytes, wall_s: float) -> list[list[Command]]:
-    """Lists of commands whose effect is asked for; raises `Malformed`."""
+    """Parse a preview request into lists of commands. Raises `Malformed` if it is invalid."""
     orders = _object(body).get("orders")
     lists = orders if isinstance(orders, list) else []
     if not 0 < len(lists) <= ORDERS_MAX:
@@ -107,7 +111,10 @@ def _to_command(fields: Mapping[str, object], by: str, wall_s: float) -> tuple[C
 
 
 def to_cluster_command(body: bytes, by: str) -> ClusterCommand:
-    """A raft command with its arguments as written; raises `Malformed`."""
+    """Parse a Raft command, leaving its arguments as strings.
+
+    Raises `Malformed` if it is invalid.
+    """
     fields = _object(body)
     for key in fields:
         if key not in ("command", "arguments", "async"):
@@ -120,7 +127,7 @@ def to_cluster_command(body: bytes, by: str) -> ClusterCommand:
 
 
 def to_flag(parameters: Mapping[str, str], name: str) -> bool:
-    """A field of a query that is 1 or 0 or absent; raises `Malformed`."""
+    """Parse a query parameter that is 0, 1 or absent. Raises `Malformed` for any other value."""
     value = parameters.get(name, "0")
     if value not in ("0", "1"):
         raise Malformed(f"{name}: 0 or 1 was expected, not {value[:40]!r}")
@@ -128,7 +135,10 @@ def to_flag(parameters: Mapping[str, str], name: str) -> bool:
 
 
 def to_count(parameters: Mapping[str, str], name: str) -> int:
-    """A field of a query that is a whole number, 0 when absent; raises `Malformed`."""
+    """Parse a non-negative integer query parameter (default 0).
+
+    Raises `Malformed` if it is invalid.
+    """
     value = parameters.get(name, "0")
     if not (value.isascii() and value.isdecimal()) or len(value) > 18:
         raise Malformed(f"{name}: a whole number was expected, not {value[:40]!r}")
@@ -168,7 +178,7 @@ def _texts(
 def _check_text(value: object, key: str, length_max: int = TEXT_LENGTH_MAX) -> str:
     if not isinstance(value, str) or len(value) > length_max:
         raise Malformed(f"{key}: a text of at most {length_max} characters was expected")
-    # This text is shown on terminals, and kept in logs for a long time.
+    # The text is later printed on terminals and written to logs.
     if not without_joiners(value).isprintable():
         raise Malformed(f"{key}: one line without control characters was expected")
     return value
@@ -193,7 +203,7 @@ def _number(fields: Mapping[str, object], key: str) -> float | None:
 
 
 def _expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
-    """When an order ends, on the wall clock. None: it has no end."""
+    """Return the wall-clock time at which the override expires, or None if it never does."""
     for_s = _number(fields, "for_seconds")
     at = _text(fields, "expires_at")
     if for_s is not None and at:
@@ -214,7 +224,10 @@ RAFT_QUESTIONS = frozenset(
 
 
 class Denied(Exception):
-    """``str()`` is a sentence. ``kind`` and ``more`` are added to the answer."""
+    """The client is not authorized to make this request (HTTP 403).
+
+    ``kind`` and ``more`` are added to the error response.
+    """
 
     def __init__(self, sentence: str, kind: str = "denied", **more: str) -> None:
         super().__init__(sentence)
@@ -224,19 +237,21 @@ class Denied(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Permission:
-    """What a client at one network port may do, by the roles in its certificate.
+    """Authorizes requests on a network port by the roles in the client's certificate.
 
-    Anything that is not known to be read-only counts as a command, and needs the role operator. No
-    role implies another. The control socket does not use this, since its file mode decides.
-    ``socket``: the path of the control socket. ``insecure``: without TLS, clients on other machines
-    are answered, too (-raft-insecure).
+    Any request that is not known to be read-only requires the operator role. No role implies
+    another. The control socket does not use this class; its file mode controls access.
     """
 
     socket: str
+    """Path of the control socket, which error messages point to."""
     insecure: bool = False
+    """Whether to serve remote clients without TLS (``--raft-insecure``)."""
 
     def check(self, request: Request) -> None:
-        """Raises `Denied`, or `Malformed` if it is neither a read request nor a command."""
+        """Raise `Denied` if the client may not make this request, or `Malformed` if it cannot be
+        parsed.
+        """
         changes = not is_question(request)
         if request.peer.certificate is None:
             self._check_plain(request.peer, changes)
@@ -271,7 +286,7 @@ def _check_roles(peer: Peer, roles: frozenset[str], changes: bool) -> None:
 
 
 def is_question(request: Request) -> bool:
-    """Whether the request is read-only. Raises `Malformed`."""
+    """Return whether the request is read-only. Raises `Malformed` for an invalid Raft command."""
     if request.method in ("GET", "HEAD"):
         return True
     if (request.method, request.path) == ("POST", f"{PREFIX}/preview"):

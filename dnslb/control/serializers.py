@@ -1,8 +1,8 @@
-"""Turns the model into the messages of the API. Does no I/O.
+"""Converts model values into control API messages. No I/O.
 
-Only this module computes ages, from instants of one clock. Unknown values are null, never zero or
-empty. Large answers are made in pieces of a few milliseconds, so that other tasks can run in
-between and no complete answer is held in memory.
+Ages are computed only here, from readings of a single clock. Unknown values are null, never zero or
+empty. Large responses are produced in chunks that take a few milliseconds each, so that other tasks
+can run in between and no complete response is held in memory.
 """
 
 from __future__ import annotations
@@ -52,10 +52,9 @@ _OPEN = frozenset({"pending", "held", "applying", "failed"})
 
 @dataclass(slots=True)
 class InstanceInfo:
-    """About the process. Only ``provider`` and ``fenced`` change, if a reload adds a provider.
+    """Facts about the running daemon that the control API reports.
 
-    ``started``: the instant on all three clocks. ``address``: where members and clients on other
-    machines reach it, or "".
+    Only ``provider`` and ``fenced`` can change, when a reload adds a provider.
     """
 
     instance_id: str
@@ -63,11 +62,13 @@ class InstanceInfo:
     election: str
     port: int
     started: Now
+    """The start time of the process, on all three clocks."""
     socket: str = ""
     owner_id: str | None = None
     provider: str | None = None
     fenced: bool = False
     address: str = ""
+    """The address at which other members and remote clients reach this instance, or ""."""
 
 
 def time_or_none(wall_s: float | None) -> str | None:
@@ -136,7 +137,8 @@ def status_message(
         "revision": status.revision,
         "cluster_id": cluster.cluster_id,
         "socket": info.socket,
-        # Uses the counts in the views: looking at each endpoint would make ten thousand views.
+        # Use the precomputed counts: iterating would build a view for each of thousands of
+        # endpoints.
         "endpoints": {
             "total": sum(view.total for view in lbs),
             "living": sum(view.living for view in lbs),
@@ -297,7 +299,11 @@ def override_message(override: Override | None) -> messages.EndpointOverride | N
 
 
 def is_shown(change: ChangeView, now: Now) -> bool:
-    """Whether ``changes`` without ``--all`` lists it: open, or ended within the last hour."""
+    """Return whether ``dnslbctl changes`` lists the change without ``--all``.
+
+    It does if the change is unfinished, finished within the last hour, or replaced records that
+    resolvers may still have cached.
+    """
     if change.state in _OPEN:
         return True
     ended = change.published_wall or change.applied_wall or change.created_wall
@@ -364,7 +370,7 @@ def override_order(override: Override) -> messages.StandingOrder:
 
 
 def order_messages(status: Status) -> list[messages.StandingOrder]:
-    """All orders of operators that are in force, overrides first."""
+    """Return all active overrides, followed by pauses, approvals, rejections and deletions."""
     operator = status.operator
     rows = [override_order(override) for override in operator.overrides.values()]
     rows += [
@@ -400,7 +406,7 @@ def _approval_message(kind: str, subject: str, approval: Approval) -> messages.S
 
 
 def event_message(seq: int, entry: LogEntry) -> dict[str, object]:
-    """The fields of the entry, beside the four that every event has."""
+    """Return a log entry as an API event: its own fields plus seq, at, kind and message."""
     return {
         **entry.fields,
         "seq": seq,
@@ -424,24 +430,24 @@ LETTERS: Final = "?ud"
 _TO_LETTERS: Final = LETTERS.encode().ljust(256, b"?")
 
 RoundTrip = Callable[[Monitor], float | None]
-"""Seconds that the answer to the last check of a monitor took; None: nobody knows."""
+"""Returns the round-trip time of a monitor's last check in seconds, or None if it is unknown."""
 
 
 def unmeasured(monitor: Monitor) -> None:
-    """The `RoundTrip` of an instance that checks nothing itself."""
+    """Return None; the `RoundTrip` implementation for an instance that runs no health checks."""
 
 
 StatusOf = Callable[[Monitor], int]
-"""The HTTP status code of that answer, if it was good; else 0."""
+"""Returns the HTTP status code of a monitor's last check if the check passed, otherwise 0."""
 
 
 def unanswered(monitor: Monitor) -> int:
-    """The `StatusOf` of an instance that checks nothing itself."""
+    """Return 0; the `StatusOf` implementation for an instance that runs no health checks."""
     return 0
 
 
 def _why_no_vote(report: Report, index: int) -> str:
-    """Of an agent that gives no reason: older releases never do."""
+    """Explain why an agent cast no vote, when its report gives no reason (as in older releases)."""
     monitor = report.monitors.monitors[index]
     if monitor.protocol == EXEC:
         return NOT_RUN_BY_AGENTS
@@ -453,7 +459,7 @@ def _why_no_vote(report: Report, index: int) -> str:
 
 
 class OwnAgent(NamedTuple):
-    """The agent of this instance. Only its checks can be timed here."""
+    """This instance's built-in agent, the only one whose round-trip times are known here."""
 
     name: str
     round_trip_s: RoundTrip
@@ -461,16 +467,17 @@ class OwnAgent(NamedTuple):
 
 
 class Votes:
-    """The agents' votes in one `Status` as of ``now``, by endpoint. An agent without a fresh report
-    votes unknown.
+    """Looks up the agents' votes on an endpoint in one `Status`, as of ``now``.
 
-    Right after a reload, a report may be for another monitor list than the present one. Its votes
-    are then found by their monitors. ``own``: the agent whose round trips are shown. They are not
-    part of a `Status`, because it would then change with every check and wake all watchers.
-    ``recent``: those of the last minutes.
+    An agent without a fresh report votes unknown. Right after a reload, a report may refer to the
+    previous monitor list; its votes are then looked up by monitor instead of by index.
+
+    ``own`` supplies the built-in agent's round-trip times. They are not part of `Status`, which
+    would otherwise change with every check and wake all watchers.
     """
 
     def __init__(self, status: Status, now: Now, own: OwnAgent | None = None) -> None:
+        # The vote history of the last few minutes.
         self.recent = status.recent.at(now.wall)
         self._own = own
         self._monitors = status.monitors
@@ -482,7 +489,9 @@ class Votes:
 
     @cached_property
     def _letters(self) -> list[str]:
-        """For each agent a letter for each monitor; "" if they have to be found one by one."""
+        """One string per agent, with a vote letter per monitor; "" if its report uses another
+        monitor list.
+        """
         found = []
         for agent in self._agents:
             report = agent.report
@@ -495,7 +504,7 @@ class Votes:
         return found
 
     def _vote(self, agent: AgentView, monitor_index: int | None) -> tuple[int | None, str]:
-        """The newest vote of an agent on a monitor, or None, and its message."""
+        """Return an agent's latest vote on a monitor (None if it has none) and its message."""
         report = agent.report
         if report is None:
             return None, "no report yet"
@@ -510,7 +519,7 @@ class Votes:
         return vote, message
 
     def of(self, view: EndpointView) -> dict[str, AgentVote]:
-        """Each agent's vote, its age in seconds, and what the agent says about it."""
+        """Return each agent's vote on the endpoint, with the vote's age and message."""
         votes: dict[str, AgentVote] = {}
         recent = self.recent.levels(view.monitor_index).by_agent
         for agent, age_s in zip(self._agents, self._ages, strict=True):
@@ -539,7 +548,9 @@ class Votes:
         return votes
 
     def letters(self, view: EndpointView) -> str:
-        """The same as one letter for each agent: u, d or ?."""
+        """Return the votes on the endpoint as one letter per agent: u (up), d (down) or ?
+        (unknown).
+        """
         index = view.monitor_index
         if index is None:
             return "?" * len(self._agents)
@@ -558,15 +569,15 @@ _patient = json.JSONEncoder(default=str, ensure_ascii=False, separators=(",", ":
 
 
 def to_json(value: object) -> bytes:
-    """``value`` as compact JSON. Types that JSON does not have become text."""
+    """Encode ``value`` as compact JSON. Values of unsupported types are converted to strings."""
     try:
         return _encoder.encode(value)
-    except UnicodeEncodeError:  # a lone surrogate, which only the slow encoder stands
+    except UnicodeEncodeError:  # only the slower encoder accepts a lone surrogate
         return _patient.encode(value).encode("utf-8", "replace")
 
 
 def per_piece(status: Status) -> int:
-    """How many endpoints."""
+    """Return the number of endpoints in one chunk of a streamed response."""
     return max(VOTES_PER_PIECE // (len(status.agents) + 1), 1)
 
 
@@ -578,8 +589,11 @@ def endpoint_pieces(
     lb: str | None = None,
     called: str | None = None,
 ) -> Iterator[bytes]:
-    """The list of `messages.Endpoint`. ``lb``: only those of this load balancer, at all providers
-    that are meant. ``called``: only those that an operator means by this text."""
+    """Yield a JSON list of `messages.Endpoint` in chunks.
+
+    ``lb`` restricts the list to one load balancer, at every provider that the name refers to.
+    ``called`` restricts it to the endpoints that match this selector.
+    """
     lbs = None if lb is None else status.meant(lb, status.loadbalancers)
     votes = Votes(status, now, own)
     called = None if called is None else read_called(called)
@@ -600,12 +614,12 @@ def endpoint_pieces(
                 lead = b",\n"
                 piece = []
         if not piece and called is not None:
-            yield b""  # nothing found so far: a chance for others nevertheless
+            yield b""  # no match yet; an empty chunk lets other tasks run
     yield (lead if piece or lead == b"[" else b"") + b",\n".join(piece) + b"]\n"
 
 
 def list_pieces(rows: Iterable[object], per_piece: int = 200) -> Iterator[bytes]:
-    """A list of small objects, one by one."""
+    """Yield a JSON list of small objects in chunks of ``per_piece`` items."""
     lead = b"["
     piece: list[bytes] = []
     for row in rows:
@@ -620,7 +634,7 @@ def list_pieces(rows: Iterable[object], per_piece: int = 200) -> Iterator[bytes]
 
 
 def watch_row(view: EndpointView, votes: Votes) -> messages.WatchRow:
-    """The fields of `messages.WATCH_ROW`."""
+    """Return an endpoint as a list of values in the order of `messages.WATCH_ROW`."""
     return [
         view.endpoint.label,
         view.endpoint.address,
@@ -640,7 +654,7 @@ def watch_row(view: EndpointView, votes: Votes) -> messages.WatchRow:
 
 
 def watch_head(view: LoadBalancerView) -> messages.WatchLoadBalancer:
-    """A load balancer without its rows."""
+    """Return a load balancer's fields for the watch stream, without its endpoints."""
     head: messages.WatchLoadBalancer = {
         "zone": view.zone,
         "state": view.state,
@@ -658,7 +672,7 @@ def watch_head(view: LoadBalancerView) -> messages.WatchLoadBalancer:
 
 
 def watch_lb_pieces(status: Status, votes: Votes) -> Iterator[bytes]:
-    """``{"name":{...,"rows":[...]},...}`` over all load balancers."""
+    """Yield all load balancers as JSON, ``{"name":{...,"rows":[...]},...}``, in chunks."""
     at_once = per_piece(status)
     piece: list[bytes] = [b"{"]
     rows = 0

@@ -1,4 +1,7 @@
-"""What people get of DNS: by what name servers answered, else by what was written. Pure."""
+"""Determines which records clients get from DNS. No I/O.
+
+The name servers' responses are used where they are known, and otherwise what dnslb wrote.
+"""
 
 from __future__ import annotations
 
@@ -15,6 +18,7 @@ NAMES_MAX = 20
 
 
 def answers_message(status: Status) -> messages.Answers:
+    """Summarize whether DNS serves what dnslb wrote, and which failed addresses it returns."""
     return {
         "dns": _state_of(status),
         "dead_in_dns": _to_message([*_dead_in_dns(status)]),
@@ -39,12 +43,15 @@ def _state_of(status: Status) -> messages.DnsState:
 
 
 class _Dead(NamedTuple):
-    """Dead addresses of one name that people get. ``since_wall``: the first death."""
+    """The failed addresses of one name that DNS still returns."""
 
     since_wall: float
+    """When the first of these addresses failed."""
     name: str
     addresses: tuple[str, ...]
     is_observed: bool
+    """Whether name servers were queried, as opposed to assuming that they serve what was written.
+    """
 
 
 def _dead_in_dns(status: Status) -> Iterator[_Dead]:
@@ -59,14 +66,18 @@ def _dead_in_dns(status: Status) -> Iterator[_Dead]:
 
 
 def answered(view: LoadBalancerView, rtype: str, zone: ZoneView | None) -> tuple[str, ...]:
-    """The addresses that people get: what stands at the provider, unless a name server differs."""
+    """Return the addresses that clients get: the provider's, unless a name server differs."""
     known: Mapping[RRsetKey, tuple[str, ...]] = {} if zone is None else zone.answered
     written = (one for one in view.published or () if rtype_of(one) == rtype)
     return known.get(RRsetKey(view.name, rtype), tuple(written))
 
 
 def _to_message(found: list[_Dead]) -> messages.DeadInDns:
-    """Of what name servers answer; of what was written only if they say nothing of any name."""
+    """Summarize the failed addresses in DNS.
+
+    Those confirmed by name servers take precedence. The others are reported only if none is
+    confirmed.
+    """
     dead = sorted(one for one in found if one.is_observed) or sorted(found)
     return {
         "addresses": len({address for one in dead for address in one.addresses}),

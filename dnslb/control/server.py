@@ -1,6 +1,6 @@
-"""The servers of the control API: at the control socket, and for clients over the network.
+"""The HTTP servers of the control API: one on the control socket and one for remote clients.
 
-The mode of the socket decides who may connect (`dnslb.net.listeners.open_unix`).
+The socket's file mode determines who may connect (`dnslb.net.listeners.open_unix`).
 """
 
 from __future__ import annotations
@@ -34,8 +34,9 @@ LIMITS = Limits(
 
 
 class ControlServer:
-    """Serves the control socket within one trio run, once. `handlers` also answer over the network:
-    see `make_remote_server`.
+    """Serves the control API on the control socket. An instance can be run only once.
+
+    `make_remote_server` serves the same `handlers` over the network.
     """
 
     def __init__(
@@ -60,7 +61,7 @@ class ControlServer:
 
     @property
     def stats(self) -> HttpStats:
-        """The live counts, for the metrics."""
+        """The server's live counters, for the metrics endpoint."""
         return self._server.stats
 
     async def serve(
@@ -69,17 +70,19 @@ class ControlServer:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serves until `shutdown`, then gives running requests the grace period."""
+        """Serve requests until `shutdown`, then let running requests finish within the grace
+        period.
+        """
         await self._server.serve(listeners, task_status=task_status)
 
     def shutdown(self) -> None:
-        """Accepts no more clients. Streams end within a second."""
+        """Stop accepting connections. Streaming responses end within a second."""
         self._server.shutdown()
 
 
 REMOTE_LIMITS = replace(
     LIMITS,
-    # If all of them watch, there is still room for consoles on this machine.
+    # Even if every remote client opens a watch stream, some remain for local consoles.
     connections_max=WATCHERS_MAX * 3 // 4,
     connections_per_peer_max=WATCHERS_MAX // 2,
     bodies_bytes_max=1024 * 1024,
@@ -94,9 +97,10 @@ def make_remote_server(
     on_error: Callable[[Exception], None],
     on_refused: OnRefused = lambda kind, peer, sentence: None,
 ) -> HttpServer:
-    """The same handlers behind a permission, with limits of their own, so that remote clients
-    cannot use up what the control socket needs. A shared port calls its ``serve_stream``; the
-    caller calls ``shutdown``.
+    """Return a server that offers the control API to authorized remote clients.
+
+    It has its own limits, so that remote clients cannot exhaust those of the control socket. A
+    shared port passes connections to its ``serve_stream``; the caller must call ``shutdown``.
     """
     return HttpServer(
         partial(handlers, permission=permission),

@@ -1,8 +1,8 @@
-"""The ``/watch`` stream of server-sent events: a snapshot, then what has changed.
+"""The ``/watch`` stream of server-sent events: a snapshot, followed by deltas.
 
-Each event has a ``seq`` one higher than the last, and a client that sees a gap connects again. No
-events are queued. A delta is made when its reader is ready, and goes from the moment that this
-reader has seen last to the newest one. So a slow reader gets fewer events, never old ones.
+Events are numbered consecutively by ``seq``, and a client that sees a gap reconnects. Nothing is
+queued: when a client is ready, it gets one delta from the state it last saw to the current state. A
+slow client therefore gets fewer events, never outdated ones.
 """
 
 from __future__ import annotations
@@ -29,46 +29,51 @@ from dnslb.net.clock import Clock
 from dnslb.ports import Cluster, Operations
 
 LOOKED_PER_PIECE = 8
-"""Comparing a row costs so much less than sending it."""
+"""How many times more endpoints a chunk may compare than send; comparing is much cheaper."""
 EVENTS_FIRST = 200
 _HEAD = attrgetter(
     *("zone", "state", "published", "desired", "rule", "sentence", "frozen", "ttl"),
     "min_published",
     "sources",
 )
-"""What `views.watch_head` shows."""
+"""The load balancer attributes that `serializers.watch_head` sends."""
 _RUNNING = frozenset({"at", "uptime_seconds", "revision", "agents"})
 EndpointKey = tuple[str, int]
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """What a reader sees of one moment. ``revision``: of the watched status. ``log_seq``: of the
-    newest entry of ``log``. ``message``: the rendered status. ``led``: the changes of the instance
-    that may write; None if that is this one. ``answers``: what it says that people get.
-    ``earlier``: changes that were made before this instance could write."""
+    """Everything that the watch stream shows at one point in time."""
 
     status: Status
     revision: int
+    """The revision of the watched status."""
     cluster: ClusterView
     log: tuple[LogEntry, ...]
     log_seq: int
+    """The sequence number of the newest entry in ``log``."""
     message: messages.Status
+    """The status, serialized for the API."""
     now: Now
     led: list[messages.Change] | None = None
+    """The leader's DNS changes, or None if this instance is the leader."""
     answers: messages.Answers | None = None
+    """The leader's summary of what DNS currently serves."""
     earlier: Rows = ()
+    """DNS changes made before this instance became the leader."""
 
 
 class EndpointIndex:
-    """The endpoints of each monitor. It is made again with each configuration."""
+    """Maps each monitor to the endpoints that use it. Rebuilt when the configuration changes."""
 
     def __init__(self) -> None:
         self._monitors: MonitorList | None = None
         self._by_monitor: dict[int, list[EndpointKey]] = {}
 
     def learn(self, status: Status) -> Iterator[None]:
-        """Goes through the load balancers of a new configuration, with other tasks in between."""
+        """Rebuild the index if the configuration changed, yielding after each load balancer so that
+        other tasks can run.
+        """
         if status.monitors is self._monitors:
             return
         found: dict[int, list[EndpointKey]] = {}
@@ -88,7 +93,7 @@ class EndpointIndex:
 
 
 def snapshot_pieces(seq: int, sight: Moment) -> Iterator[bytes]:
-    """One event ``snapshot``, in pieces. It replaces all that the reader knows."""
+    """Yield a ``snapshot`` event in chunks. A snapshot replaces the client's entire state."""
     first = max(len(sight.log) - EVENTS_FIRST, 0)
     head = serializers.to_json(
         {
@@ -110,24 +115,31 @@ def snapshot_pieces(seq: int, sight: Moment) -> Iterator[bytes]:
 
 @dataclass(frozen=True, slots=True)
 class Delta:
-    """What differs between two moments. ``parts``: the small keys of `messages.WatchDelta`.
-    ``views``: load balancers whose view has changed. ``voted``: by name, endpoints on which an
-    agent changed its vote. The rows that have changed are found while it is sent."""
+    """The differences between two states of the watch stream.
+
+    Changed endpoint rows are computed lazily, while the delta is being sent.
+    """
 
     old: Status
     new: Status
     now: Now
     parts: dict[str, object]
+    """The small top-level fields of `messages.WatchDelta` that changed."""
     views: tuple[LoadBalancerView, ...] = ()
+    """The load balancers whose view changed."""
     voted: Mapping[str, frozenset[int]] = field(default_factory=dict)
+    """Indexes of the endpoints on which an agent changed its vote, by load balancer name."""
 
     @property
     def is_empty(self) -> bool:
-        """Whether a reader would see no change. It is sent all the same, as a heartbeat."""
+        """Whether the delta changes nothing for the client. Empty deltas serve as heartbeats."""
         return not (self.parts or self.views or self.voted)
 
     def pieces(self, seq: int) -> Iterator[bytes]:
-        """One event ``delta``, in pieces. After an empty piece, other tasks can run."""
+        """Yield a ``delta`` event in chunks.
+
+        An empty chunk marks a point where other tasks can run.
+        """
         head = serializers.to_json({"seq": seq, "at": to_time(self.now.wall), **self.parts})
         yield b"event: delta\nid: %d\ndata: " % seq + head[:-1]
         votes = Votes(self.new, self.now)
@@ -138,7 +150,10 @@ class Delta:
         yield b"}\n\n"
 
     def _row_pieces(self, votes: Votes, lbs: list[bytes]) -> Iterator[bytes]:
-        """The key ``rows``, if there are any. Rows that belong to ``lbs`` are added there."""
+        """Yield the delta's ``rows`` field, if any endpoint changed.
+
+        Entries for the ``lbs`` field are appended to ``lbs``.
+        """
         per_piece = serializers.per_piece(self.new)
         piece: list[bytes] = []
         lead, looked = b',"rows":{', 0
@@ -166,8 +181,10 @@ class Delta:
         yield from (self.new.loadbalancers[name] for name in sorted(other))
 
     def _rows_of(self, view: LoadBalancerView, votes: Votes, lbs: list[bytes]) -> list[int]:
-        """Indexes of the rows that have changed. A load balancer with other endpoints is sent as a
-        whole."""
+        """Return the indexes of the load balancer's changed endpoint rows.
+
+        If its set of endpoints changed, the whole load balancer is appended to ``lbs`` instead.
+        """
         voted = {i for i in self.voted.get(view.name, ()) if i < len(view.endpoints)}
         known = self.old.loadbalancers.get(view.name)
         if known is view:
@@ -186,12 +203,14 @@ class Delta:
 def delta_between(
     old: Moment, new: Moment, places: EndpointIndex, *, ages: bool = True
 ) -> Delta | None:
-    """The change from ``old`` to ``new``; None if votes cannot be compared, so that a snapshot is
-    needed. The cost depends on what has changed, not on the number of endpoints.
+    """Return the delta from ``old`` to ``new``, or None if a new snapshot is needed.
 
-    Views are compared by identity, since the controller keeps a view until something in it changes.
-    Votes are compared as bytes, since two agents can change their votes without a change of the
-    verdict. ``ages``: whether to include the last contact of members, which always changes.
+    A snapshot is needed when the votes cannot be compared. The cost depends on what changed, not on
+    the number of endpoints.
+
+    Views are compared by identity, because the controller reuses a view until it changes. Votes are
+    compared as bytes, because agents can change their votes without changing the health state.
+    ``ages`` selects whether to compare the members' last-contact times, which change constantly.
     """
     parts: dict[str, object] = {}
     if old.message is not new.message and _lasting(old.message) != _lasting(new.message):
@@ -216,7 +235,7 @@ def delta_between(
     before, after = old.status.loadbalancers, new.status.loadbalancers
     if gone := [name for name in before if name not in after]:
         parts["gone"] = gone
-    # A view is the same object until something in it changed.
+    # The controller reuses a view until it changes, so comparing identities is enough.
     changed = tuple(view for name, view in after.items() if before.get(name) is not view)
     voted: dict[str, set[int]] = {}
     for monitor in monitors:
@@ -233,7 +252,7 @@ def _members(sight: Moment, *, ages: bool) -> tuple[MemberView, ...]:
 
 
 def _changed_rows(old: Sequence[EndpointView], new: Sequence[EndpointView]) -> list[int] | None:
-    """Indexes of the rows that have changed; None if they belong to other endpoints."""
+    """Return the indexes of the changed rows, or None if the lists hold different endpoints."""
     if len(old) != len(new):
         return None
     changed = []
@@ -246,7 +265,9 @@ def _changed_rows(old: Sequence[EndpointView], new: Sequence[EndpointView]) -> l
 
 
 def _changed_votes(old: Status, new: Status) -> list[int] | None:
-    """Monitors on which an agent changed its vote; None when votes cannot be compared."""
+    """Return the monitors on which an agent changed its vote, or None if the votes are not
+    comparable.
+    """
     if old.monitors is not new.monitors or len(old.agents) != len(new.agents):
         return None
     changed: set[int] = set()
@@ -290,7 +311,7 @@ def _agents(sight: Moment) -> list[messages.Agent]:
 
 
 def _events(sight: Moment, after: int) -> list[dict[str, object]]:
-    """Log entries with a sequence number above ``after`` that are still kept."""
+    """Return the retained log entries whose sequence number is greater than ``after``."""
     first = sight.log_seq - len(sight.log) + 1
     start = max(after + 1 - first, 0)
     entries = enumerate(sight.log[start:], first + start)
@@ -299,16 +320,18 @@ def _events(sight: Moment, after: int) -> list[dict[str, object]]:
 
 ASK_EVERY_S, ASK_S_MAX = 1.0, 0.5
 Elsewhere = Callable[[str, Mapping[str, str]], Awaitable[bytes | None]]
-"""What the instance that may write answers to a path and its parameters; None where that is this
-one. Raises `CommandRefused` where it cannot be asked."""
+"""Forwards a read request (path and parameters) to the leader and returns the response body.
+
+Returns None if this instance is the leader. Raises `CommandRefused` if the leader cannot be
+queried.
+"""
 
 
 class LeaderChanges:
-    """What only the instance that may write knows, for clients of one that may not: its changes,
-    and ``answers``, what people get of DNS; None if it does not say so.
+    """A follower's cache of what only the leader knows: its DNS changes and what DNS serves.
 
-    It is asked at most once a second, and nothing waits for it for long. Its last answer is used
-    until the next one. ``elsewhere`` None: there is no other instance.
+    The leader is polled at most once per second, with a short timeout, and its last response is
+    used in between. ``elsewhere`` is None if there are no other instances.
     """
 
     def __init__(self, elsewhere: Elsewhere | None, cluster: Cluster, clock: Clock) -> None:
@@ -320,17 +343,20 @@ class LeaderChanges:
         self._heard = b"[]"
         self._heard_from: tuple[str, str] | None = None
         self._heard_before: Rows = ()
+        # The leader's summary of what DNS serves, or None if it does not provide one.
         self.answers: messages.Answers | None = None
 
     @property
     def heard(self) -> Rows:
-        """The last answer about changes that a client of this instance got, and what leaders before
-        had applied. It stays known when this instance leads, or the other one ends."""
+        """The DNS changes last received from the leader, plus those that earlier leaders applied.
+
+        They remain available after the leader stops or this instance takes over.
+        """
         try:
             value: Any = decode(self._heard)
         except Malformed:
-            return []  # the client that asked got it as it is
-        # A leader of another release may say less.
+            return []  # the requesting client received the response unmodified
+        # A leader that runs another release may omit fields.
         needed = messages.Change.__annotations__.keys() - {"serial_only"}  # usually absent
         rows = value if isinstance(value, list) else []
         known = [r for r in rows if isinstance(r, dict) and needed <= r.keys()]
@@ -339,17 +365,21 @@ class LeaderChanges:
     async def read(
         self, elsewhere: Elsewhere, path: str, parameters: Mapping[str, str]
     ) -> bytes | None:
+        """Forward a read request to the leader, and cache the response if it lists DNS changes."""
         said = await elsewhere(path, parameters)
         if said is not None and path == f"{PREFIX}/changes":
             if (leader := self._cluster.view().leader) != self._heard_from:
-                # A new one may not know yet what the one before wrote.
+                # A new leader may not know yet what its predecessor wrote.
                 self._heard_before = applied_since(self.heard, self._clock.now().wall)
                 self._heard_from = leader
             self._heard = said
         return said
 
     async def newest(self) -> list[messages.Change] | None:
-        """None if this instance may write. The same object as long as nothing in it changes."""
+        """Return the leader's DNS changes, or None if this instance is the leader.
+
+        The same list object is returned for as long as its content is unchanged.
+        """
         now = self._clock.now().mono
         view = self._cluster.view()
         if self._elsewhere is None or view.role == "leader":
@@ -368,17 +398,18 @@ class LeaderChanges:
             said = await elsewhere(f"{PREFIX}/answers", {})
             value: Any = None if said is None else decode(said)
         except (CommandRefused, Malformed):
-            return None  # an older release does not know the path
+            return None  # older releases do not serve this path
         return cast(messages.Answers, value) if isinstance(value, dict) else None
 
     async def _ask(self, elsewhere: Elsewhere) -> list[messages.Change] | None:
-        # All changes may be too many to pass on. If so, those that are open or new are passed on.
+        # The full list may be too large to forward. If so, request only unfinished and recent
+        # changes.
         for parameters in ({"all": "1"}, {}):
             try:
                 said = await self.read(elsewhere, f"{PREFIX}/changes", parameters)
                 value: Any = None if said is None else decode(said)
             except (NoLeader, NotLeader, Malformed):
-                break  # a request for `changes` itself gets the reason
+                break  # a direct request for /changes reports the error
             except CommandRefused:
                 continue
             return value if value is None or isinstance(value, list) else self._known
@@ -390,7 +421,7 @@ def as_led(
     changes: Sequence[messages.Change],
     answers: messages.Answers | None,
 ) -> messages.Status:
-    """The status, with what the leader knows instead of this instance's own."""
+    """Return the status with the change counts and DNS state replaced by the leader's."""
     states = [change["state"] for change in changes]
     led: messages.Status = {
         **message,
@@ -404,16 +435,18 @@ def as_led(
 
 
 HEARTBEAT_S = 1.0
-"""An event comes at least this often; readers may take twice that for a hang."""
+"""Maximum interval between events.
+
+After twice this time, a client may assume that the daemon hangs.
+"""
 PACE_S = 0.1
-"""The least time between two deltas."""
+"""Minimum interval between two deltas."""
 LATE_S = 5.0
-"""A reader that took longer than this to take an event gets a fresh snapshot."""
+"""A client that takes longer than this to read an event gets a new snapshot."""
 
 
 class Watchers:
-    """Makes the streams, which share their data. ``count``: how many are open. ``earlier``: as in
-    `Moment`."""
+    """Creates the watch streams, which share one endpoint index and one serialized status."""
 
     def __init__(
         self,
@@ -430,11 +463,16 @@ class Watchers:
         self._led = led
         self._places = EndpointIndex()
         self._newest: Moment | None = None
+        # The number of open streams.
         self.count = 0
+        # DNS changes made before this instance became the leader.
         self.earlier: Rows = ()
 
     async def stream(self, closing: trio.Event) -> AsyncGenerator[bytes, None]:
-        """Events until ``closing`` is set. If the reader leaves, the server closes the stream."""
+        """Yield events until ``closing`` is set.
+
+        The server closes the generator if the client disconnects.
+        """
         self.count += 1
         try:
             seq = 1
@@ -473,14 +511,13 @@ class Watchers:
             await trio.lowlevel.checkpoint()
 
     async def _wait_news(self, sent: Moment, until_mono: float) -> None:
-        """Returns when there is a new status, or at ``until_mono``, but not before the shortest
-        pause."""
+        """Wait for a new status or until ``until_mono``, but for at least `PACE_S`."""
         await trio.sleep(PACE_S)
         with trio.move_on_at(until_mono):
             await self._operations.status.wait_changed(sent.revision)
 
     async def _sight(self) -> Moment:
-        """The present moment. The rendered status is used again as long as it would be the same."""
+        """Capture the current state, reusing the serialized status if its inputs are unchanged."""
         led = await self._led.newest()
         status, log = self._operations.status, self._operations.log
         cluster, now, last = self._cluster.view(), self._clock.now(), self._newest
@@ -508,5 +545,5 @@ class Watchers:
 
 
 def _alike(a: ClusterView, b: ClusterView) -> bool:
-    """Whether both have the same rendered status."""
+    """Return whether two cluster views produce the same status message."""
     return (a.role, a.term, a.leader, a.cluster_id) == (b.role, b.term, b.leader, b.cluster_id)

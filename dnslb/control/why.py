@@ -1,7 +1,7 @@
-"""Why a name is published as it is, now or at an earlier time, as one `messages.Why`.
+"""Explains why a name has its DNS records, now or at a past time (``dnslbctl why``). No I/O.
 
-It uses the decisions and changes that are kept, and never decides again what should have been. If
-something of the past is not known any more, it says so. Does no I/O.
+Explanations come from retained decisions and changes; past decisions are never recomputed. History
+that is no longer retained is reported as unknown.
 """
 
 from __future__ import annotations
@@ -27,13 +27,13 @@ from dnslb.model.status import ChangeView, LoadBalancerView, Status, ZoneView
 _UNITS = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 CHANGES_MAX = 20
 _AHEAD_S_MAX = 10.0
-"""The clock of who asks may be that much ahead."""
+"""Tolerance for a client whose clock is ahead of the daemon's."""
 
 
 def why_message(
     status: Status, view: LoadBalancerView, now: Now, timed: OwnAgent | None = None
 ) -> messages.Why:
-    """Why ``view`` is as it is now, with every vote."""
+    """Explain the current state of a load balancer, including every agent's vote."""
     votes = Votes(status, now, timed)
     own = [change for change in status.changes if change.key.name == view.name]
     zone = status.zones.get(view.zone or "")
@@ -80,7 +80,10 @@ def _blockers(view: LoadBalancerView, zone: ZoneView) -> list[str]:
 def why_message_at(
     status: Status, view: LoadBalancerView, at_wall: float, now: Now, timed: OwnAgent | None = None
 ) -> messages.Why:
-    """Why it was as it was at ``at_wall``. Raises `NotKept`."""
+    """Explain a load balancer's state at ``at_wall`` from the decisions that are still in memory.
+
+    Raises `NotKept` if none of them is old enough.
+    """
     if at_wall >= now.wall:
         return why_message(status, view, now, timed)
     past = [decision for decision in view.history if decision.at_wall <= at_wall]
@@ -117,8 +120,11 @@ def why_message_at(
 
 
 def parse_at(text: str, now: Now) -> float:
-    """The wall instant of an RFC 3339 time, of ``03:12`` (UTC, the last time it was that late)
-    or of ``15m`` ago; raises `Malformed`."""
+    """Parse a past time and return it as a Unix timestamp.
+
+    Accepts RFC 3339, a UTC time of day such as ``03:12`` (its most recent occurrence), or an age
+    such as ``15m``. Raises `Malformed` for anything else, and for a time in the future.
+    """
     at_wall = _read_time(text, now)
     if at_wall > now.wall + _AHEAD_S_MAX:
         raise Malformed(f"{text[:40]} is still to come: it is {to_time(now.wall)} now")
@@ -144,7 +150,7 @@ def _written(change: ChangeView) -> float | None:
 
 
 def _newest_plan(changes: list[ChangeView]) -> str | None:
-    """None if another instance wrote later."""
+    """Return the id of the latest plan, or None if there is none or another instance wrote last."""
     planned = [one for one in changes if one.plan_id is not None or one.is_elsewhere]
     return max(planned, key=lambda change: change.created_wall).plan_id if planned else None
 
@@ -152,7 +158,7 @@ def _newest_plan(changes: list[ChangeView]) -> str | None:
 def _published_at(
     view: LoadBalancerView, changes: list[ChangeView], at_wall: float
 ) -> list[str] | None:
-    """The addresses in DNS at that time: the present ones, with all later writes undone."""
+    """Return the addresses that were in DNS at ``at_wall``, by undoing all later writes."""
     if view.published is None:
         return None
     published = list(view.published)

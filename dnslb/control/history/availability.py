@@ -1,4 +1,7 @@
-"""Adds up how available names and endpoints were, by what several members saw. Pure."""
+"""Computes the availability of load balancers and endpoints from several members' journals.
+
+No I/O.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,10 @@ from dnslb.model.names import plain_name
 def available(
     seen: Sequence[Timelines], changes: Iterable[messages.Change], until_wall: float
 ) -> Iterator[Availability]:
-    """Names in their order, each before its endpoints. ``seen``: by each member, our own first."""
+    """Yield the availability of each load balancer, followed by that of its endpoints.
+
+    ``seen`` holds each member's health timelines, starting with this member's.
+    """
     withdrawn = _withdrawals(changes)
     for lb in _without_strays(seen):
         of_lb = [one[lb] for one in seen if lb in one]
@@ -32,8 +38,11 @@ def available(
 
 
 def _without_strays(seen: Sequence[Timelines]) -> list[str]:
-    """Until an instance has loaded its state, it may call a name of a shared zone otherwise. Of
-    such a name no state was ever known."""
+    """Return the load balancer names in the timelines, without transient aliases.
+
+    Until an instance has loaded its state, it may use another spelling for a name in a zone that
+    several providers share. Such an alias never has a known health state.
+    """
     names = _in_order(seen)
     spellings = Counter(map(plain_name, names))
 
@@ -49,15 +58,16 @@ def _in_order(known: Iterable[Mapping[str, object]]) -> list[str]:
 
 
 class _Piece(NamedTuple):
-    """``member``: which of the lines tells the ``state``; -1 where none does."""
+    """The start of a timeline segment, with the member that supplied its health state."""
 
     wall: float
     member: int
+    """Index of the member whose timeline supplies ``state``, or -1 if no member has one."""
     state: VerdictState | None
 
 
 def combined(lines: Sequence[Sequence[Turn]]) -> list[Turn]:
-    """The state at each time by the first member that knew it."""
+    """Merge the members' timelines, using at each time the first member that knew the state."""
     kept: list[_Piece] = []
     for piece in _pieces(lines):
         if len(kept) > 1 and _is_late(kept[-2], kept[-1], piece):
@@ -78,7 +88,10 @@ def _pieces(lines: Sequence[Sequence[Turn]]) -> Iterator[_Piece]:
 
 
 def _is_late(before: _Piece, between: _Piece, after: _Piece) -> bool:
-    """Whether ``between`` is no turn: members notice the same one at slightly different times."""
+    """Return whether ``between`` is a spurious transition.
+
+    These arise because members notice the same transition at slightly different times.
+    """
     is_short = after.wall - between.wall < CLOCKS_APART_S_MAX
     is_same = before.state == after.state
     return is_short and is_same and len({before.member, between.member, after.member}) > 1
@@ -87,11 +100,14 @@ def _is_late(before: _Piece, between: _Piece, after: _Piece) -> bool:
 def _added_up(
     lb: str, id_: str, turns: Sequence[Turn], withdrawn: Sequence[float], until_wall: float
 ) -> Availability:
-    """``withdrawn``: when its address was taken out of DNS, oldest first."""
+    """Sum up a timeline into availability figures.
+
+    ``withdrawn`` lists when the endpoint's address was withdrawn from DNS, oldest first.
+    """
     one = Availability(lb, id_)
     index = 0
     for wall, state in (*turns, Turn(until_wall, None)):
-        # The member that wrote may have noticed the outage a little earlier.
+        # The leader may have noticed the outage slightly earlier than this timeline shows.
         ends = wall if one.out_since is not None else wall - CLOCKS_APART_S_MAX
         while index < len(withdrawn) and withdrawn[index] < ends:
             if one.out_since is not None:
@@ -102,7 +118,7 @@ def _added_up(
 
 
 def _withdrawals(changes: Iterable[messages.Change]) -> dict[str, dict[str, list[float]]]:
-    """When each address was taken out of DNS because of its health, by name and address."""
+    """Return the times at which failed addresses were withdrawn from DNS, by name and address."""
     found: dict[str, dict[str, list[float]]] = {}
     for change in changes:
         if change["applied_at"] and change["cause"] == "health" and not is_elsewhere(change):

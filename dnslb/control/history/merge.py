@@ -1,4 +1,4 @@
-"""Puts together what several members know of the past: changes of DNS, and events. Pure."""
+"""Merges the DNS changes and events that several members recorded into one history. No I/O."""
 
 from __future__ import annotations
 
@@ -14,12 +14,15 @@ from dnslb.model.status import LogEntry
 
 CLOCKS_APART_S_MAX = 1.0
 _COMMON = frozenset({"agent", "elsewhere", "election", "verdict"})
-"""Kinds of events that every member notices."""
+"""Event kinds that every member logs, and that must therefore be deduplicated."""
 _WRITE_S_MAX = 10.0
 
 
 def is_elsewhere(change: messages.Change) -> bool:
-    """As `ChangeView.is_elsewhere`. It was applied a little later than it says."""
+    """Return whether another instance applied the change, like `ChangeView.is_elsewhere`.
+
+    The write happened slightly later than such a change's timestamps show.
+    """
     return change["state"] == "applied" and change["plan_id"] is None
 
 
@@ -33,15 +36,20 @@ def _what(change: messages.Change) -> tuple[str, ...]:
 
 
 class KnownChanges(NamedTuple):
-    """By one member: what it wrote, and what the stored state told it of the others."""
+    """The DNS changes that one member knows about."""
 
     written: Sequence[messages.Change]
+    """Changes that the member wrote itself."""
     elsewhere: Sequence[messages.Change]
+    """Changes by other members, inferred from the replicated state."""
 
 
 def merged_changes(members: Sequence[KnownChanges]) -> list[messages.Change]:
-    """Newest first. What a member learnt of others is left out where its writer tells it, too: the
-    member may have learnt of it much later, and of several as one."""
+    """Merge the members' DNS changes into one list, newest first.
+
+    An inferred change is omitted if the member that wrote it also reports it. The inferred version
+    may be dated much later, and may combine several changes.
+    """
     rows = [row for one in members for row in one.written]
     of_rrset: dict[tuple[str, str], list[messages.Change]] = {}
     for row in sorted(rows, key=_created_wall):
@@ -76,9 +84,13 @@ def _without_known(
 def _is_known(
     here: Sequence[messages.Change], row: messages.Change, learnt: Collection[int]
 ) -> bool:
-    """Whether the RRset is known to have been as after ``row`` then, or was changed otherwise from
-    where ``row`` began: the leader can store one change, and then write another. ``learnt``: the
-    `id` of rows from the same member, which are other changes."""
+    """Return whether the inferred change ``row`` is already covered by the RRset's changes in
+    ``here``.
+
+    It is covered if the RRset had the same result at that time, or if another change started from
+    the same addresses: the leader can store one change and then write a different one. ``learnt``
+    holds the `id` of changes inferred by the same member, which are never duplicates of ``row``.
+    """
     first = bisect_right(here, _created_wall(row) - CLOCKS_APART_S_MAX, key=_created_wall)
     end = bisect_right(here, _created_wall(row) + CLOCKS_APART_S_MAX, key=_created_wall)
     near = [one for one in here[first:end] if id(one) not in learnt]
@@ -89,19 +101,24 @@ def _is_known(
 
 
 class Recollection(NamedTuple):
-    """``runs``: from when until when the member ran; None: until now. ``events``: oldest first."""
+    """The events in one member's journal, and the periods during which the member ran."""
 
     runs: Sequence[tuple[float, float | None]]
+    """Start and end time of each run; the end is None if the member is still running."""
     events: Sequence[LogEntry]
+    """The logged events, oldest first."""
 
     def covers(self, wall: float) -> bool:
         return any(began <= wall and (ended is None or wall < ended) for began, ended in self.runs)
 
 
 def merged_events(ours: Recollection, theirs: Mapping[str, Recollection]) -> list[LogEntry]:
-    """Oldest first. What others tell has the name of the member in the field ``member``. What all
-    notice is told by the first member that ran then; what only the writer knows replaces what
-    others learnt of it."""
+    """Merge the members' events into one list, oldest first.
+
+    Events from other members get a ``member`` field with that member's name. An event that every
+    member logs is taken from the first member that was running at the time. The leader's own record
+    of a change replaces those that followers inferred.
+    """
     found = [*ours.events]
     before = [ours]
     for name, one in theirs.items():
@@ -116,7 +133,7 @@ def merged_events(ours: Recollection, theirs: Mapping[str, Recollection]) -> lis
 
 
 def _without_told(events: Sequence[LogEntry]) -> Iterator[LogEntry]:
-    """Without the changes "elsewhere" that their writer tells of, too."""
+    """Drop each ``elsewhere`` event for which the writer's own ``applied`` event is present."""
     applied: dict[tuple[str, ...], list[float]] = {}
     for entry in events:
         if entry.kind == "applied":

@@ -1,7 +1,7 @@
-"""Answers about the past, by the journals of this instance and of the other members.
+"""Serves history queries from the journals of this instance and the other members.
 
-Every member hears all agents, but not while it does not run, and only the one that led at that time
-knows what it planned and wrote. No leader is needed now.
+Every running member receives all agents' reports, but only the leader at the time knows what it
+planned and wrote, so the journals are merged. The queries do not need a current leader.
 """
 
 from __future__ import annotations
@@ -34,36 +34,40 @@ from dnslb.model.status import ChangeView, LogEntry
 from dnslb.ports import Archive
 
 EVENTS_MAX = 100_000
-"""In one answer; the newest ones are shown."""
+"""Maximum number of events in one response; the newest are kept."""
 ANSWER_BYTES_MAX = 256 << 20
-"""Of another member, uncompressed."""
+"""Maximum uncompressed size of another member's response."""
 T = TypeVar("T")
 
 AskMembers = Callable[[str, Mapping[str, str]], Awaitable[MemberAnswers]]
-"""What each other member answers by itself."""
+"""Sends a query to all other members, each of which responds from its own journal only."""
 
 
 async def alone(path: str, parameters: Mapping[str, str]) -> MemberAnswers:
-    """The `AskMembers` of an instance that knows no others."""
+    """Return no responses; the `AskMembers` implementation for an instance without peers."""
     return MemberAnswers({}, {})
 
 
 class Told(NamedTuple, Generic[T]):
-    """``missing``: what may be missing, since some members could not be asked; "" if nothing."""
+    """The result of a history query, with a warning if it may be incomplete."""
 
     value: T
     missing: str = ""
+    """What may be missing and why, or "" if the result is complete."""
 
 
 class PastAnswers:
-    """Raises `NotKept` for a time that nobody remembers."""
+    """Runs history queries against the local journal and those of the other members.
+
+    The methods raise `NotKept` if no journal covers the requested time.
+    """
 
     def __init__(self, archive: Archive, ask_members: AskMembers = alone) -> None:
         self._archive = archive
         self._ask_members = ask_members
 
     async def why(self, name: str, at_wall: float) -> Told[messages.Why]:
-        """``name``: of a load balancer."""
+        """Explain the state of the load balancer ``name`` at a past time."""
         not_kept: NotKept | None = None
         found: list[_Explained] = []
         try:
@@ -89,9 +93,12 @@ class PastAnswers:
         newest: Sequence[ChangeView] = (),
         heard: Sequence[messages.Change] = (),
     ) -> Told[list[messages.Change]]:
-        """Newest first. What only the stored state tells of is left out if its writer answers.
-        ``newest``: those that the journal may not have yet. ``heard``: what a member answered that
-        may not run any more."""
+        """Return the DNS changes since ``since_wall``, newest first.
+
+        A change inferred from the replicated state is omitted if the member that wrote it responds.
+        ``newest`` holds recent changes that may not be in the journal yet. ``heard`` holds changes
+        reported by a leader that may no longer be running.
+        """
         ours, kept_since = await self._read(lambda a: (a.changes(since_wall), a.kept_since()))
         recent = [one for one in reversed(newest) if one.ended_wall >= since_wall]
         others = await self._others(f"{PREFIX}/changes", {"since": to_time(since_wall)})
@@ -102,7 +109,7 @@ class PastAnswers:
     async def availability(
         self, since_wall: float, now_wall: float
     ) -> Told[list[messages.Availability]]:
-        """Names in their order, each before its endpoints."""
+        """Return the availability of each load balancer, followed by that of its endpoints."""
         ours = await self._read(
             lambda a: (a.timelines(since_wall), a.changes(since_wall), a.kept_since())
         )
@@ -122,7 +129,10 @@ class PastAnswers:
         return Told(rows, missing)
 
     async def events(self, since_wall: float, newest: Sequence[LogEntry]) -> Told[list[LogEntry]]:
-        """Oldest first, up to the last of ``newest``, which the journal may not have yet."""
+        """Return the events since ``since_wall``, oldest first.
+
+        ``newest`` is the in-memory event log, whose entries may not be in the journal yet.
+        """
         known_wall = newest[0].at_wall if newest else math.inf
         ours, kept_since = await self._read(
             lambda archive: (_recollection(archive, since_wall, known_wall), archive.kept_since())
@@ -144,8 +154,11 @@ class PastAnswers:
     async def own(
         self, path: str, parameters: Mapping[str, str], heard: Iterable[messages.Change] = ()
     ) -> bytes:
-        """For another member that has to answer a client: what only this instance knows, which
-        `_others` reads. b"": nothing. ``heard``: as for `changes`."""
+        """Serve another member's history query from the local journal only.
+
+        Returns compressed JSON for `_others` to decode, or b"" if there is no data. ``heard`` has
+        the same meaning as in `changes`.
+        """
         wall = from_time(parameters.get("at") or parameters.get("since", ""))
 
         def answer(archive: Archive) -> bytes:
@@ -163,7 +176,7 @@ class PastAnswers:
             return b""
 
     async def _read(self, ask: Callable[[Archive], T]) -> T:
-        """In a thread, since that may take seconds."""
+        """Run a journal query in a thread, because it can take seconds."""
         try:
             return await trio.to_thread.run_sync(ask, self._archive, abandon_on_cancel=True)
         except OSError as error:
@@ -171,6 +184,7 @@ class PastAnswers:
             raise NotKept(f"the journal cannot be read: {why}") from error
 
     async def _others(self, path: str, parameters: Mapping[str, str]) -> _Others:
+        """Send a history query to the other members and decode their responses."""
         answers, silent = await self._ask_members(path, parameters)
 
         def read() -> _Others:
@@ -180,12 +194,12 @@ class PastAnswers:
             for name, data in sorted(answers.items()):
                 try:
                     answer = _unpacked(data) if data else None
-                except (zlib.error, ValueError):  # a leader of an older release answers otherwise
+                except (zlib.error, ValueError):  # leaders of older releases use another format
                     silent[name] = "its answer cannot be read: it may be of another release"
                     continue
                 if answer is not None:
                     told[name] = answer["told"]
-                    heard.append(answer.get("heard", []))  # an older release does not say it
+                    heard.append(answer.get("heard", []))  # older releases omit this key
                     kept_since = min(kept_since, answer["kept_since"])
             return _Others(told, silent, kept_since, heard)
 
@@ -193,18 +207,23 @@ class PastAnswers:
 
 
 class _Others(NamedTuple):
-    """What the other members know, by their ids, and why some could not be asked. ``kept_since``:
-    when the first of their journals begins. ``heard``: changes that each was told of by a leader,
-    which may not run any more."""
+    """The other members' responses to a history query."""
 
     told: dict[str, Any]
+    """The decoded responses, by member id."""
     silent: Mapping[str, str]
+    """Why each of the remaining members could not be queried, by member id."""
     kept_since: float = math.inf
+    """Start time of the oldest of their journals."""
     heard: Sequence[list[messages.Change]] = ()
+    """For each member, the changes reported to it by a leader that may no longer be running."""
 
     def missing(self, what: str, since_wall: float = math.inf, kept_since: float = math.inf) -> str:
-        """``what`` a silent member may know. ``since_wall``: from when on was asked;
-        ``kept_since``: when our own journal begins."""
+        """Return a warning about gaps in the merged result, or "" if there are none.
+
+        ``what`` names the data that only an unreachable member may have. ``since_wall`` is the
+        start of the requested period, and ``kept_since`` the start of the local journal.
+        """
         sentences = []
         if since_wall < (begins := min(kept_since, self.kept_since)) < math.inf:
             sentences.append(
@@ -217,10 +236,11 @@ class _Others(NamedTuple):
 
 
 class _Explained(NamedTuple):
-    """``led``: whether the member that says so led at that time."""
+    """One member's explanation of a load balancer's past state."""
 
     why: messages.Why
     led: bool
+    """Whether that member was the leader at the time."""
 
 
 def _own(archive: Archive, question: Sequence[str], wall: float) -> object:
@@ -269,7 +289,7 @@ def _own_changes(oldest_first: Iterable[ChangeView]) -> list[messages.Change]:
 def _all_changes(
     ours: Iterable[ChangeView], theirs: Iterable[list[messages.Change]]
 ) -> list[messages.Change]:
-    """``ours``: oldest first. The result is newest first."""
+    """Merge local changes (oldest first) with those of other members; return them newest first."""
     members: list[KnownChanges] = []
     known: set[tuple[str, str]] = set()
     for answer in (_own_changes(ours), *theirs):
