@@ -1,6 +1,6 @@
-"""In which states endpoints and names were, by the verdicts of the agents, and when dnslb ran.
+"""Reads the health history of endpoints and load balancers from a journal. Uses blocking file I/O.
 
-Blocks while it reads files.
+Periods in which dnslb was not running have no state.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _OF_NAMES: dict[LoadBalancerState, VerdictState] = {
 
 
 class TimelineReader:
-    """Gets the files of a journal in their order. ``timelines`` begin at ``since_wall``."""
+    """Builds health timelines since ``since_wall`` from journal files added oldest first."""
 
     def __init__(self, since_wall: float) -> None:
         self.timelines: Timelines = {}
@@ -62,12 +62,13 @@ class TimelineReader:
         if state == (line[-1].state if line else None):
             return
         wall = max(wall, line[-1].wall if line else self._since_wall)
-        if line and line[-1].wall == wall:  # it lasted for no time, or all of it was earlier
+        # the previous state had zero duration or ended before since_wall
+        if line and line[-1].wall == wall:
             line.pop()
         line.append(Turn(wall, state))
 
     def end(self) -> None:
-        """Nothing more is known since the last line."""
+        """End all timelines at the last recorded step; the state after it is unknown."""
         for line in self._all():
             if line and line[-1].state is not None:
                 line.append(Turn(max(self._ended_wall, line[-1].wall), None))
@@ -78,7 +79,9 @@ class TimelineReader:
 
 
 def _shift(line: list[Turn], seconds: float) -> None:
-    """The wall clock was set, and no time passed. So all that this process saw was then."""
+    """Shift the current run's transitions by the size of a wall-clock jump, which preserves their
+    durations.
+    """
     for index in reversed(range(len(line))):
         wall, state = line[index]
         if state is None:

@@ -30,11 +30,11 @@ class DecisionFilter:
 
     def __init__(self) -> None:
         self._last: dict[tuple[str, str], AnyLine] = {}
-        """The newest state, by kind of line and by the name or id that it describes."""
+        """The latest state, keyed by line kind and by the name or id that the line describes."""
         self._endpoints: dict[str, dict[str, EndpointLine]] = {}
 
     def decisions(self, lines: Iterable[bytes]) -> list[bytes]:
-        """Return the decisions among the next lines."""
+        """Return the decisions in the next batch of output lines, without their message text."""
         reduced = (self._reduce(from_bytes(line)) for line in lines)
         return [to_bytes(line) for line in reduced if line is not None]
 
@@ -75,5 +75,5 @@ class DecisionFilter:
 
 
 def _presence(text: str | None) -> str | None:
-    """Keep only whether there is a text."""
+    """Replace a text with "", so that only its presence is compared."""
     return None if text is None else ""

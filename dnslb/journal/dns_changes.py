@@ -1,4 +1,4 @@
-"""The changes of DNS that a journal tells of."""
+"""Reconstructs the history of DNS changes from a journal."""
 
 from __future__ import annotations
 
@@ -16,7 +16,11 @@ from dnslb.model.stored_state import Checkpoint
 
 
 class Changes:
-    """Gets the files in their order. Other instances store what they write, but not why."""
+    """Collects DNS changes from journal files added oldest first.
+
+    Changes by other instances are inferred from the stored state, which does not record their
+    reasons.
+    """
 
     def __init__(self) -> None:
         self._found: dict[tuple[str, float], ChangeView] = {}
@@ -55,8 +59,8 @@ class Changes:
                 event = reader.known_event(line)
                 if isinstance(event, StateLoaded | Committed):
                     stored = event.state.checkpoint
-                    # A member of a cluster starts with what it had stored, which can be older than
-                    # what it knew. It hears the rest from the leader.
+                    # A cluster member starts from its stored state, which may be older than what it
+                    # had already seen. Ignore that state until the member has found a leader.
                     if self._stored is None or not (self._is_behind and self._has_members):
                         self._add_stored(stored, now.wall, isinstance(event, StateLoaded))
 
@@ -78,14 +82,19 @@ class Changes:
         self._found[change.id, change.created_wall] = change
 
     def _end_open(self) -> None:
-        """What the process before still wanted, the new one wants by itself, or not at all."""
+        """Mark the previous process's unfinished changes as superseded; the new process plans
+        afresh.
+        """
         for key, change in self._found.items():
             if change.state in OPEN:
                 self._found[key] = replace(change, state="superseded")
 
     def _note_write(self, change: ChangeView) -> None:
-        """A write that failed may have been done all the same, so it stays under way. It counts
-        from its failure."""
+        """Track writes that are in flight.
+
+        A failed write may still have been applied, so it stays in flight, dated at the time of its
+        failure.
+        """
         sent = self._under_way.pop(change.key, None)
         if change.applied_wall is not None:
             return
@@ -98,8 +107,11 @@ class Changes:
             self._under_way[change.key] = sent
 
     def _end_writes(self, stored: Checkpoint) -> None:
-        """Of writes during which dnslb was killed, or lost the lease before it knew their outcome:
-        if the records stood afterwards, the write was done."""
+        """Resolve in-flight writes whose outcome was never recorded.
+
+        This happens if dnslb was killed or lost the lease during a write. The write counts as
+        applied if the stored state later shows its records.
+        """
         for key, change in [*self._under_way.items()]:
             owned = stored.owned.get(key)
             if owned is None or owned.intended is None:

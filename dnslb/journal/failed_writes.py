@@ -1,4 +1,4 @@
-"""When DNS could not be written, by the answers that a journal has of its servers."""
+"""Finds the periods in which DNS writes failed, from the provider responses in a journal."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from dnslb.model.records import Failure, Plan, RRsetKey
 log = logging.getLogger(__name__)
 
 _SOON_S = 1.0
-"""From a decision, or from the reading of a zone, to the write that follows."""
+"""Assumed delay between a decision or zone read and the write that follows it."""
 _OUTCOMES = ("read", "written", "fence")
 _NO_LEASE = msgspec.json.encode(LeaseChanged(None))
 
 
 class _Outcome(msgspec.Struct):
-    """What matters here of each of `_OUTCOMES`."""
+    """The fields that this module needs from the events listed in `_OUTCOMES`."""
 
     zone: str
     plan: str = ""
@@ -33,25 +33,28 @@ class _Outcome(msgspec.Struct):
 
 
 class Span(NamedTuple):
-    """Writes to ``zone`` failed between these instants (wall). ``key``: only those that changed
-    this RRset, since the server refused it."""
+    """A wall-clock period during which writes to a zone failed."""
 
     zone: str
     key: RRsetKey | None
+    """The RRset whose changes the server refused, or None if all writes to the zone failed."""
     began_wall: float
     ended_wall: float
 
 
 class Answer(NamedTuple):
-    """``made_wall``: when the changes are known to be made, which can be so in spite of a failure;
-    None: they are not made."""
+    """The simulated outcome of a write."""
 
     failure: Failure | None
     made_wall: float | None
+    """When the changes are known to be applied, or None if they are not.
+
+    They may be applied despite a failure.
+    """
 
 
 class FailedWrites:
-    """All spans of these files."""
+    """The write failures in a set of journal files, so that a simulation can reproduce them."""
 
     def __init__(self, files: Sequence[JournalFile]) -> None:
         self._of: dict[str, list[Span]] = {}
@@ -64,12 +67,12 @@ class FailedWrites:
             self._of.setdefault(span.zone, []).append(span)
 
     def ends(self) -> list[tuple[float, str]]:
-        """When a zone could be written again, in the order of time."""
+        """Return the time and zone of each recovery from write failures, oldest first."""
         spans = (span for spans in self._of.values() for span in spans)
         return sorted((span.ended_wall, span.zone) for span in spans)
 
     def answer(self, plan: Plan, wall: float) -> Answer:
-        """What would have become of ``plan``."""
+        """Return the outcome that writing ``plan`` at time ``wall`` would have had."""
         keys = {None, *(change.key for change in plan.changes)}
         for _, key, began_wall, ended_wall in self._of.get(plan.zone, ()):
             if key in keys and began_wall <= wall < ended_wall:
@@ -78,7 +81,10 @@ class FailedWrites:
         return Answer(None, wall)
 
     def _pop_unanswered(self, zone: str, wall: float) -> float | None:
-        """If a write that was made went without an answer then: when it was known to be made."""
+        """Return when a write that was unacknowledged at ``wall`` was found to be applied, or None.
+
+        Each such write is returned only once.
+        """
         writes = self._unanswered.get(zone, {})
         for sent_wall, known_wall in writes.items():
             if sent_wall <= wall < known_wall:
@@ -88,19 +94,21 @@ class FailedWrites:
 
 
 class _Open:
-    """A span that goes on. ``sent_wall``: its last write. ``read_wall``: when the zone could be
-    read again; it ends there unless the write that follows fails, too."""
+    """A period of write failures that has not ended yet."""
 
     def __init__(self, began_wall: float) -> None:
         self.began_wall = self.sent_wall = began_wall
+        # When the zone became readable again. The period ends then, unless the next write also
+        # fails.
         self.read_wall = math.inf
 
 
 class _Spans:
-    """Gets the lines in their order. ``unanswered``: for each zone, when writes were sent of which
-    only a later reading told that they were made, and when that was."""
+    """Builds the periods of write failures from journal lines added in order."""
 
     def __init__(self) -> None:
+        # Unacknowledged writes that a later read showed to be applied: zone, then time sent, to
+        # time confirmed.
         self.unanswered: dict[str, dict[float, float]] = {}
         self._ended: list[Span] = []
         self._open: dict[str, _Open] = {}
@@ -169,7 +177,7 @@ class _Spans:
             self._ended.append(Span(zone, None, span.began_wall, ended_wall))
 
     def _end_all(self, wall: float) -> None:
-        """This instance tells no more of them: another one may write."""
+        """End all open periods, because this instance stopped writing and another may take over."""
         for zone in list(self._open):
             self._end(zone, wall)
 

@@ -1,4 +1,4 @@
-"""How long it takes from a failure until DNS follows, apart from deciding about it."""
+"""Estimates the detection and DNS update parts of the failover time, excluding the decision."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from dnslb.model.status import ChangeView
 from dnslb.sources.prober.monitor_state import APART_S
 
 WRITES_MAX = 20
-"""The newest ones tell how long the next one takes."""
+"""How many of the latest writes are used to estimate the duration of the next one."""
 _USUAL = 0.9
 
 
 class Span(NamedTuple):
-    """At least and at most, in seconds."""
+    """A range of durations, in seconds."""
 
     least_s: float
     most_s: float
@@ -31,12 +31,14 @@ def one_after_the_other(*parts: Span) -> Span:
 
 
 class Noticing(NamedTuple):
-    """Until the agents see that a process has ended, or that a host is silent. ``is_held``: most
-    often they see the end at once, since they hold a connection."""
+    """How long the agents take to detect a failure."""
 
     ended: Span
+    """Detection time when the server process exits."""
     silent: Span
+    """Detection time when the host stops responding."""
     is_held: bool
+    """Whether the agents keep idle connections open, which usually reveals an exit immediately."""
 
     @property
     def either(self) -> Span:
@@ -44,8 +46,11 @@ class Noticing(NamedTuple):
 
 
 def noticing(monitors: Collection[Monitor]) -> Noticing:
-    """A failure may come just before a check, or just after one. The further checks that `fall`
-    wants follow at once, also while the first one still waits."""
+    """Estimate how long these health checks take to detect a failure.
+
+    A failure can occur just before a check or just after one. The additional checks that `fall`
+    requires start right away, even while the first is still waiting.
+    """
     again = [(one, (one.fall - 1) * APART_S) for one in monitors]
     return Noticing(
         Span(min(s for _, s in again), max(one.interval_s + s for one, s in again)),
@@ -58,15 +63,21 @@ def noticing(monitors: Collection[Monitor]) -> Noticing:
 
 
 class Writing(NamedTuple):
-    """From the decision until all name servers answered it, or until the provider had accepted it
-    if nobody asks them. ``measured``: how many changes say so."""
+    """The measured time from a decision until all name servers serve the change.
+
+    If name servers are not queried, the time ends when the provider accepts the change.
+    """
 
     span: Span
     measured: int
+    """The number of changes that were measured."""
 
 
 def writing(newest_first: Iterable[ChangeView]) -> Writing | None:
-    """Without the slowest tenth. None if this instance has written nothing lately."""
+    """Return the duration of recent DNS updates, ignoring the slowest tenth.
+
+    Returns None if this instance has not written anything recently.
+    """
     written = [one for one in newest_first if one.decided_to_applied_s is not None][:WRITES_MAX]
     if not written:
         return None

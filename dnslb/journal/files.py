@@ -1,7 +1,8 @@
-"""The files of a journal: ``00000007.jsonl`` grows, ``00000006.jsonl.gz`` and older are finished.
+"""Creates, rotates, compresses and prunes the files of a journal.
 
-Everything here blocks, and raises `OSError` where the disk does. What is damaged costs the rest of
-that file and nothing else.
+The newest file (such as ``00000007.jsonl``) is appended to; older ones (``00000006.jsonl.gz``) are
+complete. All I/O is blocking, and disk errors raise `OSError`. Corruption loses only the rest of
+the affected file.
 """
 
 from __future__ import annotations
@@ -24,14 +25,14 @@ DIRECTORY = "journal"
 _NAME = re.compile(r"(\d{8})\.jsonl(\.gz)?")
 _GZIP_LEVEL = 6
 DISK_SHARE_MAX = 0.25
-"""Of the disk, at most this much is used, whatever the settings allow."""
+"""The largest fraction of the disk that the journal uses, regardless of the settings."""
 FREE_BYTES_MIN = 64 << 20
 FREE_SHARE_MIN = 0.1
-"""The smaller of both stays free."""
+"""The fraction of the disk to leave free, or `FREE_BYTES_MIN` if that is smaller."""
 
 
 def files_in(directory: Path) -> list[Path]:
-    """The files of the journal, oldest first; none if there is no journal."""
+    """Return the journal's files, oldest first, or an empty list if there is no journal."""
     try:
         names = [entry.name for entry in os.scandir(directory)]
     except FileNotFoundError:
@@ -41,13 +42,15 @@ def files_in(directory: Path) -> list[Path]:
 
 
 def number_of(path: Path) -> int:
-    """Files that follow each other have numbers that follow each other."""
+    """Return the sequence number of a journal file. Consecutive files have consecutive numbers."""
     return int(path.name[:8])
 
 
 def lines_in(path: Path) -> Iterator[bytes]:
-    """The whole lines of a file. One that is being written may end in the middle of a line. Raises
-    `Damaged` where it cannot be read any more."""
+    """Yield the complete lines of a file, skipping a partly written last line.
+
+    Raises `Damaged` when the rest of the file cannot be decompressed.
+    """
     with gzip.open(path) if path.suffix == ".gz" else path.open("rb") as file:
         try:
             for line in file:
@@ -58,7 +61,9 @@ def lines_in(path: Path) -> Iterator[bytes]:
 
 
 class JournalFiles:
-    """Appends to the newest file. ``bytes_max``, ``age_s_max``: what older files are kept."""
+    """Appends to the newest journal file, and deletes older ones beyond ``bytes_max`` or
+    ``age_s_max``.
+    """
 
     def __init__(self, directory: Path, bytes_max: int, age_s_max: float) -> None:
         self._directory = directory
@@ -69,13 +74,15 @@ class JournalFiles:
         self._lock = threading.Lock()
 
     def begin(self, wall: float) -> None:
-        """Starts a new file, compresses the one before, and removes what is too old. ``wall``: 0 if
-        the clock was just set; then nothing is."""
+        """Start a new file, compress the previous one and delete expired ones.
+
+        Pass 0 as ``wall`` right after a clock jump, so that no file is deleted for its age.
+        """
         self._directory.mkdir(mode=0o700, exist_ok=True)
         for part in self._directory.glob("*.part"):
-            part.unlink()  # of a process that ended while it compressed
+            part.unlink()  # left by a process that exited during compression
         for packed in self._directory.glob("*.gz"):
-            packed.with_suffix("").unlink(missing_ok=True)  # of one that ended just after that
+            packed.with_suffix("").unlink(missing_ok=True)  # original left after compression
         older = files_in(self._directory)
         newest = number_of(older[-1]) if older else 0
         path = self._directory / f"{newest + 1:08}.jsonl"
@@ -90,11 +97,11 @@ class JournalFiles:
         self._prune(wall)
 
     def put(self, data: bytes) -> None:
-        """Queues it for `flush`; does not block."""
+        """Queue data for `flush` without blocking."""
         self._waiting.append(data)
 
     def flush(self) -> None:
-        """Writes what is queued, in its order, also if several threads do this."""
+        """Write the queued data in order. Safe to call from several threads."""
         with self._lock:
             assert self._open is not None
             self._make_room()
@@ -103,8 +110,7 @@ class JournalFiles:
                     file.write(self._waiting.popleft())
 
     def sync(self) -> None:
-        """Lets a power cut not undo what was written. Takes long on a slow disk, so `flush` may go
-        on meanwhile."""
+        """Make the written data durable. This can be slow, so `flush` may run concurrently."""
         assert self._open is not None
         with self._open.open("rb") as file:
             os.fdatasync(file.fileno())
@@ -115,7 +121,7 @@ class JournalFiles:
         total = sum(found.st_size for found in sizes.values())
         disk = os.statvfs(self._directory)
         bytes_max = min(self._bytes_max, DISK_SHARE_MAX * disk.f_blocks * disk.f_frsize)
-        # After a boot the clock may be years ahead. So a file is as old as the newest one says.
+        # After a reboot the clock may be years ahead, so measure ages from the newest file.
         wall = min([wall, *(sizes[path].st_mtime for path in files[-1:])])
         for path in files:
             if total <= bytes_max and sizes[path].st_mtime >= wall - self._age_s_max:
@@ -124,7 +130,10 @@ class JournalFiles:
             total -= sizes[path].st_size
 
     def _make_room(self) -> None:
-        """The state of dnslb may lie on the same disk, and without it no change of DNS goes out."""
+        """Delete the oldest files until enough disk space is free, or raise `OSError`.
+
+        The state file may be on the same disk, and DNS updates stop if it cannot be written.
+        """
         older = files_in(self._directory)[:-1]
         while not self._has_room():
             if not older:
@@ -139,8 +148,10 @@ class JournalFiles:
 
 
 def _compress(path: Path) -> None:
-    """Keeps the time of the last change: that of its newest line. A power cut leaves one of both
-    files whole."""
+    """Compress a file, keeping its modification time, which dates its last line.
+
+    After a power failure, either the original or the compressed file is intact.
+    """
     done = path.with_name(f"{path.name}.gz")
     part = path.with_name(f"{path.name}.part")
     with path.open("rb") as whole, part.open("wb") as file:

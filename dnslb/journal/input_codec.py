@@ -1,7 +1,7 @@
-"""Events of the controller as lines of a journal, and back.
+"""Encodes the controller's input events as journal lines, and decodes them again.
 
-Both directions remember what earlier lines said, so that what stays the same is not repeated. What
-a provider remembers for itself (``basis``) is left out: no decision depends on it.
+The encoding is incremental: both directions remember earlier lines, so that unchanged data is not
+repeated. A provider's private data (``basis``) is omitted, because no decision depends on it.
 """
 
 from __future__ import annotations
@@ -92,6 +92,8 @@ Rows = list[tuple[str, str, int, tuple[str, ...]]]
 
 
 class _Read(msgspec.Struct, omit_defaults=True):
+    """The stored form of a zone read's result."""
+
     zone: str
     names: list[str] = []
     rrsets: Rows = []
@@ -109,10 +111,11 @@ class _Read(msgspec.Struct, omit_defaults=True):
 
 
 class _Written(msgspec.Struct, omit_defaults=True):
-    """``plan``: the id of a plan that the controller made."""
+    """The stored form of a write's result."""
 
     zone: str
     plan: str
+    """The id of the plan that was written."""
     took_s: float
     rrsets: Rows = []
     notices: tuple[str, ...] = ()
@@ -129,6 +132,8 @@ class _Seen(msgspec.Struct, omit_defaults=True):
 
 
 class _Sighted(msgspec.Struct, omit_defaults=True):
+    """The stored form of a propagation check's result."""
+
     zone: str
     seen: list[_Seen] = []
     lagging: tuple[Lag, ...] = ()
@@ -151,11 +156,11 @@ _PLAIN: Mapping[str, type[Any]] = {
     "stalled": LoopStalled,
     "touched": ZonesTouched,
 }
-"""Events that are stored as they are."""
+"""The event classes that are stored without conversion, by their name in the journal."""
 _NAMES = {kind: name for name, kind in _PLAIN.items()}
 
 FindPlan = Callable[[str, str], Plan]
-"""The plan of a zone with this id, as the controller made it."""
+"""Looks up one of the controller's plans by zone and plan id."""
 
 
 def _rows(rrsets: tuple[RRset, ...]) -> Rows:
@@ -222,7 +227,7 @@ def _told(event: Event) -> tuple[str, object]:
                 sighting.not_serving,
             )
         case LeaseChanged(Lease() as lease):
-            # The controller is never told how long it lasts, and JSON has no infinity.
+            # The controller does not use the lease's expiry, and JSON cannot encode infinity.
             return "lease", LeaseChanged(replace(lease, good_until_boot=0.0))
         case _:
             return _NAMES[type(event)], event
@@ -297,7 +302,9 @@ _in_use: WeakValueDictionary[bytes, Any] = WeakValueDictionary()
 
 
 def _decoded(raw: msgspec.Raw, kind: type[T]) -> T:
-    """Each file repeats the configuration. It is not decoded again while it is in use."""
+    """Decode a value, reusing an identical one still in memory; every file repeats the
+    configuration.
+    """
     digest = hashlib.blake2b(memoryview(raw)).digest()
     value: T | None = _in_use.get(digest)
     if value is None:
@@ -310,7 +317,7 @@ class _Digest(msgspec.Struct):
 
 
 def has_members(settings: msgspec.Raw) -> bool:
-    """Whether these are the settings of a member of a cluster; quicker than decoding them."""
+    """Return whether encoded settings belong to a cluster member, without decoding all of them."""
     try:
         return bool(msgspec.json.decode(settings, type=_Digest).digest)
     except msgspec.ValidationError as error:
@@ -319,7 +326,7 @@ def has_members(settings: msgspec.Raw) -> bool:
 
 
 class EventWriter:
-    """Turns events into lines, in their order."""
+    """Encodes a sequence of controller events as journal lines."""
 
     def __init__(self) -> None:
         self._lists: list[MonitorList] = []
@@ -329,12 +336,16 @@ class EventWriter:
         self._newest: dict[str, tuple[Event, Now]] = {}
 
     def newest(self) -> Iterator[tuple[Event, Now]]:
-        """What still counts of all events so far: settings, lease, stored state, reports, and what
-        name servers answer that differs from what was written."""
+        """Yield the events that describe the current state, for repeating at the start of a new
+        file.
+
+        These are the latest settings, lease, stored state and agent reports, and any name server
+        responses that differ from what was written.
+        """
         yield from self._newest.values()
 
     def remember(self, event: Event, now: Now) -> None:
-        """For `newest`, without a line."""
+        """Remember an event for `newest` without encoding it."""
         match event:
             case SettingsChanged():
                 self._newest["settings"] = event, now
@@ -362,7 +373,9 @@ class EventWriter:
             del self._newest[known]
 
     def _guard_age_s(self, state: StoredState, now: Now) -> float:
-        """How long ago the guard's memory was composed; a command leaves it as it is."""
+        """Return the age of the withdrawal guard's stored state, which operator commands do not
+        refresh.
+        """
         match self._newest.get("state"):
             case (StateLoaded(before, age_s), then) if before.checkpoint.guard is (
                 state.checkpoint.guard
@@ -371,7 +384,7 @@ class EventWriter:
         return 0.0
 
     def lines(self, event: Event, now: Now) -> Iterator[Line]:
-        """Remembers the event, too."""
+        """Yield the journal lines for an event, and remember it for `newest`."""
         self.remember(event, now)
         match event:
             case WokeEvent():
@@ -449,7 +462,10 @@ class EventWriter:
 
 
 class EventReader:
-    """Turns lines back into events. ``find_plan`` gives plans for the results of writes."""
+    """Decodes journal lines into controller events.
+
+    ``find_plan`` supplies the plan that each write result refers to.
+    """
 
     def __init__(self, find_plan: FindPlan) -> None:
         self._find_plan = find_plan
@@ -459,7 +475,7 @@ class EventReader:
         self.state = StoredState()
 
     def known_event(self, line: AnyLine) -> Event | None:
-        """As `event`; None also for one that needs a line which is missing."""
+        """Decode a line like `event`, but return None instead of raising `Unreadable`."""
         try:
             return self.event(line)
         except Unreadable as error:
@@ -467,7 +483,10 @@ class EventReader:
             return None
 
     def event(self, line: AnyLine) -> Event | None:
-        """None for lines that are no event. Raises `Unreadable`."""
+        """Decode a line into an event, or return None if it does not represent one.
+
+        Raises `Unreadable` if the line is invalid or depends on a missing earlier line.
+        """
         try:
             return self._event(line)
         except (msgspec.MsgspecError, ValueError, LookupError) as error:
@@ -478,7 +497,8 @@ class EventReader:
             case Woke():
                 return WokeEvent()
             case Monitors(number, monitors):
-                # The controller compares lists, which is quick for the same object only.
+                # Reuse the settings' list if it is equal: the controller compares identical objects
+                # much faster.
                 own = self._settings.monitors
                 is_own = monitors == _raw(own)
                 self._lists[number] = own if is_own else _decoded(monitors, MonitorList)
@@ -548,7 +568,7 @@ class EventReader:
 
 
 def _turned(before: Report, after: Report) -> Iterator[int]:
-    """Indexes of the votes that differ; quick for thousands that do not."""
+    """Yield the indexes of the votes that differ. XOR keeps this fast for thousands of votes."""
     if before.votes != after.votes:
         both = int.from_bytes(before.votes, "big") ^ int.from_bytes(after.votes, "big")
         for found in _DIFFERENT.finditer(both.to_bytes(len(after.votes), "big")):

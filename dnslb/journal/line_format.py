@@ -1,7 +1,8 @@
-"""The lines of a journal, one JSON object each. ``is`` names the kind.
+"""The journal's line format: one JSON object per line, whose ``is`` field names its kind.
 
-Two sorts: *inputs* are what the controller was told, in its order; *outputs* are what it decided
-and showed. Fields may be added with a default; a field that changes its meaning needs a new name.
+*Input* lines record the events that the controller received, in order. *Output* lines record its
+decisions and status. Fields may be added if they have a default; a field whose meaning changes
+needs a new name.
 """
 
 from __future__ import annotations
@@ -17,63 +18,67 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.status import Attention, ChangeView, LoadBalancerState, Severity
 
 FORMAT = 1
-"""Of all lines. A reader refuses a higher one."""
+"""The version of the journal format. Readers reject higher versions."""
 
 
 class Line(msgspec.Struct, tag_field="is", omit_defaults=True):
-    """Base of all lines."""
+    """The base class of all journal lines."""
 
 
 class Began(Line, tag="began"):
-    """The first line of a file. ``run``: the same in all files of one process. ``first``: that
-    process begins here, so no state from before matters. ``gap``: steps are missing between the
-    file before and this one. ``jumped_s``: how far somebody set the wall clock in between."""
+    """The header line of a journal file."""
 
     format: int
     run: str
+    """Identifies the process; all files that one process writes have the same value."""
     instance: str
     version: str
     wall: float
     first: bool = False
+    """Whether this is the process's first file, which depends on no earlier state."""
     gap: bool = False
+    """Whether steps are missing between the previous file and this one."""
     jumped_s: float = 0.0
+    """How far the wall clock jumped between the previous file and this one."""
 
 
 class Based(Line, tag="based"):
-    """Ends the lines that repeat, at the beginning of a later file, what was already known."""
+    """Marks the end of the state snapshot with which every file but a process's first begins."""
 
 
 # ------------------------------------------------------------------------------------ inputs
 
 
 class Step(Line):
-    """An event that the controller handled at this instant."""
+    """The base class of lines that record an event handled by the controller at time ``at``."""
 
     at: Now
 
 
 class Woke(Step, tag="woke"):
-    """Its deadline came."""
+    """The controller was woken because its deadline was reached."""
 
 
 class Monitors(Line, tag="monitors"):
-    """A `MonitorList` that later reports name by its number."""
+    """Defines a `MonitorList`, which later report lines refer to by its number."""
 
     number: int
     monitors: msgspec.Raw
 
 
 class Reported(Step, tag="report"):
-    """``arrived``: on the monotonic and on the wall clock. ``votes``: a letter for each monitor; ""
-    if they are those of the agent's last report, but for those that ``turned``. ``messages``: those
-    that are new since then, "" for those that are gone."""
+    """An agent's health report, encoded relative to that agent's previous report."""
 
     agent: str
     monitors: int
     arrived: tuple[float, float]
+    """The arrival time on the monotonic clock and on the wall clock."""
     votes: str = ""
+    """One letter per monitor, or "" if the votes are the previous ones plus ``turned``."""
     turned: dict[int, str] = {}
+    """The votes that changed, by monitor index."""
     messages: dict[int, str] = {}
+    """The messages that changed, by monitor index; "" removes a message."""
     complete: bool = True
     age_s: float = 0.0
     sent_wall: float | None = None
@@ -84,32 +89,37 @@ class Reported(Step, tag="report"):
 
 
 class Configured(Step, tag="settings"):
-    """``settings``: a `Settings`. It takes long to decode, and most readers need little of it."""
+    """The controller received new settings."""
 
     settings: msgspec.Raw
+    """An encoded `Settings`, left raw because decoding is slow and most readers need little of it.
+    """
 
 
 class Stored(Step, tag="state"):
-    """The state store has this now: a state file, with only those RRsets that changed since the
-    last such line. ``gone``: those that left it. ``in_force``: whether the configuration in force
-    is in it; else it is the last one. ``ticket``: of the commit that this answers."""
+    """The contents of the state store changed."""
 
     state: msgspec.Raw
+    """The state in state file format, with only the RRsets that changed since the last such line.
+    """
     gone: list[RRsetKey] = []
+    """The RRsets that were removed from the state."""
     in_force: bool = True
+    """Whether ``state`` includes the active configuration. If not, the previous one applies."""
     ticket: int | None = None
+    """The commit that this line confirms, or None if the state was loaded."""
     guard_age_s: float = 0.0
 
 
 class Told(Step, tag="event"):
-    """Any other event: its name and fields."""
+    """An event that has no line kind of its own, stored as a name and a value."""
 
     name: str
     value: msgspec.Raw
 
 
 class Together(Step, tag="events"):
-    """Several answers about zones that were handled in one step."""
+    """A batch of zone results that the controller handled in one step."""
 
     events: list[tuple[str, msgspec.Raw]]
 
@@ -118,17 +128,18 @@ class Together(Step, tag="events"):
 
 
 class Logged(Line, tag="log"):
-    """``controller``: it came out of the last step, not from another part of the daemon."""
+    """An entry of the event log."""
 
     wall: float
     kind: str
     message: str
     fields: dict[str, Any] = {}
     controller: bool = True
+    """Whether the controller logged it in the last step, rather than another part of the daemon."""
 
 
 class Planned(Line, tag="plan"):
-    """A plan was handed over for writing."""
+    """The controller submitted a plan to be written to DNS."""
 
     zone: str
     id: str
@@ -136,7 +147,7 @@ class Planned(Line, tag="plan"):
 
 
 class EndpointLine(NamedTuple):
-    """As `dnslb.model.status.EndpointView` has it; found by the id of the endpoint."""
+    """The stored fields of a `dnslb.model.status.EndpointView`, identified by the endpoint's id."""
 
     id: str
     state: Literal["up", "down", "unknown"]
@@ -152,8 +163,7 @@ class EndpointLine(NamedTuple):
 
 
 class Shown(Line, tag="lb"):
-    """A load balancer as the status shows it from now on. ``endpoints``: only those that changed;
-    ``count``: of all; ``gone``: the ids of those that left it."""
+    """The new status of a load balancer."""
 
     wall: float
     name: str
@@ -166,35 +176,39 @@ class Shown(Line, tag="lb"):
     sentence: str
     frozen: str | None = None
     count: int = 0
+    """The total number of endpoints."""
     endpoints: list[EndpointLine] = []
+    """The endpoints that changed."""
     gone: list[str] = []
+    """The ids of the endpoints that were removed."""
 
 
 class Unlisted(Line, tag="lb-gone"):
-    """A load balancer left the configuration."""
+    """A load balancer was removed from the configuration."""
 
     wall: float
     name: str
 
 
 class Changed(Line, tag="change"):
-    """A change of DNS is new, or in another state than before."""
+    """A DNS change was created or moved to another state."""
 
     change: ChangeView
 
 
 class Agent(NamedTuple):
-    """What a report was worth. ``healthy``: endpoints that it sees up."""
+    """The stored status of one agent."""
 
     name: str
     fresh: bool
     suspect: bool
     healthy: int
+    """The number of endpoints that the agent reports as up."""
     sentence: str
 
 
 class Heard(Line, tag="agents"):
-    """All agents, since one of them began or ceased to count."""
+    """The status of all agents, written whenever that of any agent changes."""
 
     agents: list[Agent]
 
@@ -220,14 +234,14 @@ class AlertLine(NamedTuple):
 
 
 class Listed(Line, tag="attention"):
-    """What needs a person, and why no write may go out, from now on."""
+    """The current alerts, and why the startup gate blocks writes, if it does."""
 
     rows: list[AlertLine]
     gate: str | None = None
 
 
 class Damage(Line, tag="damage"):
-    """Never written: stands for the rest of a file that cannot be read."""
+    """A placeholder that readers yield for the unreadable rest of a file. It is never written."""
 
     why: str
 
@@ -259,11 +273,11 @@ _decoder = msgspec.json.Decoder(AnyLine)
 
 
 class Unreadable(LocalError):
-    """A line of a journal is damaged, or of a later release."""
+    """A journal line is corrupt, or was written by a newer release."""
 
 
 class Damaged(Unreadable):
-    """It is no line at all, so what depends on it is unknown."""
+    """A journal line is corrupt, so the lines after it, which may depend on it, cannot be used."""
 
 
 def to_bytes(line: Line) -> bytes:
@@ -271,7 +285,7 @@ def to_bytes(line: Line) -> bytes:
 
 
 def from_bytes(data: bytes) -> AnyLine:
-    """Raises `Unreadable`."""
+    """Decode one journal line. Raises `Unreadable` if it is corrupt or from a newer release."""
     try:
         line: AnyLine = _decoder.decode(data)
     except msgspec.ValidationError as error:

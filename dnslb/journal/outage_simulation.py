@@ -1,4 +1,4 @@
-"""What would happen if something went down now."""
+"""Simulates what dnslb would do if endpoints, sites or agents failed now."""
 
 from __future__ import annotations
 
@@ -19,8 +19,9 @@ from dnslb.model.sites import site_in
 from dnslb.model.status import Attention, ChangeView
 
 SETTLE_S = 120.0
-"""A simulation begins as a daemon does, and needs some time until all is as it was."""
+"""Simulated warm-up time: a simulation starts like a new daemon and needs time to settle."""
 LOOK_S = 600.0
+"""How long the simulation runs after the outage begins."""
 REPEAT_S = 10.0
 _AGENT = "agent:"
 _SIMULATED = Reason("other", "simulated")
@@ -28,25 +29,31 @@ _SIMULATED = Reason("other", "simulated")
 
 @dataclass(frozen=True, slots=True)
 class Outage:
-    """``changes``: of DNS, with their time; ``held``: what waits for a person; ``alerts``: new ones
-    that are no mere information. ``began_wall``: when all agents say that it is down.
-    ``noticing``: how long that takes; None if only agents fall silent."""
+    """The result of a simulated outage."""
 
     began_wall: float
+    """The simulated time at which all agents report the failure."""
     noticing: Noticing | None
+    """How long the agents would take to detect it; None if only agents fail."""
     changes: list[Made]
+    """The DNS changes that would be made, with their times."""
     held: list[ChangeView]
+    """The changes that would be held for approval."""
     alerts: list[Attention]
+    """The new alerts, excluding informational ones."""
 
     @property
     def decided_s(self) -> list[float]:
-        """How long each change waits for its decision, once the outage is noticed."""
+        """For each change, the time from the detection of the outage to the decision."""
         return [one.wall - self.began_wall for one in self.changes]
 
 
 def imagine(picture: Picture, wall: float, subjects: Sequence[str]) -> Outage:
-    """``subjects``: endpoints, sites (``site:fra``) or agents (``agent:a1``, which fall silent).
-    Raises `InvalidValue`."""
+    """Simulate the failure of ``subjects``, starting from a reconstructed state.
+
+    A subject is an endpoint, a site (``site:fra``) or an agent that stops reporting (``agent:a1``).
+    Raises `InvalidValue` for an unknown subject.
+    """
     gone = _gone(picture, subjects)
     reports = list(picture.heard)
     simulation = Simulation(picture.settings, picture)
@@ -72,7 +79,7 @@ def imagine(picture: Picture, wall: float, subjects: Sequence[str]) -> Outage:
 
 
 def _go_on(simulation: Simulation, reports: Sequence[Report], seconds: float) -> None:
-    """Agents that have nothing new repeat their reports."""
+    """Advance the simulation by ``seconds`` while the agents keep repeating their reports."""
     ends = simulation.now.later(seconds)
     while simulation.now.mono < ends.mono:
         for report in reports:
@@ -81,7 +88,7 @@ def _go_on(simulation: Simulation, reports: Sequence[Report], seconds: float) ->
 
 
 class _Gone(NamedTuple):
-    """``monitors``: those that fail, by their ids."""
+    """The agents and monitors (by id) that fail in a simulated outage."""
 
     agents: set[str]
     monitors: dict[str, Monitor]

@@ -1,6 +1,6 @@
-"""What the controller decided and showed as lines of a journal, and back to a `Status`.
+"""Encodes the controller's decisions and status as journal lines.
 
-Only what changed since the last step is written.
+Only what changed since the previous step is written.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def logged(entry: LogEntry, *, controller: bool) -> Logged:
 
 
 class OutputWriter:
-    """Turns the actions of each step into lines, in their order."""
+    """Encodes the actions of consecutive controller steps as journal lines."""
 
     def __init__(self) -> None:
         self._views: Mapping[str, LoadBalancerView] = {}
@@ -120,7 +120,10 @@ class OutputWriter:
         )
 
     def _new_changes(self, changes: tuple[ChangeView, ...]) -> Iterator[Line]:
-        """The newest row of each change counts; older ones with its id are finished."""
+        """Yield a line for each DNS change that is new, updated or superseded.
+
+        Only the newest entry for a change id is used; older entries with that id are finished.
+        """
         told: dict[str, ChangeView] = {}
         for change in reversed(changes):
             told[change.id] = change

@@ -1,7 +1,7 @@
-"""Answers questions about the past from the journal. Blocks while it reads files.
+"""Queries the journal for past status, events and DNS changes. Uses blocking file I/O.
 
-A time that the journal does not have is told as `NotKept`, never answered by what came before or
-after.
+A query for a time that the journal does not cover raises `NotKept`; it never returns data from an
+earlier or later time instead.
 """
 
 from __future__ import annotations
@@ -23,23 +23,23 @@ from dnslb.model.instant import Now
 from dnslb.model.status import ChangeView, LogEntry, Status
 
 _PAUSE_S = 1.0
-"""If nothing was written for this long before another run began, dnslb did not run."""
+"""How long after a run's last entry dnslb is still assumed to have been running."""
 
 
 class Past:
-    """``directory``: of the journal. ``unwritten_since_wall``: nothing was written since then,
-    though something happened."""
+    """Read-only queries on the journal in one directory."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
+        # The time since which the journal could not be written, or None if it is up to date.
         self.unwritten_since_wall: float | None = None
 
     def status_at(self, wall: float) -> tuple[Status, Now]:
-        """What the status was, and the instant on all clocks. Raises `NotKept`."""
+        """Return the status at a past time, and that time on all clocks. Raises `NotKept`."""
         return self.picture_at(wall).status(wall)
 
     def picture_at(self, wall: float) -> Picture:
-        """All that was known then. Raises `NotKept`."""
+        """Reconstruct the controller's state at a past time. Raises `NotKept`."""
         since_wall = self.unwritten_since_wall
         if since_wall is not None and wall > since_wall:
             raise NotKept(f"the journal cannot be written since {to_time(since_wall)}")
@@ -65,7 +65,9 @@ class Past:
         return picture
 
     def _check_running(self, picture: Picture, wall: float, following: JournalFile) -> None:
-        """Whether dnslb ran at that time, though nothing more was written into the file."""
+        """Raise `NotKept` if ``wall`` falls into downtime or a recording gap after the end of a
+        file.
+        """
         last = picture.now.wall
         if wall <= last + _PAUSE_S:
             return
@@ -81,8 +83,11 @@ class Past:
             )
 
     def begins(self) -> float:
-        """The earliest instant of which enough is known to go on from it: what is in DNS, too.
-        Raises `NotKept`."""
+        """Return the earliest time from which a simulation can start.
+
+        That is when the configuration and the DNS records of all names are first known. Raises
+        `NotKept` if there is no such time.
+        """
         picture, known = Picture(), set[str]()
         for file in all_files(self.directory):
             for line in records(file.path):
@@ -95,12 +100,15 @@ class Past:
         raise NotKept("the journal has no time yet of which it knows what was in DNS")
 
     def kept_since(self) -> float:
-        """When the journal begins; infinite if there is none."""
+        """Return the time at which the journal starts, or infinity if there is no journal."""
         return min((file.began.wall for file in all_files(self.directory)), default=math.inf)
 
     def timelines(self, since_wall: float, *, ended: bool = False) -> Timelines:
-        """Names in their order. ``ended``: dnslb does not run, so what was last is not said to go
-        on."""
+        """Return the health timelines of all load balancers and endpoints since ``since_wall``.
+
+        Set ``ended`` if dnslb is not running, so that the last known states are not extended to the
+        present.
+        """
         reader = TimelineReader(since_wall)
         for file in files_since(self.directory, since_wall):
             reader.add_file(file)
@@ -109,7 +117,7 @@ class Past:
         return reader.timelines
 
     def term_at(self, wall: float) -> int | None:
-        """That of the newest leader that this process knew then; None: it knew none."""
+        """Return the term of the latest leader that the process knew at ``wall``, or None."""
         files = [file for file in all_files(self.directory) if file.began.wall <= wall]
         for file in reversed(files):
             terms = [
@@ -124,7 +132,10 @@ class Past:
         return None
 
     def runs(self, since_wall: float) -> list[tuple[float, float | None]]:
-        """From when until when dnslb ran, oldest first; None: until now."""
+        """Return the start and end time of each run of dnslb, oldest first.
+
+        The last run's end is None.
+        """
         files = files_since(self.directory, since_wall)
         runs: list[tuple[float, float | None]] = []
         began_wall = files[0].began.wall if files else 0.0
@@ -137,14 +148,14 @@ class Past:
         return [*runs, (began_wall, None)] if files else []
 
     def events(self, since_wall: float) -> Iterator[LogEntry]:
-        """Oldest first."""
+        """Yield the event log entries since ``since_wall``, oldest first."""
         for file in files_since(self.directory, since_wall):
             for line in records(file.path, ("log",)):
                 if isinstance(line, Logged) and line.wall >= since_wall:
                     yield LogEntry(line.wall, line.kind, line.message, line.fields)
 
     def changes(self, since_wall: float) -> list[ChangeView]:
-        """Those that were decided or ended since then, in their last state, newest first."""
+        """Return the last state of each DNS change decided or finished since then, newest first."""
         changes = Changes()
         for file in files_since(self.directory, since_wall):
             changes.add_file(file)

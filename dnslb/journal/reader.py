@@ -1,4 +1,4 @@
-"""Finds the files of a journal by time, and reads their lines. Blocks."""
+"""Finds journal files by time and reads their lines. Uses blocking file I/O."""
 
 from __future__ import annotations
 
@@ -19,16 +19,17 @@ _START, _END = b'{"is":"', b"}\n"
 
 
 class JournalFile(NamedTuple):
-    """``is_last_known``: the file after it cannot be read."""
+    """A journal file and its header line."""
 
     path: Path
     began: Began
     is_last_known: bool = False
+    """Whether the file that follows this one is unreadable."""
 
 
 @contextmanager
 def explained() -> Iterator[None]:
-    """Raises `NotKept` if the disk refuses."""
+    """Convert an `OSError` from reading the journal into `NotKept`."""
     try:
         yield
     except OSError as error:
@@ -37,7 +38,7 @@ def explained() -> Iterator[None]:
 
 
 def all_files(directory: Path) -> list[JournalFile]:
-    """Files without a readable beginning are left out."""
+    """Return the journal's files, oldest first, skipping those without a readable header."""
     found: list[JournalFile] = []
     for path in files_in(directory):
         try:
@@ -53,7 +54,7 @@ def all_files(directory: Path) -> list[JournalFile]:
 
 
 def files_since(directory: Path, wall: float) -> list[JournalFile]:
-    """The file that was written at that time, and all later ones."""
+    """Return the file that was being written at time ``wall``, and all later files."""
     files = all_files(directory)
     before = sum(file.began.wall <= wall for file in files)
     return files[max(before - 1, 0) :]
@@ -62,9 +63,11 @@ def files_since(directory: Path, wall: float) -> list[JournalFile]:
 def records(
     path: Path, only: tuple[str, ...] = (), *, and_last_step: bool = False
 ) -> Iterator[AnyLine]:
-    """The lines of a file; `Damage` in place of the rest that cannot be read. ``only``: of these
-    kinds. ``and_last_step``: at the end also the last event, of any kind, whose time is the last
-    that the file knows of."""
+    """Yield the decoded lines of a file, ending with `Damage` if the rest is unreadable.
+
+    ``only`` selects line kinds. With ``and_last_step``, the file's last event is also yielded,
+    whatever its kind, so that the caller learns when the file ends.
+    """
     starts = tuple(f'{{"is":"{kind}"'.encode() for kind in only)
     last, damage = b"", None
     try:
@@ -84,7 +87,7 @@ def records(
 
 
 def _known(data: bytes) -> Iterator[AnyLine]:
-    """Nothing for a line of a later release. Raises `Damaged`."""
+    """Yield the decoded line, or nothing if it is from a newer release. Raises `Damaged`."""
     try:
         yield from_bytes(data)
     except Damaged:

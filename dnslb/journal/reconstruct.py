@@ -1,4 +1,4 @@
-"""Puts the status of an earlier instant together again, from the lines of a journal before it."""
+"""Reconstructs the controller's state at a past time from the preceding journal lines."""
 
 from __future__ import annotations
 
@@ -61,14 +61,16 @@ CHANGES_MAX = 1000
 
 
 class Picture:
-    """What was known and shown, line by line. ``now``: of the last event; ``run``: the process;
-    ``repeats``: the lines that come now tell what was known before; ``guard_wall``: when the
-    guard's memory in the stored state was composed."""
+    """The controller's inputs and status at one point in a journal, built line by line."""
 
     def __init__(self) -> None:
+        # The time of the last event.
         self.now = Now(0.0, 0.0, 0.0)
+        # The id of the process that wrote the lines.
         self.run = ""
+        # Whether the lines being added belong to the snapshot at the start of a file.
         self.repeats = False
+        # When the withdrawal guard's stored state was last updated.
         self.guard_wall = 0.0
         self._reader = EventReader(lambda zone, id_: Plan(zone, (), 0))
         self.settings = Settings()
@@ -156,24 +158,26 @@ class Picture:
 
     @property
     def heard(self) -> Iterator[Report]:
-        """The newest report of each agent that counts."""
+        """The latest report of each agent whose report is still fresh."""
         for agent in self._agents:
             if agent.fresh and (report := self.reports.get(agent.name)) is not None:
                 yield report
 
     @property
     def zones(self) -> dict[str, str | None]:
-        """By name; None where no zone was found."""
+        """The zone of each load balancer, or None if no zone was found for it."""
         return {line.name: line.zone for line in self._loadbalancers.values()}
 
     @property
     def published(self) -> dict[str, tuple[str, ...]]:
-        """Addresses in DNS, for the names of which that is known."""
+        """The addresses in DNS for each load balancer whose records are known."""
         found = {line.name: self.published_of(line) for line in self._loadbalancers.values()}
         return {name: addresses for name, addresses in found.items() if addresses is not None}
 
     def status(self, wall: float) -> tuple[Status, Now]:
-        """As it was then; nothing more was written until ``wall``."""
+        """Return the status and clocks at ``wall``, given that nothing was recorded after the last
+        line.
+        """
         now = self.now.later(max(0.0, wall - self.now.wall))
         settings = self.settings.with_found(self.state.checkpoint.found, self.state.checkpoint.ways)
         views = {
@@ -251,8 +255,11 @@ class Picture:
         )
 
     def published_of(self, line: Shown) -> tuple[str, ...] | None:
-        """Members that do not lead read no zones, but know what the leader wrote, or was about to:
-        that it is done is stored with the next decision."""
+        """Return the load balancer's addresses in DNS, or None if they are unknown.
+
+        Followers do not read zones, so they use what the leader stored as written or about to be
+        written. The completion of a write is stored only with the next decision.
+        """
         owned = self.state.checkpoint.owned
         ours = [owned.get(RRsetKey(line.name, rtype)) for rtype in ("A", "AAAA")]
         if self._lease is not None or ours == [None, None]:
@@ -261,6 +268,6 @@ class Picture:
 
 
 def _zone(sighting: Sighting) -> ZoneView:
-    """Only what name servers answered in it is known."""
+    """Build a zone view with only the name servers' responses; the rest is not recorded."""
     answered = dict(sighting.answered)
     return ZoneView(sighting.zone, None, None, False, 0, None, None, answered=answered)

@@ -1,8 +1,8 @@
-"""Records what the controller is told and what it decides, while it works.
+"""Records the controller's inputs and decisions in the journal while the daemon runs.
 
-No decision waits for the journal. Steps are only queued at first; a task of its own turns them into
-lines, a millisecond at a time, and a thread writes them. If the disk hangs or is full, the
-journal has a gap and an alert says so.
+Recording never delays a decision. Steps are queued, a separate task encodes them in slices of one
+millisecond, and a thread writes them. If the disk hangs or is full, the journal gets a gap and an
+alert fires.
 """
 
 from __future__ import annotations
@@ -31,17 +31,20 @@ from dnslb.ports import Alerts
 log = logging.getLogger(__name__)
 
 WAITING_MAX = 20_000
-"""Steps that wait to be written. If there are more, all of them are dropped."""
+"""Maximum number of queued steps. On overflow, the whole queue is dropped."""
 WRITE_EVERY_S = 0.2
 _IDLE_S = 1.0
-"""While nothing happens: between two looks at the clock, and at whether a sync is due."""
+"""While idle, the interval between checks for a clock jump or a due sync."""
 SYNC_EVERY_S = 5.0
-"""More would slow down the disk for the state of dnslb, which decisions wait for."""
+"""Interval between syncs.
+
+Syncing more often would slow the state writes that decisions wait for.
+"""
 TURN_S = 0.001
 RETRY_S = 60.0
 FILE_BYTES_MIN = 4 << 20
 FILE_BYTES_FACTOR = 4
-"""A file repeats what was known when it began. It ends when it has this many times as much."""
+"""A file is rotated when it reaches this multiple of the size of its initial snapshot."""
 LAST_S_MAX = 1.0
 JUMP_S_MIN = 1.0
 
@@ -53,7 +56,7 @@ class _Step(NamedTuple):
 
 
 class RecordedController:
-    """A controller whose passes are recorded; ``recorder`` None: they are not."""
+    """Wraps a controller and records each of its passes, unless ``recorder`` is None."""
 
     def __init__(self, controller: Controller, recorder: Recorder | None) -> None:
         self._controller = controller
@@ -74,6 +77,14 @@ class RecordedController:
 
 
 class Recorder:
+    """Writes queued controller steps and log entries to the journal in the background.
+
+    `run` starts a file and appends to it until the file is full, the queue overflows or the wall
+    clock jumps. It then starts the next file with a snapshot of the current state, so that each
+    file can be read on its own. After a write error it raises an alert, waits `RETRY_S`, drops the
+    queue and starts a new file that is marked as following a gap.
+    """
+
     def __init__(
         self,
         directory: Path,
@@ -104,11 +115,11 @@ class Recorder:
         self._file_bytes_max = 0
 
     def record(self, event: Event, now: Now, actions: list[Action]) -> None:
-        """Does not wait."""
+        """Queue a controller step without blocking."""
         self._put(_Step(event, now, actions))
 
     def note(self, entry: LogEntry) -> None:
-        """An entry of the event log that does not come from the controller."""
+        """Queue an event log entry that does not come from the controller."""
         self._put(entry)
 
     def _put(self, item: _Step | LogEntry) -> None:
@@ -118,7 +129,10 @@ class Recorder:
             self._drop_waiting()
 
     def _drop_waiting(self) -> None:
-        """Leaves a gap. What still counts of it is repeated in the next file."""
+        """Drop the queue, leaving a gap.
+
+        The next file's snapshot still reflects the dropped steps.
+        """
         self._has_gap = True
         while self._waiting:
             item = self._waiting.popleft()
@@ -126,7 +140,7 @@ class Recorder:
                 self._transcript.skip(*item)
 
     async def run(self) -> None:
-        """Works until cancelled, then writes what is left."""
+        """Write the journal until cancelled, then flush the remaining entries."""
         now = self._clock.now()
         self._run_id = f"{self._instance}@{now.wall:.3f}"
         self._offset_s = now.wall - now.mono
@@ -180,7 +194,7 @@ class Recorder:
         await self._append(data)
 
     async def _write_on(self) -> None:
-        """Until this file has its size, or something was dropped."""
+        """Append to the current file until it is full, steps are dropped or the clock jumps."""
         try:
             while self._written < self._file_bytes_max and not (self._has_gap or self._jumped_s()):
                 await trio.sleep(WRITE_EVERY_S)
@@ -202,7 +216,10 @@ class Recorder:
             raise
 
     def _jumped_s(self) -> float:
-        """How far the wall clock was set since this file began. Files are found by it."""
+        """Return how far the wall clock has jumped since the current file was started, or 0.
+
+        A jump requires a new file, because files are looked up by wall-clock time.
+        """
         now = self._clock.now()
         jumped_s = now.wall - now.mono - self._offset_s
         return jumped_s if abs(jumped_s) >= JUMP_S_MIN else 0.0
@@ -213,8 +230,10 @@ class Recorder:
         await trio.to_thread.run_sync(self._files.flush, abandon_on_cancel=True)
 
     async def _encoded(self, lines: Iterator[Line]) -> bytes:
-        """Lets other tasks run after each millisecond. Not cancelled halfway, since the lines of a
-        step belong together."""
+        """Encode lines, letting other tasks run every millisecond.
+
+        Shielded from cancellation, so that the lines of one step stay together.
+        """
         parts: list[bytes] = []
         with trio.CancelScope(shield=True):
             turn_ends = mono_s() + TURN_S

@@ -1,4 +1,4 @@
-"""Takes secrets out of a configuration, for files that are kept and passed on."""
+"""Removes secrets from the configuration before it enters the journal, which may be shared."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dnslb.model.loadbalancer import Endpoint, LoadBalancer, Monitor, MonitorLis
 
 
 def settings_without(settings: Settings) -> Settings:
-    """The same object if there are none."""
+    """Return the settings without secrets, or the same object if they cannot contain any."""
     lbs = settings.loadbalancers
     if all(one.monitor.http is None for lb in lbs for one in (*lb.endpoints, *lb.configured)):
         return settings
@@ -18,7 +18,7 @@ def settings_without(settings: Settings) -> Settings:
 
 
 def monitors_without(monitors: MonitorList) -> MonitorList:
-    """The same object if there are none."""
+    """Return the monitor list without secrets, or the same object if it cannot contain any."""
     if all(monitor.http is None for monitor in monitors.monitors):
         return monitors
     return replace(monitors, monitors=tuple(map(_monitor, monitors.monitors)))
@@ -46,7 +46,7 @@ def _endpoints(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
 
 
 def _monitor(monitor: Monitor) -> Monitor:
-    """Its id stays the same."""
+    """Blank a monitor's HTTP header values and CA certificates. Its id does not change."""
     http = monitor.http
     if http is None:
         return monitor

@@ -1,7 +1,7 @@
-"""Steps a new controller through the recorded events. It decides the same, byte for byte.
+"""Replays recorded events through a new controller, which must reproduce the same decisions.
 
-This needs every event since the process began. For the other files of a journal, `retelling` gives
-the changes of DNS.
+An exact replay needs every event since the process started. For incomplete journals, `what_if` can
+still simulate the DNS changes.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ _PLANS_KEPT = 10_000
 
 
 class Decided(NamedTuple):
-    """Lines that followed from the event at ``wall``: as they were ``recorded``, and ``again``."""
+    """The output lines of the event at ``wall``, as ``recorded`` and as produced ``again`` by the
+    replay.
+    """
 
     wall: float
     recorded: list[bytes]
@@ -40,14 +42,14 @@ class Decided(NamedTuple):
 
 
 class LeftOut(NamedTuple):
-    """A file, or the rest of it, that cannot be replayed."""
+    """A journal file, or the rest of one, that cannot be replayed, and the reason."""
 
     path: Path
     why: str
 
 
 def replay(directory: Path) -> Iterator[Decided | LeftOut]:
-    """All of a journal, in its order. Blocks."""
+    """Replay a whole journal and yield the result of each step. Uses blocking file I/O."""
     process: _Process | None = None
     for file in all_files(directory):
         if file.began.first:
@@ -64,12 +66,12 @@ def replay(directory: Path) -> Iterator[Decided | LeftOut]:
 
 
 def _is_decision(line: AnyLine) -> bool:
-    """Whether the controller decided this, so that a replay has to give it again."""
+    """Return whether the line is controller output that a replay must reproduce."""
     return isinstance(line, Output) and (not isinstance(line, Logged) or line.controller)
 
 
 class _Process:
-    """The controller of one process. Gets its files in their order."""
+    """Replays the journal files of one process, in order, through one controller."""
 
     def __init__(self) -> None:
         self._controller = Controller()
@@ -81,7 +83,7 @@ class _Process:
         return number_of(file.path) == self._number + 1 and not file.began.gap
 
     def go_on(self, file: JournalFile) -> Iterator[Decided]:
-        """Raises `Unreadable`."""
+        """Replay the process's next file and yield each step's result. Raises `Unreadable`."""
         self._number = number_of(file.path)
         reader = EventReader(lambda zone, id_: self._plans[zone, id_])
         repeats = not file.began.first
@@ -102,7 +104,7 @@ class _Process:
             elif decided is not None and _is_decision(line):
                 decided.recorded.append(to_bytes(line))
         if decided is not None:
-            # A process that was killed may have written only a part of its last step.
+            # A process that was killed may have recorded only part of its last step.
             yield decided._replace(again=decided.again[: len(decided.recorded)])
 
     def _remember_plans(self, actions: list[Action]) -> None:

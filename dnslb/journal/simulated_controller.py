@@ -1,7 +1,6 @@
-"""What a controller would do: a new one, beside a DNS and a store in memory that do at once what
-it wants.
+"""Runs a controller against an in-memory DNS and state store that respond instantly.
 
-It starts from what the journal knows of an instant. Nothing is read or written elsewhere.
+The simulation starts from a state reconstructed from the journal, and does no I/O.
 """
 
 from __future__ import annotations
@@ -63,14 +62,14 @@ _STEP_S_MIN = 0.001
 
 
 class Made(NamedTuple):
-    """A change that would have been made at ``wall``."""
+    """A DNS change that the simulation applied at time ``wall``."""
 
     wall: float
     change: Change
 
 
 def heard_at(report: Report, now: Now) -> Report:
-    """As if it arrived at that instant."""
+    """Return a copy of the report as if it had arrived at ``now``."""
     return replace(
         report,
         arrived_mono=now.mono,
@@ -82,9 +81,15 @@ def heard_at(report: Report, now: Now) -> Report:
 
 
 class Simulation:
-    """``settings``: those to try; what they leave to the cluster, and where DNS is written, is
-    taken from the real ones. None: the real ones. ``leads``: it may write. ``failed``: when DNS
-    cannot be written."""
+    """A controller that runs in simulated time and records the DNS changes that it makes.
+
+    ``settings`` is the configuration to try, or None for the real one. The providers and the owner
+    id always come from the real configuration, and so do the agents if ``settings`` lists none.
+    ``failed`` gives the periods in which writes fail.
+
+    The simulation starts without the lease and takes it (``leads``) as soon as the startup gate
+    opens.
+    """
 
     def __init__(
         self, settings: Settings | None, start: Picture, failed: FailedWrites | None = None
@@ -103,7 +108,10 @@ class Simulation:
         self.begin(start.now)
 
     def begin(self, now: Now) -> None:
-        """A new process starts. It has heard no agent yet, and writes when enough have reported."""
+        """Simulate a process start.
+
+        The new controller writes only after enough agents have reported.
+        """
         self.now = now
         self._controller = Controller()
         self.leads = False
@@ -124,7 +132,7 @@ class Simulation:
             owner_id=real.owner_id,
             agents=tried.agents or real.agents,
             local_agent=None,
-            download_interval_s=math.inf,  # Only `edit` changes DNS behind its back.
+            download_interval_s=math.inf,  # Only `edit` changes DNS externally.
             dry_run=False,
             keeps_monitor_list=False,
             digest="",
@@ -138,8 +146,11 @@ class Simulation:
         self.tell(StateLoaded(self._state, max(0.0, self.now.wall - self._guard_wall)))
 
     def follow(self, real: StoredState, others: Mapping[RRsetKey, Owned | None]) -> None:
-        """Orders of operators and endpoints that were found are the real ones. ``others``: RRsets
-        that another instance changed; they count only until this one may write itself."""
+        """Adopt the overrides and discovered endpoints of the real stored state.
+
+        ``others`` holds RRsets that another instance changed. They are applied only while the
+        simulation is not the leader.
+        """
         known = self._state.checkpoint
         owned = known.owned
         if others and not self.leads:
@@ -159,9 +170,12 @@ class Simulation:
         return status
 
     def run_until(self, now: Now) -> None:
-        """Time passes. ``now.wall`` may show that somebody set the clock."""
+        """Advance simulated time to ``now``, waking the controller at each of its deadlines.
+
+        ``now.wall`` may include a wall-clock jump.
+        """
         while (due_mono := self._controller.deadline() or math.inf) <= now.mono:
-            # The wall clock has no smaller steps, and would stand still.
+            # A smaller step could be lost to rounding, and the wall clock would never advance.
             wait_s = max(due_mono - self.now.mono, _STEP_S_MIN)
             if self.now.mono + wait_s > now.mono:
                 break
@@ -171,13 +185,13 @@ class Simulation:
             self.now = now
 
     def tell(self, event: Event) -> None:
-        """Until nothing more follows from it."""
+        """Deliver an event to the controller, and then all events that result from it."""
         self._work_on(event)
         if not self.leads and self.status.gate is None:
             self.take_over()
 
     def take_over(self) -> None:
-        """As a new leader, which continues with what is stored."""
+        """Acquire the lease in a new term, continuing from the stored state."""
         self.leads = True
         self._term += 1
         token = FencingToken(self._real.owner_id, 1, self._term, "simulated")
@@ -219,7 +233,10 @@ class Simulation:
                 yield self._write(plan)
 
     def _zone_of(self, name: str) -> str:
-        """For a name that is new, one that is known, else the domain above it."""
+        """Return a name's zone.
+
+        For a new name, guess the closest known zone or else its parent domain.
+        """
         known = self._zones.get(name) or of_closest_zone(name, self._known_zones)
         return known or name.partition(".")[2] or name
 
@@ -235,7 +252,7 @@ class Simulation:
         self.retry(restored.zone)
 
     def retry(self, zone: str) -> None:
-        """What could not be written there is tried again at once."""
+        """Make the controller reread a zone and retry its failed writes immediately."""
         self.tell(CommandGiven(0, Command("sync", (zone,), "simulated")))
 
     def _write(self, plan: Plan) -> WriteEnded:
@@ -255,7 +272,7 @@ class Simulation:
 
 
 def _take(waiting: deque[Event]) -> Event:
-    """Answers about zones that follow one another come together, as in the daemon."""
+    """Pop the next event, batching consecutive zone results as the daemon does."""
     answers: list[ZoneAnswer] = []
     while waiting and isinstance(first := waiting[0], ZoneAnswer):
         answers.append(first)
@@ -276,7 +293,7 @@ def _simulated(provider: ProviderSettings) -> ProviderSettings:
 
 
 def _records(start: Picture) -> Iterator[tuple[RRsetKey, RRset]]:
-    """What was in DNS."""
+    """Yield the RRsets that were in DNS at the start of the simulation."""
     for name, addresses in start.published.items():
         for rtype in ("A", "AAAA"):
             key = RRsetKey(name, rtype)

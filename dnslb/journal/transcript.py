@@ -1,4 +1,4 @@
-"""The lines of one process: each step as it was told and decided."""
+"""Combines the controller's inputs and outputs into the journal lines of one process."""
 
 from __future__ import annotations
 
@@ -13,13 +13,15 @@ from dnslb.model.status import Status
 
 
 class Transcript:
+    """Encodes controller steps as journal lines, and the current state for each new file."""
+
     def __init__(self) -> None:
         self._inputs = EventWriter()
         self._outputs = OutputWriter()
         self._status: Status | None = None
 
     def skip(self, event: Event, now: Now, actions: Sequence[Action]) -> None:
-        """Remembers a step for `repeat`, without a line."""
+        """Remember a step's effect on the state for `repeat`, without producing lines."""
         self._inputs.remember(event, now)
         for action in actions:
             if isinstance(action, PublishStatus):
@@ -31,7 +33,9 @@ class Transcript:
         yield from self._outputs.lines(actions)
 
     def repeat(self) -> Iterator[Line]:
-        """What is known, for a new file, which has to be readable without the one before."""
+        """Yield a snapshot of the current state, so that a new file is readable without earlier
+        ones.
+        """
         known, self._inputs, self._outputs = self._inputs, EventWriter(), OutputWriter()
         for event, now in known.newest():
             yield from self._inputs.lines(event, now)

@@ -1,7 +1,7 @@
-"""What another configuration would have done with what the agents reported.
+"""Simulates the DNS changes that another configuration would have made from the recorded reports.
 
-The agents' verdicts are taken as they were, so other settings of the checks themselves (`interval`,
-`timeout`, `fall` and so on) make no difference here.
+The agents' votes are used as recorded, so changing health check settings (`interval`, `timeout`,
+`fall` and so on) has no effect on the result.
 """
 
 from __future__ import annotations
@@ -39,34 +39,38 @@ _KINDS = ("began", "based", "monitors", "report", "settings", "state", "event", 
 
 
 class Absence(NamedTuple):
-    """From when until when this instance did not run, or too few agents had reported to it; wall
-    instants."""
+    """A wall-clock period in which this instance was not running or had too few agent reports."""
 
     began_wall: float
     ended_wall: float
 
 
 class Retold(NamedTuple):
-    """``made``: the changes of DNS. ``real``: those that the journal has, newest first."""
+    """The result of a what-if simulation."""
 
     made: list[Made]
+    """The DNS changes that the simulation made."""
     real: list[ChangeView]
+    """The DNS changes recorded in the journal, newest first."""
     absences: list[Absence]
 
     def was_absent(self, change: ChangeView) -> bool:
-        """Whether this instance could not decide on it."""
+        """Return whether the change happened while this instance could not make decisions."""
         wall = change.applied_wall or change.created_wall
         return any(one.began_wall < wall < one.ended_wall for one in self.absences)
 
 
 class Translator:
-    """Votes on the monitors of a report as votes on those of ``monitors`` with the same URL."""
+    """Maps a report's votes onto another monitor list by matching the monitors' URLs."""
 
     def __init__(self, monitors: MonitorList) -> None:
         self.monitors = monitors
         self._of: MonitorList | None = None
         self._places: list[int | None] | None = None
-        """None: the same as there."""
+        """For each target monitor, its index in the report's list.
+
+        None if both lists match exactly.
+        """
 
     def __call__(self, report: Report) -> Report:
         if report.monitors is not self._of:
@@ -83,7 +87,11 @@ class Translator:
 
 
 def retell(past: Past, settings: Settings | None, since_wall: float) -> Retold:
-    """``settings`` None: those that were in force. Raises `NotKept`."""
+    """Simulate the period since ``since_wall`` with ``settings``, or with the recorded ones if
+    None.
+
+    Raises `NotKept` if the journal does not cover that time.
+    """
     files = files_since(past.directory, since_wall)
     real = past.changes(since_wall)
     edits = [one for one in real if one.cause == "drift"]
@@ -101,9 +109,11 @@ def retell(past: Past, settings: Settings | None, since_wall: float) -> Retold:
 
 
 class _Retelling:
-    """Gets the lines of a journal after ``start``, and the event of each. ``failed``: what could
-    not be written really cannot be written here either. ``restored``: changes that put right what
-    somebody else had changed, who does so here, too."""
+    """Feeds the journal lines that follow ``start``, and their events, into a simulation.
+
+    Writes fail during the periods in ``failed``, as they really did. ``restored`` lists the changes
+    that reverted external edits; those edits are repeated in the simulation.
+    """
 
     def __init__(
         self,
@@ -134,7 +144,7 @@ class _Retelling:
     def add(self, line: AnyLine, event: Event | None) -> None:
         match line:
             case Began(first=first, gap=gap):
-                # After a gap, what was decided is as unknown as after a restart.
+                # Decisions made during a gap are unknown, so treat a gap like a restart.
                 self._starts |= first or gap
                 self._repeats, self._is_behind = not first, first and self._has_members
             case Damage():
@@ -177,7 +187,7 @@ class _Retelling:
             case LoopStalled():
                 self._simulation.tell(event)
             case StateLoaded() if self._is_behind:
-                pass  # what the member had stored can be older than what it knew; see `Changes`
+                pass  # a restarted member's stored state may be outdated; see `Changes`
             case StateLoaded(state) | Committed(_, state):
                 before, self._real = self._real, state
                 leads = self._simulation.leads

@@ -1,4 +1,4 @@
-"""Where the changes of DNS that another configuration would have made differ from the real ones."""
+"""Compares the DNS changes of a what-if simulation with those that were really made."""
 
 from __future__ import annotations
 
@@ -11,19 +11,20 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.status import ChangeView
 
 SAME_S_MAX = 30.0
-"""The same change within this time is the same."""
+"""Identical changes at most this far apart count as the same change."""
 _Sort = tuple[tuple[str, ...], tuple[str, ...]]
 
 
 class Compared(NamedTuple):
-    """An RRset changed from ``before`` to ``after``; at which instant (wall) really, and at which
-    in the retelling; None: not at all."""
+    """One change to an RRset, with its time in reality and in the simulation."""
 
     key: RRsetKey
     before: tuple[str, ...]
     after: tuple[str, ...]
     real_wall: float | None
+    """When the change was really made, or None if it was not."""
     retold_wall: float | None
+    """When the simulation made the change, or None if it did not."""
     reason: str
 
     @property
@@ -32,15 +33,17 @@ class Compared(NamedTuple):
 
     @property
     def later_s(self) -> float | None:
-        """How much later the retelling has it."""
+        """How much later the simulation made the change, or None unless both sides made it."""
         if self.real_wall is None or self.retold_wall is None:
             return None
         return self.retold_wall - self.real_wall
 
 
 def compare(real: Sequence[ChangeView], retold: Sequence[Made]) -> list[Compared]:
-    """In the order of time. ``real``: changes that were written. Of several that are the same, the
-    nearest ones are paired."""
+    """Match real (applied) changes with simulated ones, and return all of them in time order.
+
+    If several changes are identical, those closest in time are paired.
+    """
     by_key: dict[RRsetKey, tuple[list[Compared], list[Compared]]] = {}
     for change in real:
         row = Compared(
@@ -54,7 +57,7 @@ def compare(real: Sequence[ChangeView], retold: Sequence[Made]) -> list[Compared
     for ours, theirs in by_key.values():
         rows, others = _pair(sorted(ours, key=_wall), sorted(theirs, key=_wall), _sort)
         rows, others = _join(rows, others)
-        # Where another address is configured, the rest of the change can still be the same.
+        # If the configurations list different addresses, match on what was added and removed.
         rows, others = _pair(rows, others, _difference)
         found += rows + others
     return sorted(found, key=_wall)
@@ -63,8 +66,10 @@ def compare(real: Sequence[ChangeView], retold: Sequence[Made]) -> list[Compared
 def _pair(
     real: list[Compared], retold: list[Compared], sort: Callable[[Compared], _Sort]
 ) -> tuple[list[Compared], list[Compared]]:
-    """Gets changes of one RRset, and returns what remains of ``retold``, too. Only rows of the same
-    ``sort`` can be the same change."""
+    """Pair the real and simulated changes of one RRset that have the same ``sort`` key.
+
+    Returns the real changes, updated with their matches, and the unmatched simulated changes.
+    """
     rows = real.copy()
     alike: dict[_Sort, list[int]] = {}
     for index, row in enumerate(rows):
@@ -78,15 +83,17 @@ def _pair(
     for _, number, index in pairs:
         if number not in paired and rows[index].retold_wall is None:
             same = retold[number]
-            # The real reason may be unknown here, if another instance led.
+            # Use the simulated reason: the real one is unknown if another instance was the leader.
             rows[index] = rows[index]._replace(retold_wall=same.retold_wall, reason=same.reason)
             paired.add(number)
     return rows, [other for number, other in enumerate(retold) if number not in paired]
 
 
 def _join(real: list[Compared], retold: list[Compared]) -> tuple[list[Compared], list[Compared]]:
-    """Changes that follow closely are written together if the write before them is slow, so one
-    change can be the same as several."""
+    """Match a single change on one side with an equivalent sequence of changes on the other.
+
+    Changes in quick succession are merged into one write if the previous write is slow.
+    """
     rows = []
     for row in real:
         if row.retold_wall is None and (steps := _steps(row, retold)):
@@ -103,7 +110,7 @@ def _join(real: list[Compared], retold: list[Compared]) -> tuple[list[Compared],
 
 
 def _steps(whole: Compared, parts: Sequence[Compared]) -> list[Compared]:
-    """Changes that follow each other, and together are the same as ``whole``."""
+    """Return consecutive ``parts`` whose combined effect equals ``whole``, or an empty list."""
     steps: list[Compared] = []
     at = sorted(whole.before)
     for part in parts:
@@ -123,7 +130,7 @@ def _wall(row: Compared) -> float:
 
 
 def _near(rows: Sequence[Compared], indexes: Sequence[int], wall: float) -> Sequence[int]:
-    """Those of ``indexes``, which are in the order of time, that are near enough to ``wall``."""
+    """Return the time-ordered ``indexes`` whose changes are within `SAME_S_MAX` of ``wall``."""
     first = bisect_left(indexes, wall - SAME_S_MAX, key=lambda index: rows[index].wall)
     end = bisect_right(indexes, wall + SAME_S_MAX, key=lambda index: rows[index].wall)
     return indexes[first:end]

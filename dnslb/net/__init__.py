@@ -1,1 +1,1 @@
-"""Sockets, HTTP, TLS, clocks and files, for all other packages."""
+"""Low-level I/O shared by the other packages: sockets, DNS, HTTP, TLS, clocks and files."""

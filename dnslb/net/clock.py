@@ -1,8 +1,11 @@
-"""The only place that reads clocks: all three at once, as one `Now`.
+"""Clock access, event loop stall detection and retry timing.
 
-`mono` is trio's time, so that tests can drive every decision by a mock clock. `boot` is
-CLOCK_BOOTTIME, which also runs while the machine sleeps, since a lease must not outlive a suspend
-(clock_gettime(2)). `wall` is for people and for orders that end at a time of day; it may jump.
+No other module reads the system clocks. A `Now` holds a reading of all three:
+
+- `mono` is trio's clock, so that tests can drive every decision with a mock clock.
+- `boot` is CLOCK_BOOTTIME, which keeps running during a suspend, because a lease must not outlive
+  one (clock_gettime(2)).
+- `wall` is for display and for overrides that expire at a given time. It may jump.
 """
 
 from __future__ import annotations
@@ -18,18 +21,19 @@ from dnslb.model.instant import Now
 
 
 class Clock:
-    """The clocks of this machine; `now` works only inside a trio run."""
+    """The system clocks. `now` works only inside a trio run."""
 
     def now(self) -> Now:
-        """This instant on all three clocks, in seconds."""
+        """Return the current time on all three clocks, in seconds."""
         return Now(mono=mono_s(), boot=boot_s(), wall=wall_s())
 
 
 class FakeClock(Clock):
-    """A clock for tests and simulations: all three follow trio's time and shift on command.
+    """A clock for tests and simulations that follows trio's time and can simulate jumps and
+    suspends.
 
-    ``boot_at`` and ``wall_at`` are what the two clocks show when trio's clock shows 0. Under
-    `trio.testing.MockClock`, which starts at 0, everything repeats exactly.
+    ``boot_at`` and ``wall_at`` are the readings of those clocks when trio's clock is at 0. Under
+    `trio.testing.MockClock`, which starts at 0, runs are exactly reproducible.
     """
 
     def __init__(self, *, boot_at: float = 1_000.0, wall_at: float = 1_767_225_600.0) -> None:
@@ -41,11 +45,11 @@ class FakeClock(Clock):
         return Now(mono=mono, boot=mono + self._boot_offset, wall=mono + self._wall_offset)
 
     def jump_wall(self, seconds: float) -> None:
-        """Someone sets the wall clock; ``seconds`` may be negative."""
+        """Simulate setting the wall clock; ``seconds`` may be negative."""
         self._wall_offset += seconds
 
     def suspend(self, seconds: float) -> None:
-        """The machine slept: boot and wall time went on, trio's time did not."""
+        """Simulate a system suspend: boot and wall time advance, but trio's time does not."""
         if seconds < 0:
             raise ValueError(f"a machine cannot sleep for {seconds} s")
         self._boot_offset += seconds
@@ -53,47 +57,48 @@ class FakeClock(Clock):
 
 
 def mono_s() -> float:
-    """Seconds on trio's clock, from no particular zero; works only inside a trio run."""
+    """Return trio's monotonic time in seconds. Works only inside a trio run."""
     return trio.current_time()
 
 
 def boot_s() -> float:
-    """Seconds since boot, including suspends if the system has such a clock."""
+    """Return the seconds since boot, including time spent suspended if the system supports that."""
     return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
 
 
 def wall_s() -> float:
-    """Seconds since 1970 on the clock that people see; works outside a trio run, too."""
+    """Return the current Unix time. Also works outside a trio run."""
     return time.time()
 
 
 OLDEST_WALL = 1_767_225_600.0
-"""2026-01-01, before this program was written. A clock that shows less is wrong, as after a boot
-with an empty battery."""
+"""The earliest plausible time (2026-01-01).
+
+A clock that shows less is wrong, for example after a boot with a dead RTC battery.
+"""
 
 
 def monotonic_usec() -> int:
-    """Microseconds of CLOCK_MONOTONIC, which systemd wants in its notifications."""
+    """Return CLOCK_MONOTONIC in microseconds, as systemd notifications require."""
     return time.monotonic_ns() // 1000
 
 
 def wall_jump_s(before: Now, after: Now) -> float:
-    """By how many seconds the wall clock was set between two readings; 0 if nobody set it.
+    """Return how many seconds the wall clock jumped between two readings.
 
-    It is compared with boot time, so a suspend is no jump. Slewing by NTP (at most 500 ppm) gives a
-    small number, so compare the result with a threshold.
+    Wall time is compared with boot time, so a suspend is not a jump. NTP slewing (at most 500 ppm)
+    gives a small nonzero result, so compare it with a threshold.
     """
     return (after.wall - before.wall) - (after.boot - before.boot)
 
 
 class StallWatch(trio.abc.Instrument):
-    """Notices that the event loop stood still: because a task ran for too long, or because the
-    process was stopped.
+    """Detects event loop stalls, caused by a long-running task or by the process being stopped.
 
-    ``on_stall`` gets the seconds whenever they exceed ``limit_s``, measured by CLOCK_MONOTONIC,
-    which stands still while the machine is suspended. ``period_s``: the longest wait of the event
-    loop, so that each stop of the process for ``limit_s`` and more is seen. Each end of a wait
-    costs a fifth of a millisecond, so the watch wakes the loop only where nothing else does.
+    ``on_stall`` is called with the duration of each stall longer than ``limit_s``. Durations use
+    CLOCK_MONOTONIC, so a system suspend is not a stall. The loop is woken at least every
+    ``period_s``, so that a stop during an idle wait is also detected. A wakeup costs 0.2 ms, so the
+    loop is woken only if nothing else has done so.
     """
 
     def __init__(
@@ -117,7 +122,7 @@ class StallWatch(trio.abc.Instrument):
         self._nap = trio.CancelScope()
 
     async def run(self) -> None:
-        """Watches until cancelled; works for one run at a time."""
+        """Watch for stalls until cancelled. Must not run concurrently with itself."""
         trio.lowlevel.add_instrument(self)
         try:
             while True:
@@ -131,13 +136,13 @@ class StallWatch(trio.abc.Instrument):
             trio.lowlevel.remove_instrument(self)
 
     def before_io_wait(self, timeout: float) -> None:
-        """The event loop has nothing left to do."""
+        """Record how long the tasks ran; trio calls this just before it waits for I/O."""
         now = self._read_s()
         self._late_s = max(self._late_s, now - self._woke_at)
         self._due_at = now + timeout
 
     def after_io_wait(self, timeout: float) -> None:
-        """There is input, or time is up. No task has run yet."""
+        """Check whether the wait overran; trio calls this after the wait, before any task runs."""
         now = self._woke_at = self._read_s()
         self._late_s = max(self._late_s, now - self._due_at)
         if self._late_s > self._limit_s:
@@ -148,17 +153,19 @@ class StallWatch(trio.abc.Instrument):
 
 
 class Pace:
-    """When a change may be told: the first one at once, more of them ever less often. ``waits``:
-    whether there is one to tell."""
+    """Rate-limits reports of a change: the first is immediate, and repeated ones back off
+    exponentially.
+    """
 
     def __init__(self, first_s: float, max_s: float) -> None:
+        # Set by the caller when there is a change to report.
         self.waits = False
         self._first_s = self._pause_s = first_s
         self._max_s = max_s
         self._told_mono = -math.inf
 
     def is_due(self, mono: float) -> bool:
-        """Whether there is something to tell now; then it counts as told."""
+        """Return whether a pending change may be reported now, and if so mark it as reported."""
         since_s = mono - self._told_mono
         if not self.waits or since_s < self._pause_s:
             return False
@@ -170,12 +177,11 @@ class Pace:
 
 @dataclass(frozen=True, slots=True)
 class Backoff:
-    """Exponential back-off: ``first_s``, then ``factor`` times more after each failed attempt, at
-    most ``max_s``.
+    """Exponential backoff with jitter.
 
-    ``jitter`` is the random share of each wait, 0 to 1: clients that failed together spread out,
-    and none waits less than ``1 - jitter`` of the plain wait. Raises ValueError for bounds that
-    make no sense.
+    The delay starts at ``first_s`` and is multiplied by ``factor`` after each failure, up to
+    ``max_s``. ``jitter`` (0 to 1) is the fraction of each delay that is random, which spreads out
+    clients that failed together. Invalid parameters raise ValueError.
     """
 
     first_s: float = 0.5
@@ -192,9 +198,9 @@ class Backoff:
             raise ValueError(f"jitter must be within 0 and 1, not {self.jitter}")
 
     def delay_s(self, attempt: int, fraction: float) -> float:
-        """Seconds to wait after failed attempt number ``attempt`` (from 1).
+        """Return the seconds to wait after failed attempt number ``attempt``, counted from 1.
 
-        ``fraction``: random, from 0 (the shortest wait) to 1 (the longest).
+        ``fraction`` is a random number from 0 (shortest delay) to 1 (longest).
         """
         if attempt < 1:
             raise ValueError(f"attempts are counted from 1, not {attempt}")

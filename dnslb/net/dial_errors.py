@@ -1,4 +1,4 @@
-"""Sentences about failed connections, for operators. Those about TLS handshakes are in `tls`."""
+"""Formats TCP connection errors for operators. TLS handshake errors are formatted in `tls`."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import os
 
 
 def unreached_sentence(error: OSError) -> str:
-    """Why no address could be reached, each reason once, without a full stop. trio tries every
-    address of a name, and keeps the reasons in the cause of its exception."""
+    """Return the distinct reasons why a connection failed, without a final period.
+
+    trio tries every address of a host and stores the individual errors in the exception's cause.
+    """
     tried = error.__cause__
     each = tried.exceptions if isinstance(tried, ExceptionGroup) else ()
     codes = {one.errno for one in each if isinstance(one, OSError) and one.errno}

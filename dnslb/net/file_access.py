@@ -1,6 +1,6 @@
-"""Access to files that may hang: on a mount whose server is gone, or a pipe without a writer.
+"""File access with timeouts, for paths that may hang, such as a dead NFS mount or an unopened pipe.
 
-Such a call cannot be cancelled, so it runs in a thread of its own, which may be left behind.
+A hung system call cannot be cancelled, so each one runs in its own thread, which can be abandoned.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ T = TypeVar("T")
 
 
 class Attempt(Generic[T]):
-    """Runs ``work`` in a thread, at once."""
+    """A blocking call that starts immediately in its own daemon thread."""
 
     def __init__(self, work: Callable[[], T]) -> None:
         self._work = work
@@ -40,8 +40,10 @@ class Attempt(Generic[T]):
         return not self._thread.is_alive()
 
     def result(self, wait_s: float) -> T:
-        """What ``work`` returned or raises. Blocks for at most ``wait_s`` seconds, then raises
-        `TimeoutError`."""
+        """Return the call's result or raise its exception.
+
+        Raises `TimeoutError` after ``wait_s`` seconds.
+        """
         self._thread.join(max(0.0, wait_s))
         if self._error is not None:
             raise self._error
@@ -52,13 +54,15 @@ class Attempt(Generic[T]):
 
 
 def in_time(work: Callable[[], T]) -> T:
-    """What ``work`` returns or raises; `TimeoutError` after `FILE_S_MAX` seconds."""
+    """Run ``work`` in a thread and return its result. Raises `TimeoutError` after `FILE_S_MAX`."""
     return Attempt(work).result(FILE_S_MAX)
 
 
 def read_file(path: str | Path, bytes_max: int) -> bytes:
-    """At most ``bytes_max`` + 1 bytes, so that the caller sees if there is more. Raises `OSError`,
-    and ValueError for a name that no file can have."""
+    """Read up to ``bytes_max`` + 1 bytes of a file, so that the caller can detect an oversized one.
+
+    Raises `OSError`, or ValueError for an invalid path.
+    """
 
     def read() -> bytes:
         with open(path, "rb") as file:
@@ -68,7 +72,7 @@ def read_file(path: str | Path, bytes_max: int) -> bytes:
 
 
 def why_not_run(program: str) -> str | None:
-    """Why it cannot be started; None if it can."""
+    """Return why ``program`` cannot be executed, or None if it can."""
     try:
         is_there = in_time(lambda: os.path.isfile(program))
         may_run = is_there and in_time(lambda: os.access(program, os.X_OK))
@@ -80,7 +84,10 @@ def why_not_run(program: str) -> str | None:
 
 
 def check_makeable(directory: Path) -> None:
-    """Raises the `OSError` that making ``directory``, or a file in it, would; makes nothing."""
+    """Raise the `OSError` that creating ``directory``, or a file in it, would raise.
+
+    Creates nothing.
+    """
     place = directory
     while True:
         try:
@@ -97,15 +104,16 @@ def check_makeable(directory: Path) -> None:
 
 
 class SecretFile(NamedTuple):
-    """Where a secret comes from. ``renew``: reads it again, for when a service refuses it, and
-    returns whether it is another one by now. It blocks."""
+    """The file that a secret was loaded from."""
 
     path: Path
     renew: Callable[[], bool]
+    """Rereads the file (blocking) after a service rejects the secret; returns whether it changed.
+    """
 
 
 def dated(path: str | Path) -> str:
-    """``path`` with the time of its last change, for a sentence. Blocks."""
+    """Format ``path`` with its modification time, for use in a message. Uses blocking I/O."""
     try:
         changed = datetime.fromtimestamp(in_time(lambda: os.stat(path).st_mtime), UTC)
     except OSError:
@@ -114,7 +122,7 @@ def dated(path: str | Path) -> str:
 
 
 def sync_directory(directory: Path) -> None:
-    """Makes new names and renames in it durable. Blocks; raises `OSError`."""
+    """Make file creations and renames in a directory durable. Blocks, and may raise `OSError`."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -123,8 +131,10 @@ def sync_directory(directory: Path) -> None:
 
 
 def to_text(content: bytes) -> str:
-    """UTF-8 text, or UTF-16 that begins with a byte-order mark, as PowerShell writes it. The mark
-    is no part of the text. Raises `UnicodeDecodeError`."""
+    """Decode UTF-8, or UTF-16 with a byte-order mark (as PowerShell writes it).
+
+    Any byte-order mark is removed. Raises `UnicodeDecodeError`.
+    """
     if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
         return content.decode("utf-16")
     return content.decode("utf-8-sig")

@@ -1,6 +1,7 @@
-"""Lines for systemd's journal: each begins with its level (sd-daemon(3)).
+"""Formats log output for journald, with a priority prefix on each line (sd-daemon(3)).
 
-They have no time, since the journal adds its own."""
+Lines have no timestamp, because journald adds its own.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +14,7 @@ _LEVELS = ((logging.CRITICAL, 2), (logging.ERROR, _ERROR), (logging.WARNING, 4),
 
 
 def is_journal(stream: TextIO) -> bool:
-    """Whether the journal reads what is written there (JOURNAL_STREAM in systemd.exec(5))."""
+    """Return whether the stream is connected to journald (JOURNAL_STREAM in systemd.exec(5))."""
     told = os.environ.get("JOURNAL_STREAM")
     if not told:
         return False
@@ -25,12 +26,12 @@ def is_journal(stream: TextIO) -> bool:
 
 
 def print_error(text: str, stream: TextIO) -> None:
-    """Prints why a program ends, or what it does not like; in the journal as an error."""
+    """Print an error message, with error priority if the stream is connected to journald."""
     print(_marked(text, _ERROR) if is_journal(stream) else text, file=stream)
 
 
 class JournalFormatter(logging.Formatter):
-    """``lines`` formats the records, without their time."""
+    """Adds journald priorities to the output of ``lines``, a formatter without timestamps."""
 
     def __init__(self, lines: logging.Formatter) -> None:
         super().__init__()

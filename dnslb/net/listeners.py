@@ -1,6 +1,6 @@
-"""Listening sockets, TCP and unix, and the identity of the process or host that connects.
+"""Opens TCP and Unix listening sockets, and identifies the peers that connect to them.
 
-The default is loopback, so nothing can be reached from outside unless that is configured.
+Listeners bind to loopback by default, so nothing is exposed unless it is configured.
 """
 
 from __future__ import annotations
@@ -26,18 +26,18 @@ from dnslb.model.names import to_name
 from dnslb.net.tls import CertificateNames
 
 LOOPBACK = "127.0.0.1"
-PATH_BYTES_MAX = 107  # sun_path less its final zero byte (unix(7))
+PATH_BYTES_MAX = 107  # size of sun_path without the terminating NUL (unix(7))
 LOCK_WAIT_S = 5.0
 
 
 class ListenError(LocalError):
-    """A socket could not be opened; the message names it."""
+    """A listening socket could not be opened. The message names its address."""
 
 
 def split_address(text: str, *, host: str = LOOPBACK) -> tuple[str, int]:
-    """Host and port of ``host:port``, ``[v6]:port``, ``:port`` or ``port``. Raises ValueError.
+    """Split ``host:port``, ``[v6]:port``, ``:port`` or ``port`` into host and port.
 
-    ``host``: the result if the text names none.
+    ``host`` is the default if the text has none. Raises ValueError for invalid input.
     """
     name, colon, port_text = text.rpartition(":")
     if colon and name.startswith("[") and name.endswith("]"):
@@ -47,22 +47,21 @@ def split_address(text: str, *, host: str = LOOPBACK) -> tuple[str, int]:
     if not (port_text.isascii() and port_text.isdecimal()) or int(port_text) > 65535:
         raise ValueError(f"{text!r} is not host:port with a port from 0 to 65535")
     if not name.isascii():
-        name = to_name(name)  # Python's TLS would take ß for ss, which is another domain
+        name = to_name(name)  # Python's IDNA 2003 would map ß to ss, a different domain
     return name or host, int(port_text)
 
 
 def join_address(host: str, port: int) -> str:
-    """``host:port``, IPv6 addresses in brackets: the inverse of `split_address`."""
+    """Format ``host:port``, with an IPv6 address in brackets. The inverse of `split_address`."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 async def open_tcp(
     port: int, host: str = LOOPBACK, *, backlog: int = 128
 ) -> list[trio.SocketListener]:
-    """Listens at every address of ``host`` (``localhost`` may have two), all at the same port; with
-    "" at every address of this machine.
+    """Listen on the same port at every address of ``host``, or on all interfaces if it is "".
 
-    ``port`` 0 takes a free one: see `bound_port`. Raises `ListenError`.
+    Port 0 selects a free port; see `bound_port`. Raises `ListenError`.
     """
     where = join_address(host, port)
     try:
@@ -71,8 +70,8 @@ async def open_tcp(
         )
     except (socket.gaierror, UnicodeError) as error:
         raise ListenError(f"cannot listen on {where}: the host name is unknown") from error
-    # A name may stand for addresses that this machine lacks (::1 without IPv6): they are left
-    # out as long as one works. A taken port always counts: half a service would be worse.
+    # Skip addresses that this host lacks (::1 without IPv6), as long as one address works. A port
+    # in use is always an error, because listening on only some addresses would be worse.
     listeners: list[trio.SocketListener] = []
     lacking: OSError | None = None
     try:
@@ -98,14 +97,14 @@ async def open_tcp(
 
 
 def bound_port(listener: trio.SocketListener) -> int:
-    """The port that a TCP listener really has."""
+    """Return the port that a TCP listener is bound to."""
     port = listener.socket.getsockname()[1]
     assert isinstance(port, int)
     return port
 
 
 def _open_one(family: int, address: tuple[object, ...], backlog: int) -> trio.SocketListener:
-    """At a numeric address, so nothing here waits."""
+    """Listen on one numeric address. No name lookup is needed, so this does not block."""
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -131,7 +130,7 @@ def _tcp_error(where: str, error: OSError | None) -> ListenError:
 
 
 class UnixListener(trio.abc.Listener[trio.SocketStream]):
-    """A listening unix socket whose file is removed when it is closed."""
+    """A listening Unix socket that removes its file when it is closed."""
 
     def __init__(self, sock: trio.socket.SocketType, path: Path, inode: tuple[int, int]) -> None:
         self.path = path
@@ -145,8 +144,8 @@ class UnixListener(trio.abc.Listener[trio.SocketStream]):
     async def aclose(self) -> None:
         if not self._closed:
             self._closed = True
-            # While we still listen, no other process can use the name, so it is ours,
-            # unless somebody moved it by hand: that one is left alone.
+            # Unlink before closing, while no other process can claim the path. Leave the file alone
+            # if it has been replaced by hand.
             with contextlib.suppress(OSError):
                 if _inode(self.path) == self._inode:
                     self.path.unlink()
@@ -156,10 +155,10 @@ class UnixListener(trio.abc.Listener[trio.SocketStream]):
 async def open_unix(
     path: Path | str, *, group: str | int | None = None, backlog: int = 64
 ) -> UnixListener:
-    """Listens on a unix socket of mode 0600, or 0660 with ``group`` (name or number).
+    """Listen on a Unix socket with mode 0600, or 0660 if a ``group`` name or id is given.
 
-    Creates a missing directory: 0700, or 0750 with the group. Replaces the socket of a dead
-    process, never one that is served. Raises `ListenError`.
+    A missing directory is created with mode 0700, or 0750 with a group. A stale socket is replaced,
+    but never one that is in use. Raises `ListenError`.
     """
     path = Path(path)
     if len(os.fsencode(path)) > PATH_BYTES_MAX:
@@ -169,9 +168,9 @@ async def open_unix(
     try:
         gid = group_id(group)
         _make_directory(path.parent, gid)
-        # Locked from the check of the old socket until the new one listens, so that of two
-        # daemons that start at once, the second one finds the first. The directory itself is
-        # locked, so that no lock file stays behind.
+        # Hold a lock from checking the old socket until the new one listens, so that if two daemons
+        # start together, the second detects the first. Locking the directory itself leaves no lock
+        # file behind.
         directory_fd = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         try:
             await _lock(directory_fd, path)
@@ -185,7 +184,7 @@ async def open_unix(
 
 
 def group_id(group: str | int | None) -> int | None:
-    """The number of a group. Raises `ListenError`."""
+    """Resolve a group name or number to a gid. Raises `ListenError` for an unknown group."""
     if group is None or isinstance(group, int):
         return group
     try:
@@ -197,7 +196,9 @@ def group_id(group: str | int | None) -> int | None:
 
 
 def _make_directory(directory: Path, gid: int | None) -> None:
-    """Makes the directory, or refuses one in which others could replace our socket."""
+    """Create the socket's directory if needed, and reject one where others could replace the
+    socket.
+    """
     if not directory.exists():
         directory.parent.mkdir(parents=True, exist_ok=True)
         with contextlib.suppress(FileExistsError):
@@ -219,8 +220,10 @@ def _make_directory(directory: Path, gid: int | None) -> None:
 
 
 def _let_in(directory: Path, found: os.stat_result, gid: int) -> None:
-    """Gives the group access to a directory that was made without one. A directory that holds
-    anything but sockets, such as a home directory, stays as it is."""
+    """Give the group access to an existing socket directory that it cannot enter.
+
+    A directory that contains anything but sockets, such as a home directory, is left unchanged.
+    """
     enters = stat.S_IXGRP if found.st_gid == gid else stat.S_IXOTH
     if not found.st_mode & enters and all(one.is_socket() for one in directory.iterdir()):
         os.chown(directory, -1, gid)
@@ -240,8 +243,7 @@ async def _lock(directory_fd: int, path: Path) -> None:
 
 
 def _clear_dead(path: Path) -> None:
-    """Removes the socket that a daemon left behind. Raises an error if it is in use, or no
-    socket."""
+    """Remove a stale socket file. Raises `ListenError` if the path is in use or is not a socket."""
     try:
         mode = path.lstat().st_mode
     except FileNotFoundError:
@@ -258,15 +260,15 @@ def _clear_dead(path: Path) -> None:
             path.unlink(missing_ok=True)
             return
         except BlockingIOError:
-            pass  # its queue is full, so somebody owns it
+            pass  # the backlog is full, so a process is listening
     raise ListenError(f"cannot listen on {path}: another process serves it", in_use=True)
 
 
 def _bind_unix(path: Path, gid: int | None, backlog: int) -> UnixListener:
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
-        # Linux creates the name with the mode of the socket itself, so there is no moment in
-        # which the name has more rights; changing the umask would touch other threads.
+        # Linux creates the file with the socket's mode, so it is never more permissive than this.
+        # Changing the umask instead would affect other threads.
         os.fchmod(sock.fileno(), 0o600)
         sock.bind(os.fspath(path))
         inode = _inode(path)
@@ -290,18 +292,17 @@ def _inode(path: Path) -> tuple[int, int]:
 
 
 class ConnectionSlots:
-    """Slots for connections that have not been identified yet: ``most`` in all, ``most_each`` for
-    one account.
+    """Limits unauthenticated connections to ``most`` in total and ``most_each`` per peer.
 
-    A new connection always gets a slot. If none is free, the oldest connection of the account that
-    holds the most is closed. So a flood harms its own sender, and a new client that is quick is
+    A new connection always gets a slot. If none is free, the oldest connection of the peer with the
+    most slots is closed. A flood therefore hurts its own sender, while a prompt new client is still
     served.
     """
 
     def __init__(self, most: int, most_each: int) -> None:
         self._most = most
         self._most_each = most_each
-        # Per account, in the order of arrival.
+        # Occupied slots by `Peer.account`, in order of arrival.
         self._held: dict[Hashable, dict[trio.CancelScope, None]] = {}
 
     def __len__(self) -> int:
@@ -309,7 +310,7 @@ class ConnectionSlots:
 
     @contextmanager
     def held(self, account: Hashable) -> Iterator[trio.CancelScope]:
-        """Holds a slot. The scope is cancelled when another connection needs it."""
+        """Occupy a slot. The yielded scope is cancelled if another connection needs the slot."""
         self._make_room(account)
         scope = trio.CancelScope()
         self._held.setdefault(account, {})[scope] = None
@@ -322,7 +323,7 @@ class ConnectionSlots:
                 del self._held[account]
 
     def clear(self) -> None:
-        """Closes all of these connections."""
+        """Cancel every connection that occupies a slot."""
         for scopes in self._held.values():
             for scope in scopes:
                 scope.cancel()
@@ -350,7 +351,7 @@ _UCRED = struct.Struct("3i")
 
 @dataclass(frozen=True, slots=True)
 class UnixCredentials:
-    """The process that connected, at the moment it did (unix(7), SO_PEERCRED)."""
+    """The ids of a Unix socket's peer process at the time it connected (SO_PEERCRED in unix(7))."""
 
     pid: int
     uid: int
@@ -359,27 +360,30 @@ class UnixCredentials:
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """Who is at the other end, as the kernel or a certificate says, never as a request says.
-
-    ``address`` over TCP, ``credentials`` over a unix socket, ``certificate`` after a TLS handshake
-    that required one.
-    """
+    """The identity of a connection's peer, from the kernel or a certificate, never a request."""
 
     address: tuple[str, int] | None = None
+    """The host and port, for a TCP connection."""
     credentials: UnixCredentials | None = None
+    """The process credentials, for a Unix socket."""
     certificate: CertificateNames | None = None
+    """The names in the client certificate, after a mutual TLS handshake."""
 
     @property
     def account(self) -> Hashable:
-        """Whose connections are counted together: one address, or one user of this machine. Of
-        IPv6 it is a /64, the least that one host has (RFC 7421)."""
+        """The key for per-peer limits: the local user id or the IP address.
+
+        IPv6 addresses are grouped by /64, the smallest prefix that a host is assigned (RFC 7421).
+        """
         if self.credentials is not None:
             return self.credentials.uid
         return _network(self.address[0]) if self.address else ""
 
     @property
     def owner(self) -> Hashable:
-        """The same, or the owner of the certificate if there is one, from wherever it connects."""
+        """The peer's certificate names, regardless of its address, or `account` if it has no
+        certificate.
+        """
         return self.certificate or self.account
 
     def __str__(self) -> str:
@@ -400,9 +404,10 @@ def _network(host: str) -> str:
 
 
 def read_peer(stream: trio.abc.Stream) -> Peer:
-    """Who is at the other end; empty for streams that are no sockets.
+    """Return the identity of a stream's peer, which is empty if the stream is not a socket.
 
-    The certificate is there only after the handshake. Raises OSError when the peer is gone.
+    The certificate is available only after the handshake. Raises OSError if the peer has
+    disconnected.
     """
     certificate = None
     if isinstance(stream, trio.SSLStream):

@@ -1,4 +1,4 @@
-"""Whether an address belongs to this machine."""
+"""Checks whether an IP address belongs to this host."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ import socket
 
 
 def is_own(address: str) -> bool:
-    """Asks the kernel for the way there, and sends nothing. Binding would prove nothing where
-    `ip_nonlocal_bind` is set."""
+    """Return whether ``address`` is local, using a route lookup that sends no packets.
+
+    Trying to bind to it would prove nothing if `ip_nonlocal_bind` is set.
+    """
     if ipaddress.ip_address(address).is_loopback:
         return True
     family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -1,4 +1,4 @@
-"""Finds where a PEM file was cut off or joined badly. OpenSSL says no more than "PEM lib"."""
+"""Locates truncated or badly concatenated blocks in a PEM file; OpenSSL reports only "PEM lib"."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ _MARK = re.compile(rb"-----(BEGIN|END) ([A-Z0-9 ]+)-----")
 
 
 def find_damage(content: bytes, *, one_line_is_enough: bool = False) -> str | None:
-    """``line 12: ...``; None if each block has a beginning and an end of its own.
-    ``one_line_is_enough``: the reader does not need them in lines of their own."""
+    """Describe the first broken PEM block as ``line 12: ...``, or return None if all are intact.
+
+    Set ``one_line_is_enough`` if the consumer accepts a BEGIN marker in the middle of a line.
+    """
     begun: tuple[int, str] | None = None
     for mark in _MARK.finditer(content):
         line, what = content.count(b"\n", 0, mark.start()) + 1, mark[2].decode().lower()

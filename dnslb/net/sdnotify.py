@@ -1,7 +1,7 @@
-"""Notifies systemd of the state of a process (sd_notify(3)). Does nothing without systemd.
+"""Sends readiness, status and watchdog notifications to systemd (sd_notify(3)), if it is present.
 
-Only the event loop feeds the watchdog, never a thread. So if the loop hangs, systemd restarts the
-process. Methods never fail or wait: they return False if a message could not be sent.
+Only the event loop pings the watchdog, never a thread, so systemd restarts the process if the loop
+hangs. Sending never raises or blocks; the methods return False if a message could not be sent.
 """
 
 from __future__ import annotations
@@ -15,25 +15,27 @@ import trio
 from dnslb.net.clock import monotonic_usec
 
 STATUS_CHARACTERS_MAX = 400
-"""systemd drops a whole message above one page (NOTIFY_BUFFER_MAX), in UTF-8."""
+"""Maximum length of a status. systemd drops messages larger than one page (NOTIFY_BUFFER_MAX)."""
 LOOK_S = 1.0
-"""How often `Notifier.run` looks whether there is another status to tell."""
+"""How often `Notifier.run` checks whether the status has changed."""
 AGAIN_S = 0.05
 TRIES_MAX = 20
 
 
 class Notifier:
-    """The supervisor's socket; ``address`` None means that there is none."""
+    """A client for systemd's notification socket. It does nothing if ``address`` is None."""
 
     def __init__(self, address: str | None, watchdog_s: float | None = None) -> None:
-        # A leading @ stands for the zero byte of an abstract address (unix(7)).
+        # A leading @ stands for the NUL byte of an abstract socket address (unix(7)).
         self._address = f"\0{address[1:]}" if address and address[0] == "@" else address
         self.watchdog_s = watchdog_s
-        """Within how many seconds `watchdog` must be called again; None: no watchdog."""
+        """The watchdog timeout in seconds, or None if the watchdog is disabled."""
 
     @classmethod
     def from_environment(cls, environ: Mapping[str, str] = os.environ) -> Notifier:
-        """Reads NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID (sd_watchdog_enabled(3))."""
+        """Create a notifier from NOTIFY_SOCKET, WATCHDOG_USEC and WATCHDOG_PID
+        (sd_watchdog_enabled(3)).
+        """
         address = environ.get("NOTIFY_SOCKET") or None
         usec = environ.get("WATCHDOG_USEC", "")
         for_us = environ.get("WATCHDOG_PID", str(os.getpid())) == str(os.getpid())
@@ -42,34 +44,38 @@ class Notifier:
         return cls(address, int(usec) / 1_000_000)
 
     def ready(self, status: str = "") -> bool:
-        """Start-up, or a reload, is complete."""
+        """Report that startup or a reload is complete."""
         return self._tell("READY=1", status)
 
     def reloading(self) -> bool:
-        """A reload has begun; `ready` must follow. As Type=notify-reload wants it."""
+        """Report that a reload has started, as Type=notify-reload requires. `ready` must follow."""
         return self._tell(f"RELOADING=1\nMONOTONIC_USEC={monotonic_usec()}")
 
     def stopping(self, status: str = "") -> bool:
-        """Shutdown has begun."""
+        """Report that shutdown has started."""
         return self._tell("STOPPING=1", status)
 
     def watchdog(self) -> bool:
-        """Still alive; call it at least twice per `watchdog_s`."""
+        """Ping the watchdog. Call this at least twice per `watchdog_s`."""
         return self._tell("WATCHDOG=1")
 
     def status(self, sentence: str) -> bool:
-        """One line for ``systemctl status``."""
+        """Set the status line that ``systemctl status`` shows."""
         return self._tell("", sentence)
 
     async def insist_ready(self, status: str = "") -> bool:
-        """`ready`, repeated for a while if systemd is too busy: if the message is lost, systemd
-        ends the process when its time to start is over."""
+        """Send `ready`, retrying briefly if systemd is busy.
+
+        If the message were lost, systemd would kill the process at its start timeout.
+        """
         return await self._insist(lambda: self.ready(status))
 
     async def insist_reloading(self) -> bool:
-        """`reloading`, repeated in the same way: without it, a unit of Type=notify-reload does not
-        accept `ready` as the end of the reload, and ``systemctl reload`` waits until its
-        time-out."""
+        """Send `reloading`, retrying briefly if systemd is busy.
+
+        Without it, a Type=notify-reload unit does not accept `ready` as the end of the reload, and
+        ``systemctl reload`` waits until it times out.
+        """
         return await self._insist(self.reloading)
 
     async def _insist(self, tell: Callable[[], bool]) -> bool:
@@ -80,11 +86,13 @@ class Notifier:
         return False
 
     async def run(self, describe: Callable[[], str]) -> None:
-        """Feeds the watchdog, and sends ``describe()`` whenever it has changed, until cancelled.
-        Returns at once without systemd."""
+        """Ping the watchdog and send ``describe()`` whenever it changes, until cancelled.
+
+        Returns immediately if the process does not run under systemd.
+        """
         if self._address is None:
             return
-        # Three times per period, so that one message may be lost.
+        # Ping three times per watchdog period, so that losing one message is harmless.
         feed_s = LOOK_S if self.watchdog_s is None else self.watchdog_s / 3
         look_s, fed_s, told = min(LOOK_S, feed_s), feed_s, ""
         while True:
@@ -97,7 +105,7 @@ class Notifier:
             await trio.sleep(look_s)
 
     def _tell(self, state: str, status: str = "") -> bool:
-        """True when systemd took the message."""
+        """Send one notification, and return whether systemd's socket accepted it."""
         if self._address is None:
             return False
         lines = [state] if state else []

@@ -1,7 +1,8 @@
-"""One port for two protocols, distinguished by the first byte after any TLS handshake.
+"""Serves two protocols on one port, distinguished by the first byte after any TLS handshake.
 
-HTTP begins with a capital letter (RFC 9110 9.1); the other protocol names its own first bytes. A
-connection that has not sent a byte holds one of the `ConnectionSlots`, for some seconds at most.
+HTTP starts with an uppercase letter (RFC 9110 9.1); the other protocol declares its own first
+bytes. Until its protocol is known, a connection occupies one of the `ConnectionSlots`, for a few
+seconds at most.
 """
 
 from __future__ import annotations
@@ -27,21 +28,24 @@ _GONE = (trio.BrokenResourceError, trio.ClosedResourceError, OSError)
 
 @dataclass(frozen=True, slots=True)
 class PortLimits:
-    """For connections whose protocol is not known yet. Times are seconds."""
+    """Limits for connections whose protocol is not yet known."""
 
     handshake_s: float = 5.0
     first_byte_s: float = 5.0
     undecided_max: int = 256
     undecided_per_peer_max: int = 64
     handshakes_per_s: float = 200.0
-    """About 0.6 ms of a core each. A client that waits takes up a connection slot."""
+    """Maximum rate of TLS handshakes, which cost about 0.6 ms of CPU each.
+
+    Waiting clients occupy a slot.
+    """
 
 
 class Serve(Protocol):
-    """Serves one connection and closes it; `HttpServer.serve_stream` is one.
+    """A callable that serves one connection and closes it, such as `HttpServer.serve_stream`.
 
-    ``received`` was read from the stream already. An exception from here ends the port,
-    and the task that runs it.
+    ``received`` holds the bytes already read from the stream. An exception from it stops the whole
+    port and the task that runs it.
     """
 
     def __call__(
@@ -50,10 +54,10 @@ class Serve(Protocol):
 
 
 class SharedPort:
-    """Passes connections on to ``http`` or ``others``. It serves once, in one trio run.
+    """Dispatches each connection to ``http`` or ``others`` by protocol. It can be run only once.
 
-    ``others_first``: the bytes with which the other protocol begins. ``tls``: returns the present
-    context, which has to ask for certificates of clients; None: no TLS.
+    ``others_first`` lists the bytes with which the other protocol can start. ``tls`` returns the
+    current TLS context, which must require client certificates; None disables TLS.
     """
 
     def __init__(
@@ -81,7 +85,7 @@ class SharedPort:
 
     @property
     def undecided(self) -> int:
-        """How many connections have not sent a byte yet."""
+        """The number of connections whose protocol is not yet known."""
         return len(self._places)
 
     async def serve(
@@ -90,8 +94,7 @@ class SharedPort:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serves until `shutdown`. Returns when the connections that were passed on have ended,
-        too."""
+        """Serve until `shutdown`, then wait for the dispatched connections to end."""
         async with trio.open_nursery() as connections, trio.open_nursery() as accepting:
             accepting.start_soon(self._accept, listeners, connections)
             task_status.started()
@@ -104,14 +107,14 @@ class SharedPort:
         await trio.serve_listeners(self.serve_stream, list(listeners), handler_nursery=connections)
 
     def shutdown(self) -> None:
-        """Accepts no more connections, and closes those that have not sent a byte yet."""
+        """Stop accepting connections, and close those whose protocol is not yet known."""
         self._closing.set()
         self._places.clear()
 
     async def serve_stream(self, stream: trio.abc.Stream, *, peer: Peer | None = None) -> None:
-        """Finds out the protocol of one connection, and serves it to its end.
+        """Detect the protocol of one connection and serve it until it ends.
 
-        ``peer`` replaces what the stream says of its other end, before TLS.
+        ``peer`` overrides the identity read from the stream before TLS.
         """
         try:
             decided = await self._decide_in_time(stream, peer)
@@ -125,7 +128,7 @@ class SharedPort:
         try:
             peer = known or read_peer(stream)
         except OSError:
-            return None  # gone before it was looked at
+            return None  # the client has already disconnected
         decided = None
         with self._places.held(peer.account) as scope:
             if not self._closing.is_set():
@@ -151,7 +154,7 @@ class SharedPort:
             self._on_refused(Refusal.HEADER_TIMEOUT, peer, "it connected and said nothing")
             return None
         if not received:
-            return None  # it left without a word, as probes do
+            return None  # closed without sending data, as TCP probes do
         if received == PREFACE:
             self._on_refused(Refusal.HTTP2, peer, _NO_HTTP2)
             return None
@@ -181,8 +184,10 @@ class SharedPort:
         return None
 
     async def _wait_turn(self) -> None:
-        """The newest first, at once if none began a moment ago. A flood evicts the oldest clients,
-        so in the order of arrival nobody would have time left when its turn comes."""
+        """Wait until the rate limit allows another TLS handshake, serving the newest waiter first.
+
+        A flood evicts the oldest connections, so in FIFO order none would survive until its turn.
+        """
         mine = _Waiter()
         self._waiting.append(mine)
         try:
@@ -200,7 +205,7 @@ class SharedPort:
 
 
 class _Waiter:
-    """For a handshake; by identity."""
+    """A connection waiting for its TLS handshake. Instances are compared by identity."""
 
     def __init__(self) -> None:
         self.is_newest = trio.Event()

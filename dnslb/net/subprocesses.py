@@ -1,4 +1,4 @@
-"""Runs a command to its end: without a shell, and within a time limit."""
+"""Runs external commands without a shell and with a timeout."""
 
 from __future__ import annotations
 
@@ -14,20 +14,21 @@ import trio
 OUTPUT_SHOWN_MAX = 300
 START_S_MAX = 2.0
 KILLED_S_MAX = 5.0
-"""A killed process that hangs in the kernel is left alone after that."""
+"""How long to wait for a killed process. One that is stuck in the kernel is then abandoned."""
 _HARMLESS = ("PATH", "HOME", "LANG", "LC_ALL", "TZ")
 
 
 class CommandEnd(NamedTuple):
-    """``code`` None: it was killed when its time was over. ``last_words``: the end of what it
-    printed, on one line."""
+    """The result of an external command."""
 
     code: int | None
+    """The exit status, or None if the command timed out and was killed."""
     last_words: str
+    """The end of the command's output, as a single line."""
 
 
 def without_secrets(environ: Mapping[str, str]) -> dict[str, str]:
-    """The variables that any command may see. Others can hold passwords of the daemon."""
+    """Return the environment variables that are safe for any command; others may hold secrets."""
     return {name: environ[name] for name in _HARMLESS if name in environ}
 
 
@@ -39,9 +40,12 @@ async def run_command(
     environment: Mapping[str, str] | None = None,
     stdin: bytes = b"",
 ) -> CommandEnd:
-    """``grace_s``: how long it may go on after a cancellation. ``environment`` None: that of this
-    process. When its time is over, it is killed with all processes of its group. Raises `OSError`
-    or ValueError if it cannot be started, and `TimeoutError` if that takes too long."""
+    """Run a command and return its result. On timeout, kill its whole process group.
+
+    ``grace_s`` is how long it may continue after a cancellation. If ``environment`` is None, it
+    inherits this process's. Raises `OSError` or ValueError if the command cannot be started, and
+    `TimeoutError` if starting takes too long.
+    """
     with tempfile.TemporaryFile() as output, tempfile.TemporaryFile() as given:
         given.write(stdin)
         given.seek(0)
@@ -52,7 +56,8 @@ async def run_command(
                 stdout=output,
                 stderr=subprocess.STDOUT,
                 env=environment,
-                # A group of its own: an interrupt at the terminal is meant for the daemon.
+                # Use a separate process group, so that Ctrl-C at the terminal reaches only the
+                # daemon.
                 start_new_session=True,
             )
         if starting.cancelled_caught:

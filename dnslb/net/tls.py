@@ -1,7 +1,7 @@
-"""TLS contexts from files, the names in certificates, and TLS failures as sentences.
+"""Builds mutual TLS contexts from PEM files, reads certificate identities and explains TLS errors.
 
-Both sides must show a certificate. A changed file is picked up without a restart; a bad new one
-leaves the old one in force.
+Changed files are reloaded without a restart. If the new files are invalid, the previous ones stay
+in use.
 """
 
 from __future__ import annotations
@@ -30,23 +30,27 @@ INSTANCE_PREFIX = "urn:dnslb:instance:"
 MEMBER = "member"
 AGENT = "agent"
 LOOK_S_MAX = 0.05
-"""For how long the event loop waits for certificate files, which mostly takes a millisecond. On a
-busy host it takes longer, which is no problem with the files."""
+"""How long the event loop waits for the certificate files.
+
+Reading usually takes a millisecond; a longer time on a busy host is not an error.
+"""
 
 
 class TlsError(ConfigError):
-    """A certificate, key or CA file is unusable; names the file and what is wrong with it."""
+    """A certificate, key or CA file is unusable. The message names the file and the problem."""
 
 
 @dataclass(frozen=True, slots=True)
 class TlsFiles:
-    """Where the PEM files are. ``key`` None: it stands in ``cert``. ``ca`` None: the system's
-    (clients only). ``crl``: revoked certificates, signed by the CA that issued them."""
+    """The paths of the PEM files for a TLS context."""
 
     ca: Path | None = None
+    """The trusted CAs. If None, a client uses the system's trust store."""
     cert: Path | None = None
     key: Path | None = None
+    """The private key. If None, it is read from ``cert``."""
     crl: Path | None = None
+    """A certificate revocation list, signed by the issuing CA."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,19 +68,24 @@ class CertificateNames:
 
     @property
     def roles(self) -> frozenset[str]:
-        """The roles in URIs of the form ``urn:dnslb:role:ROLE``. No role implies another."""
+        """The roles from the certificate's ``urn:dnslb:role:ROLE`` URIs.
+
+        No role implies another.
+        """
         return self._after(ROLE_PREFIX)
 
     @property
     def instances(self) -> frozenset[str]:
-        """The members for which its owner may speak, in URIs of the form
-        ``urn:dnslb:instance:ID``."""
+        """The member ids that the certificate is valid for, from its ``urn:dnslb:instance:ID``
+        URIs.
+        """
         return self._after(INSTANCE_PREFIX)
 
     def why_not_member(self, instance_id: str) -> str | None:
-        """Why its owner is not the member ``instance_id``, for the log; None if it is.
+        """Return why the certificate does not identify the member ``instance_id``, or None if it
+        does.
 
-        Host names and the common name prove nothing here, since a host may have the name of an
+        DNS names and the common name are ignored, because a host may have the same name as an
         instance.
         """
         whose = repr(self.common_name) if self.common_name else "a nameless owner"
@@ -89,9 +98,9 @@ class CertificateNames:
         return None
 
     def why_not_agent(self) -> str | None:
-        """Why its owner may not speak as a health agent, for the log; None if it may.
+        """Return why the certificate is not valid for a health agent, or None if it is.
 
-        Only our own CA writes roles. A certificate without any is judged by its names alone.
+        Only dnslb's own CA issues roles, so a certificate without any is judged by its names alone.
         """
         if not self.roles or AGENT in self.roles:
             return None
@@ -99,14 +108,18 @@ class CertificateNames:
         return f"the certificate of {whose} has role {', '.join(sorted(self.roles))}, not agent"
 
     def _after(self, prefix: str) -> frozenset[str]:
-        """The prefix is compared without regard to case, as RFC 8141 3.1 requires for ``urn`` and
-        the namespace. The rest is not."""
+        """Return the remainder of each URI that starts with ``prefix``.
+
+        Only the prefix is case-insensitive, as RFC 8141 3.1 requires for ``urn`` and the namespace.
+        """
         cut = len(prefix)
         return frozenset(uri[cut:] for uri in self.uris if uri[:cut].lower() == prefix)
 
     @classmethod
     def from_peercert(cls, certificate: Mapping[str, Any] | None) -> CertificateNames:
-        """Out of what ``getpeercert()`` gives; empty for a peer without a certificate."""
+        """Extract the names from a ``getpeercert()`` result; they are empty if there is no
+        certificate.
+        """
         subject = (certificate or {}).get("subject", ())
         alternative = (certificate or {}).get("subjectAltName", ())
         common = [value for rdn in subject for kind, value in rdn if kind == "commonName"]
@@ -118,10 +131,10 @@ class CertificateNames:
 
 
 def server_context(files: TlsFiles) -> ssl.SSLContext:
-    """For a server that accepts only clients with a certificate of ``files.ca``.
+    """Build a server context that requires client certificates issued by ``files.ca``.
 
-    Every handshake is a full one: a resumed session would skip a certificate that was revoked
-    or has expired since. Raises `TlsError`.
+    Session resumption is disabled, because it would skip the checks for revocation and expiry.
+    Raises `TlsError`.
     """
     if files.ca is None:
         raise TlsError("a CA file is needed to know the clients' certificates")
@@ -135,10 +148,9 @@ def server_context(files: TlsFiles) -> ssl.SSLContext:
 
 
 def client_context(files: TlsFiles, ca_pem: str | None = None) -> ssl.SSLContext:
-    """For a client: verifies the server's name, shows ``files.cert`` if there is one. ``ca_pem``:
-    certificates to trust instead of those of a file or of the system.
+    """Build a client context that verifies the server's name and presents ``files.cert``, if set.
 
-    Raises `TlsError`.
+    ``ca_pem`` holds CA certificates to trust instead of the system's. Raises `TlsError`.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     if ca_pem is not None:
@@ -160,23 +172,23 @@ _SYSTEM_BUNDLES = (
 
 
 def _load_system_certs(context: ssl.SSLContext) -> None:
-    """What curl trusts. OpenSSL itself reads SSL_CERT_FILE and SSL_CERT_DIR."""
+    """Load the CAs that curl would trust. OpenSSL itself reads SSL_CERT_FILE and SSL_CERT_DIR."""
     context.load_default_certs(ssl.Purpose.SERVER_AUTH)
     bundles = [bundle] if (bundle := os.environ.get("CURL_CA_BUNDLE")) else []
     if not (knows_anybody(context) or {"SSL_CERT_FILE", "SSL_CERT_DIR"} & os.environ.keys()):
-        # A Python that was built elsewhere, such as that of uv, looks where others have them.
+        # A Python built on another system, such as uv's, may have the wrong default paths.
         bundles += _SYSTEM_BUNDLES
     for bundle in bundles:
-        # Each is one more place to look at; with none, the caller says that nobody is trusted.
+        # Missing bundles are expected. If none loads, the caller reports that no CA is trusted.
         with contextlib.suppress(OSError):
             context.load_verify_locations(bundle)
 
 
 def knows_anybody(context: ssl.SSLContext) -> bool:
-    """Whether a context with the system's certificates trusts any CA."""
+    """Return whether a context that uses the system trust store trusts any CA at all."""
     if context.cert_store_stats()["x509_ca"]:
         return True
-    # Certificates of a directory are loaded one by one, when they are needed.
+    # Certificates in a CA directory are loaded on demand, so the statistics miss them.
     directory: str | None = ssl.get_default_verify_paths().capath
     try:
         return bool(directory and any(Path(directory).iterdir()))
@@ -185,15 +197,18 @@ def knows_anybody(context: ssl.SSLContext) -> bool:
 
 
 def trust_as_curl_does(context: ssl.SSLContext) -> None:
-    """So does Go. An intermediate CA can be trusted without its root. Certificates need no key
-    identifiers: Amazon EKS has some without, which many libraries refuse from Python 3.13 on."""
+    """Relax certificate verification to match curl and Go.
+
+    An intermediate CA can be trusted without its root. Key identifiers are optional: some Amazon
+    EKS certificates lack them, which many libraries reject from Python 3.13 on.
+    """
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     context.verify_flags &= ~ssl.VerifyFlags.VERIFY_X509_STRICT
 
 
 def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
-    # Python 3.11.2, that of Debian 12, sets it: an answer that was cut short would seem whole.
+    # Python 3.11.2 (Debian 12) sets this option, which makes truncated responses look complete.
     context.options &= ~ssl.OP_IGNORE_UNEXPECTED_EOF
     context.set_alpn_protocols(["http/1.1"])
     for path, what in ((files.ca, "CERTIFICATE"), (files.crl, "X509 CRL")):
@@ -210,7 +225,8 @@ def _load(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:
                 f"{path}: not a usable PEM file ({what.lower()} expected)", file=path
             ) from error
     if files.crl is not None:
-        # As curl, without partial chains: https://github.com/openssl/openssl/issues/5081
+        # Like curl, disallow partial chains with a CRL:
+        # https://github.com/openssl/openssl/issues/5081
         context.verify_flags |= ssl.VerifyFlags.VERIFY_CRL_CHECK_LEAF
     else:
         trust_as_curl_does(context)
@@ -226,7 +242,7 @@ def _load_pair(context: ssl.SSLContext, cert: Path, key: Path) -> None:
     _check_pem(key, "PRIVATE KEY")
 
     def refuse_to_ask() -> str:
-        # Without this, OpenSSL would ask at the daemon's terminal, and wait.
+        # Without this callback, OpenSSL would prompt for the passphrase and block.
         raise TlsError(f"{key}: the key is encrypted; store it without a passphrase", file=key)
 
     try:
@@ -249,13 +265,13 @@ _MARKED = (codecs.BOM_UTF8 + b"-----BEGIN ", codecs.BOM_UTF16_LE, codecs.BOM_UTF
 
 
 def _check_pem(path: Path, what: str) -> None:
-    """Finds the file that is wrong, which OpenSSL's messages do not name."""
+    """Check that a file is PEM of the expected type; OpenSSL's errors do not name the file."""
     try:
         content = path.read_bytes()
     except OSError as error:
         raise TlsError(f"{path} cannot be read: {error.strerror}") from error
     if content.startswith(_MARKED):
-        # OpenSSL would skip the first certificate, and take the others; of UTF-16 it skips all.
+        # OpenSSL would silently skip the first certificate (UTF-8) or all of them (UTF-16).
         raise TlsError(
             f"{path}: begins with a byte-order mark; save it as UTF-8 without one", file=path
         )
@@ -267,7 +283,7 @@ def _check_pem(path: Path, what: str) -> None:
 
 _Signature = tuple[tuple[int, int, int] | None, ...]
 _Found = tuple[_Signature, ssl.SSLContext | TlsError | None]
-"""The metadata of the files, and the context that was made of them; None: nothing has changed."""
+"""The files' metadata, and the context or error that they produced; None if they are unchanged."""
 
 
 def _log_problem(error: TlsError) -> None:
@@ -275,12 +291,11 @@ def _log_problem(error: TlsError) -> None:
 
 
 class ReloadingContext:
-    """A context that is made again when its files change, so that certificates are renewed without
-    a restart.
+    """A TLS context that is rebuilt when its files change, so that renewal needs no restart.
 
-    ``build`` is `server_context` or `client_context`; it runs in another thread. The first build
-    raises `TlsError`. After later failures, the old context stays in force. They are shown by
-    ``problem``, and ``on_problem`` gets each once (if not given: the log).
+    ``build`` is `server_context` or `client_context`, and runs in a thread. If the first build
+    fails, the constructor raises `TlsError`. If a later one fails, the previous context stays in
+    use, `problem` holds the error, and ``on_problem`` is called once (by default, it logs).
     """
 
     def __init__(
@@ -309,18 +324,20 @@ class ReloadingContext:
 
     @property
     def problem(self) -> TlsError | None:
-        """Why the newest files are not in force, if they are not."""
+        """Why the latest files are not in use, or None if they are."""
         return self._unanswered or self._unusable
 
     @property
     def is_looking(self) -> bool:
-        """Whether the files are still being read, so that `context` may soon be another one."""
+        """Whether a reload is in progress, so that `context` may soon return a new context."""
         return self._look is not None
 
     def context(self) -> ssl.SSLContext:
-        """The context of the newest good files. If they cannot be read, as on a mount that hangs,
-        it waits for `LOOK_S_MAX` once, and the old context stays in force until they can. After
-        `FILE_S_MAX` that is a problem."""
+        """Return the context built from the latest valid files.
+
+        If reading the files hangs, this waits once for `LOOK_S_MAX` and then returns the previous
+        context until the read finishes. A hang longer than `FILE_S_MAX` is reported as a problem.
+        """
         wait_s = 0.0
         if self._look is None:
             self._look, self._look_began, wait_s = Attempt(self._look_now), boot_s(), LOOK_S_MAX
@@ -332,8 +349,8 @@ class ReloadingContext:
                 self._on_problem(self._unanswered)
             return self._context
         self._look = self._unanswered = None
-        # Also remembered if the files are wrong, so that they are tried once, not for each
-        # connection. Files of a renewal that is not complete will change again.
+        # Remember invalid files too, so that they are not retried for every connection. The files
+        # of an unfinished renewal will change again.
         self._seen = seen
         if isinstance(found, ssl.SSLContext):
             self._context, self._unusable = found, None
@@ -346,7 +363,7 @@ class ReloadingContext:
         return TlsError(f"{self._files.cert or self._files.ca} cannot be read: {error.strerror}")
 
     def _look_now(self) -> _Found:
-        """Needs four stat calls if nothing has changed."""
+        """Rebuild the context if the files changed. If they did not, this costs four stat calls."""
         signature = self._signature()
         if signature == self._seen:
             return signature, None
@@ -371,7 +388,7 @@ def _stamp(path: Path | None) -> tuple[int, int, int] | None:
 
 
 class TlsListener(trio.abc.Listener["trio.SSLStream[trio.SocketStream]"]):
-    """Accepts TLS connections with the present context. The caller does the handshake."""
+    """Wraps accepted connections in TLS with the current context. The caller does the handshake."""
 
     def __init__(
         self,
@@ -389,7 +406,7 @@ class TlsListener(trio.abc.Listener["trio.SSLStream[trio.SocketStream]"]):
         await self.transport_listener.aclose()
 
 
-# By OpenSSL's reason codes (sslerr.h) for what either side finds or is told by an alert.
+# Messages by OpenSSL reason code (sslerr.h), for local errors and for alerts from the peer.
 _SENTENCES = {
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the peer showed no certificate",
     "TLSV1_ALERT_UNKNOWN_CA": "our certificate was refused by the peer: it does not know our CA",
@@ -410,7 +427,7 @@ _SENTENCES = {
     "WRONG_VERSION_NUMBER": "the peer does not speak TLS",
 }
 
-# By X509_V_ERR_* (x509_vfy.h): why we refuse the peer's certificate.
+# Reasons for rejecting the peer's certificate, by X509_V_ERR_* code (x509_vfy.h).
 _VERIFY_SENTENCES = {
     2: "its issuer is not in our CA file",
     3: "our list of revoked certificates is not from its issuer",
@@ -430,7 +447,10 @@ _NOT_OF_OUR_CA = frozenset({2, 18, 19, 20, 21})
 
 
 def is_hang_up(error: ssl.SSLError) -> bool:
-    """Whether the peer ended the connection. Python 3.11.2 has no error of its own for that."""
+    """Return whether the peer closed the connection.
+
+    Python 3.11.2 has no specific error for this.
+    """
     reason = getattr(error, "reason", None)  # set only by OpenSSL itself
     return isinstance(error, ssl.SSLEOFError) or reason == "UNEXPECTED_EOF_WHILE_READING"
 
@@ -441,10 +461,10 @@ def verify_sentence(error: ssl.SSLCertVerificationError) -> str:
 
 
 def handshake_sentence(error: BaseException) -> str:
-    """What went wrong in a handshake, or right after it, in words for an operator.
+    """Describe an error during or right after a TLS handshake, for the operator.
 
-    Under TLS 1.3 a client's handshake succeeds before the server has judged its certificate, so
-    a client that is hung up on before any answer should ask `hung_up_sentence`.
+    In TLS 1.3, the client's handshake completes before the server verifies the client certificate.
+    A client that is disconnected before any response should therefore use `hung_up_sentence`.
     """
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, ssl.SSLError):
@@ -462,7 +482,7 @@ def handshake_sentence(error: BaseException) -> str:
 
 
 def hung_up_sentence() -> str:
-    """For a TLS client that got an end of file instead of its first answer (RFC 8446 4.4.2.4)."""
+    """Return the message for a TLS client disconnected before any response (RFC 8446 4.4.2.4)."""
     return "the server hung up before answering: it may have refused our certificate"
 
 
@@ -473,7 +493,7 @@ _GONE = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 
 class _AlertCapture:
-    """Replaces an SSLContext, and keeps the buffer in which OpenSSL puts what is to be sent."""
+    """Wraps an SSLContext to expose OpenSSL's outgoing buffer, which holds any unsent TLS alert."""
 
     def __init__(self, context: ssl.SSLContext) -> None:
         self._context = context
@@ -487,11 +507,11 @@ class _AlertCapture:
 
 
 async def accept_tls(transport: T, context: ssl.SSLContext) -> trio.SSLStream[T]:
-    """Does the server's half of a handshake, and returns the stream.
+    """Perform the server side of a TLS handshake and return the encrypted stream.
 
-    If it fails, the client is told why (RFC 8446 6.2). trio alone drops that alert, and a client
-    whose certificate has expired would only see a closed connection. Raises
-    trio.BrokenResourceError, for `handshake_sentence`. The caller has to close ``transport``.
+    On failure, the TLS alert is sent to the client (RFC 8446 6.2). trio would drop it, and a client
+    with an expired certificate would see only a closed connection. Raises trio.BrokenResourceError,
+    which `handshake_sentence` can describe. The caller must close ``transport``.
     """
     witness = _AlertCapture(context)
     stream = trio.SSLStream(transport, cast(ssl.SSLContext, witness), server_side=True)
@@ -504,7 +524,9 @@ async def accept_tls(transport: T, context: ssl.SSLContext) -> trio.SSLStream[T]
 
 
 async def _send_alert(transport: trio.abc.Stream, alert: bytes) -> None:
-    """Sends ``alert`` and lets it arrive: closing with unread bytes would reset the connection."""
+    """Send a TLS alert and drain the input, because closing with unread data would reset the
+    connection.
+    """
     with trio.move_on_after(FAREWELL_S):
         try:
             await transport.send_all(alert)
@@ -514,20 +536,20 @@ async def _send_alert(transport: trio.abc.Stream, alert: bytes) -> None:
             while left > 0 and (data := await transport.receive_some(left)):
                 left -= len(data)
         except _GONE:
-            pass  # gone already, or it reset what it did not want to hear
+            pass  # the client has already closed or reset the connection
 
 
-NO_CHECK_TIME = 0x200000  # X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), which Python does not name
+NO_CHECK_TIME = 0x200000  # X509_V_FLAG_NO_CHECK_TIME (x509_vfy.h), which Python does not export
 ROUNDS_MAX = 10
 
 
 class RefusedByPeers(TlsError):
-    """Peers that have the same files would refuse our certificate."""
+    """Peers that use the same CA file would reject this instance's certificate."""
 
 
 @dataclass(frozen=True, slots=True)
 class OwnCertificate:
-    """Valid from ``begins_wall`` to ``ends_wall``, in seconds since 1970."""
+    """The names and validity period (in Unix time) of this instance's certificate."""
 
     names: CertificateNames
     begins_wall: float
@@ -535,12 +557,12 @@ class OwnCertificate:
 
 
 def read_own(files: TlsFiles, host: str) -> OwnCertificate:
-    """Reads our own certificate as our peers will see it; ``host``: where they reach us.
+    """Read this instance's certificate as peers that connect to ``host`` will see it.
 
-    The standard library shows the names in a certificate only to a peer that has verified it, so
-    this shakes hands with itself, in memory. Expiry is not checked: that is for the caller, who has
-    a clock. Raises `TlsError` if the files cannot be used, and `RefusedByPeers` for what peers with
-    the same files would refuse, on either side of a stream.
+    The standard library exposes a certificate's names only to a peer that has verified it, so this
+    performs a handshake with itself in memory. The caller must check expiry. Raises `TlsError` if
+    the files are unusable, and `RefusedByPeers` if peers would reject the certificate for client or
+    server use.
     """
     contexts = server_context(files), client_context(files)
     for context in contexts:
@@ -571,7 +593,7 @@ def read_own(files: TlsFiles, host: str) -> OwnCertificate:
 
 
 def _shake_hands(end: ssl.SSLObject) -> bool:
-    """Returns whether this end has finished."""
+    """Advance one side of an in-memory handshake, and return whether that side has finished."""
     try:
         end.do_handshake()
     except ssl.SSLWantReadError:

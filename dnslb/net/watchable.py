@@ -1,6 +1,6 @@
-"""A value that changes and can be waited for. Implements `dnslb.ports.Watched`.
+"""An observable value whose changes tasks can wait for. Implements `dnslb.ports.Watched`.
 
-It is not a queue: a task that waits sees only the newest value when it runs.
+It is not a queue: a waiting task sees only the latest value when it runs.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ T = TypeVar("T")
 
 
 class Watchable(Generic[T]):
-    """One value with a revision, set by one side and watched by many; for a single trio run."""
+    """A value with a revision counter, one writer and many watchers, within one trio run."""
 
     def __init__(self, value: T) -> None:
         self._value = value
@@ -23,25 +23,25 @@ class Watchable(Generic[T]):
 
     @property
     def value(self) -> T:
-        """The newest value."""
+        """The current value."""
         return self._value
 
     @property
     def revision(self) -> int:
-        """How often the value was set; 0 at first."""
+        """The number of times that the value has been set, starting at 0."""
         return self._revision
 
     def set(self, value: T) -> None:
-        """Replaces the value and wakes all waiters; an equal value counts as a change too."""
+        """Replace the value and wake all waiters, even if the new value is equal to the old one."""
         self._value = value
         self._revision += 1
         changed, self._changed = self._changed, trio.Event()
         changed.set()
 
     async def wait_changed(self, revision: int) -> T:
-        """Waits until the revision differs from ``revision``; returns the newest value.
+        """Wait until the revision differs from ``revision``, and return the current value.
 
-        `revision` read right after the return, before the next await, belongs to that value.
+        Until the caller's next await, `revision` corresponds to the returned value.
         """
         await trio.lowlevel.checkpoint_if_cancelled()
         if self._revision == revision:
@@ -52,9 +52,9 @@ class Watchable(Generic[T]):
         return self._value
 
     async def wait_value(self, predicate: Callable[[T], bool]) -> T:
-        """Waits for a value that ``predicate`` accepts, and returns it.
+        """Wait for a value that satisfies ``predicate``, and return it.
 
-        A value that was accepted for a moment and replaced before this waiter ran is not seen.
+        A matching value is missed if it is replaced before this task runs.
         """
         await trio.lowlevel.checkpoint()
         while not predicate(self._value):
@@ -63,7 +63,7 @@ class Watchable(Generic[T]):
 
 
 async def wait_first(*events: trio.Event) -> None:
-    """Returns when one of them is set."""
+    """Wait until at least one of the events is set."""
 
     async def wait(event: trio.Event) -> None:
         await event.wait()

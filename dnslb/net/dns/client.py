@@ -1,7 +1,7 @@
-"""Sends questions to one name server.
+"""Sends DNS queries to a single name server over UDP or TCP.
 
-Only a response to this question counts, from the address that was asked, to a random port.
-Everything else is ignored.
+A response is accepted only if it matches the query, comes from the queried address and arrives at
+the query's random source port.
 """
 
 from __future__ import annotations
@@ -23,14 +23,17 @@ from dnslb.net.dns.wire import (
 )
 
 _RECORD_BYTES_MIN = 16
-"""An A record whose name is a pointer."""
+"""The size of an A record with a compressed name, used to estimate a message's record count."""
 
 
 async def ask_by_udp(address: str, port: int, request: Request) -> Response:
-    """Waits for ever. Raises `OSError`, and `NotSigned` or `PeerRefusal` for a signed question."""
+    """Send a query over UDP and wait, without a timeout, for a matching response.
+
+    Raises `OSError`, or `NotSigned` or `PeerRefusal` if the query was signed.
+    """
     family = trio.socket.AF_INET6 if ":" in address else trio.socket.AF_INET
     with trio.socket.socket(family, trio.socket.SOCK_DGRAM) as socket:
-        # Connected, so that the kernel drops packets of others, and reports a closed port.
+        # Connecting makes the kernel drop packets from other senders and report a closed port.
         await socket.connect((address, port))
         await socket.send(request.wire)
         while True:
@@ -44,7 +47,10 @@ async def ask_by_udp(address: str, port: int, request: Request) -> Response:
 
 
 async def ask_by_tcp(address: str, port: int, request: Request) -> Response:
-    """Waits for ever. Raises `BadMessage`, `OSError` and `trio.BrokenResourceError`."""
+    """Send a query over TCP and wait, without a timeout, for the response.
+
+    Raises `BadMessage`, `OSError` or `trio.BrokenResourceError`.
+    """
     stream = await trio.open_tcp_stream(address, port)
     try:
         messages = MessageStream(stream)
@@ -57,12 +63,14 @@ async def ask_by_tcp(address: str, port: int, request: Request) -> Response:
 
 
 class ClosedByServer(trio.BrokenResourceError):
-    """It ended the connection in order."""
+    """The name server closed the TCP connection cleanly."""
 
 
 class MessageStream:
-    """DNS messages on TCP, each with its length before it (RFC 1035 4.2.2). Raises
-    `trio.BrokenResourceError`."""
+    """Sends and receives length-prefixed DNS messages over TCP (RFC 1035 4.2.2).
+
+    Connection failures raise `trio.BrokenResourceError`.
+    """
 
     def __init__(self, stream: Stream) -> None:
         self._stream = stream
@@ -70,11 +78,11 @@ class MessageStream:
 
     @property
     def has_rest(self) -> bool:
-        """Whether more came than was received."""
+        """Whether the buffer holds data that `receive` has not returned yet."""
         return bool(self._buffer)
 
     async def send(self, wires: Sequence[bytes]) -> None:
-        """Sends all of them at once."""
+        """Send several messages in a single write."""
         await self._stream.send_all(b"".join([len(w).to_bytes(2, "big") + w for w in wires]))
 
     async def receive(self) -> bytes:

@@ -1,7 +1,7 @@
-"""Keeps long answers of name servers from holding up the event loop.
+"""Keeps the parsing of large DNS responses from stalling the event loop.
 
-trio runs all tasks that are ready before it looks for input again. So a checkpoint is not enough
-where twenty tasks have some milliseconds of work each.
+trio runs all ready tasks before it polls for I/O again, so a checkpoint is not enough when twenty
+tasks each have several milliseconds of work.
 """
 
 from __future__ import annotations
@@ -9,16 +9,19 @@ from __future__ import annotations
 import trio
 
 RECORDS_FEW = 100
-"""Work on so many records takes less than a millisecond."""
+"""Up to this many records can be processed in less than a millisecond."""
 _LINE = trio.lowlevel.RunVar[trio.Lock]("line")
 
 
 async def wait_turn(records: int) -> None:
-    """Before work on so many records. If they are many, it returns for one caller in each turn of
-    the event loop. Else it returns at once, and is no checkpoint."""
+    """Wait for a turn to process ``records`` DNS records.
+
+    For large counts, only one caller proceeds per event loop iteration. For small counts, this
+    returns immediately and is not a checkpoint.
+    """
     if records <= RECORDS_FEW:
         return
     line = _LINE.get(trio.Lock())
     _LINE.set(line)
     async with line:
-        pass  # the next one gets the lock now, and runs in the next turn
+        pass  # releasing the lock lets the next caller run in the next iteration

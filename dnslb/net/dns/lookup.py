@@ -1,4 +1,7 @@
-"""Follows the records of a name. `dnslb.net.dns.resolver` asks for them."""
+"""Tracks the records of a DNS name over time, for endpoint discovery.
+
+The queries are sent by `dnslb.net.dns.resolver`.
+"""
 
 from __future__ import annotations
 
@@ -13,27 +16,30 @@ from dnslb.net.dns.cooperative_parsing import wait_turn
 TTL_S_MIN, TTL_S_MAX = 5.0, 300.0
 RETRY_S = 5.0
 MISSED_MIN = 3
-"""No record is gone after fewer answers without it."""
+"""A record must be missing from at least this many responses to count as removed."""
 CHANCE = 1e-6
-"""A record is gone if chance would explain its absence less often than this."""
+"""A record counts as removed when the probability that it is missing by chance falls below this."""
 REMEMBERED = 100
-"""Answers, for each record: older ones count less and less."""
+"""The approximate number of responses in a record's statistics; older ones decay."""
 RECORDS_MAX = 100
-"""More are only known if the newest answer has them: `named` takes no more at one name."""
+"""Beyond this many records, only those in the latest response are kept.
+
+It is also the limit of `named` for one name.
+"""
 T = TypeVar("T")
 
 
 class LookupFailed(SourceError):
-    """There was no answer that counts; the sentence continues after the name. ``listed``: what
-    counts instead while no other record is known."""
+    """A DNS lookup got no usable response. The message is written to follow the queried name."""
 
     def __init__(self, sentence: str, listed: tuple[Any, ...] = ()) -> None:
         super().__init__(sentence)
+        # Fallback records from ``/etc/hosts``, used as long as no other record is known.
         self.listed = listed
 
 
 class Service(NamedTuple):
-    """A row of an SRV record. ``host``: without the final dot."""
+    """One SRV record. ``host`` has no trailing dot."""
 
     host: str
     port: int
@@ -41,16 +47,20 @@ class Service(NamedTuple):
 
 
 class Answer(NamedTuple, Generic[T]):
-    """``records``: none if there is no such record. ``failed``: "A" or "AAAA" if only the other one
-    was answered."""
+    """The result of a DNS lookup."""
 
     records: tuple[T, ...]
+    """The records found; empty if the name has none."""
     ttl_s: float = RETRY_S
     failed: str = ""
+    """"A" or "AAAA" if the query for that type failed while the other succeeded."""
 
 
 class Resolver(Protocol):
-    """For one name. A final dot says that it is complete. Both raise `LookupFailed`."""
+    """Looks up the address or SRV records of a name.
+
+    A trailing dot marks the name as fully qualified. Both methods raise `LookupFailed`.
+    """
 
     async def find_addresses(self, name: str) -> Answer[str]: ...
 
@@ -58,13 +68,13 @@ class Resolver(Protocol):
 
 
 class _Attendance:
-    """How often the answers had a record. ``missing``: from how many it is missing now; ``lacked``:
-    from how many it was missing before it came back."""
+    """Statistics on how often one record appears in the responses for its name."""
 
     __slots__ = ("had", "has_left", "lacked", "missing")
 
     def __init__(self) -> None:
         self.had = self.lacked = 0.0
+        # The number of consecutive responses from which the record is currently missing.
         self.missing = 0
         self.has_left = False
 
@@ -79,21 +89,20 @@ class _Attendance:
 
 
 class Lookup(Generic[T]):
-    """One question, asked again when the answer is as old as its TTL.
+    """A DNS query that is repeated whenever its TTL expires, and the records it has found.
 
-    Many servers give only a part of their records in each answer. So a record that is missing is
-    kept until its absence is no chance any more, going by how often this name's records were
-    missing and came back. A name whose answers were always complete loses a record after three
-    answers without it, and after some more while few answers are known. An empty answer takes
-    nothing away.
+    Many servers return only a subset of their records in each response. A missing record is
+    therefore kept until its absence is too long to be chance, judging by how often the name's
+    records have disappeared and come back. If responses have always been complete, a record is
+    removed after three misses, or a few more while there is little history. An empty response
+    removes nothing.
 
-    A fixed time, as HAProxy has it, is too long for the one kind of name or too short for the
-    other. As long as the checks succeed, as with Envoy, is too long where the address belongs to
-    somebody else by now, since what is found here is published.
+    A fixed hold time, as in HAProxy, would be too long for some names and too short for others.
+    Keeping a record while its checks pass, as Envoy does, could publish an address that now belongs
+    to someone else.
 
-    ``known``: the records of an earlier process. ``is_dead``: whether the checks of a record fail;
-    then it is gone after `MISSED_MIN` answers. ``problem``: what is wrong with the newest answer,
-    after the name, or "".
+    ``known`` holds the records that a previous process found. ``is_dead`` returns whether a
+    record's health checks fail; such a record is removed after `MISSED_MIN` misses.
     """
 
     def __init__(
@@ -108,6 +117,7 @@ class Lookup(Generic[T]):
         self._clock = clock
         self._is_dead = is_dead
         self.due_mono = float("-inf")
+        # What is wrong with the latest response, worded to follow the name; "" if nothing.
         self.problem = ""
 
     @property
@@ -115,7 +125,7 @@ class Lookup(Generic[T]):
         return tuple(record for record, seen in self._seen.items() if not seen.has_left)
 
     async def records(self) -> tuple[T, ...]:
-        """All that are known; asks if the answer is too old."""
+        """Return all known records, querying again first if the last response has expired."""
         if self._clock.now().mono >= self.due_mono:
             self.problem = ""
             try:
@@ -148,7 +158,7 @@ class Lookup(Generic[T]):
         room = max(RECORDS_MAX - len(records), 0)
         for seen in sorted(missing, key=lambda one: one.missing)[room:]:
             seen.has_left = True
-        # What has left is remembered for a while: if it comes back, it left by chance.
+        # Keep statistics on removed records for a while: if one returns, it was missing by chance.
         self._seen = {
             record: seen
             for record, seen in self._seen.items()
@@ -157,8 +167,11 @@ class Lookup(Generic[T]):
 
 
 def _absence(some: Iterable[_Attendance]) -> float:
-    """How likely a record that exists is missing from an answer, by Laplace's rule of succession.
-    An absence that has not ended proves nothing."""
+    """Estimate the probability that a response omits an existing record (Laplace's rule of
+    succession).
+
+    Only absences that have ended are counted, because an ongoing one may be a real removal.
+    """
     had = lacked = 0.0
     for seen in some:
         had, lacked = had + seen.had, lacked + seen.lacked

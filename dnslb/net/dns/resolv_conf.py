@@ -1,5 +1,7 @@
-"""How this machine finds host names: ``/etc/resolv.conf`` and ``/etc/hosts`` as the C library reads
-them (resolv.conf(5), hosts(5), and glibc's resolv/res_init.c and res_query.c)."""
+"""Parses ``/etc/resolv.conf`` and ``/etc/hosts`` as the C library does.
+
+See resolv.conf(5), hosts(5), and glibc's resolv/res_init.c and res_query.c.
+"""
 
 from __future__ import annotations
 
@@ -9,13 +11,17 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 LOCAL_SERVER = "127.0.0.1"
-"""Asked where no name server is listed."""
+"""The name server to use if resolv.conf lists none."""
 _NAME_LENGTH_MAX = 253
 
 
 @dataclass(frozen=True, slots=True)
 class ResolvConf:
-    """``servers`` are asked in turn, each for ``timeout_s``, all of them ``attempts`` times."""
+    """The resolver settings from resolv.conf.
+
+    The ``servers`` are queried in turn, each with a timeout of ``timeout_s``, for ``attempts``
+    rounds.
+    """
 
     servers: tuple[str, ...] = (LOCAL_SERVER,)
     search: tuple[str, ...] = ()
@@ -26,8 +32,11 @@ class ResolvConf:
     uses_tcp: bool = False
 
     def candidates(self, name: str) -> tuple[str, ...]:
-        """The names that ``name`` may stand for, in the order in which they are asked for, without
-        the final dot. With that dot, ``name`` stands for itself alone."""
+        """Expand ``name`` with the search domains; return the names to query in order, without
+        trailing dots.
+
+        A name with a trailing dot is not expanded.
+        """
         if name.endswith("."):
             return (name[:-1],)
         searched = [f"{name}.{domain}".removesuffix(".") for domain in self.search]
@@ -37,7 +46,7 @@ class ResolvConf:
 
 
 def read_resolv_conf(path: str = "/etc/resolv.conf") -> ResolvConf:
-    """A file that is missing or cannot be read is as an empty one."""
+    """Read the resolver settings. A missing or unreadable file is treated as empty."""
     try:
         text = Path(path).read_text(encoding="utf-8", errors="replace")
     except OSError:
@@ -52,7 +61,7 @@ def parse_resolv_conf(text: str, host_name: str) -> ResolvConf:
     options: list[str] = []
     for line in text.splitlines():
         keyword, *values = line.split() or [""]
-        if not values or not line.startswith(keyword):  # nothing may stand before the keyword
+        if not values or not line.startswith(keyword):  # the keyword must start the line
             continue
         if keyword == "nameserver" and _is_address(values[0]):
             servers.append(values[0])
@@ -83,7 +92,7 @@ def parse_resolv_conf(text: str, host_name: str) -> ResolvConf:
 
 
 def read_hosts(name: str, path: str = "/etc/hosts") -> tuple[str, ...]:
-    """The addresses of ``name`` there."""
+    """Return the addresses that the hosts file lists for ``name``."""
     try:
         text = Path(path).read_text(encoding="utf-8", errors="replace")
     except OSError:

@@ -1,6 +1,6 @@
-"""Asks the resolvers of this machine for addresses, SRV and NS records.
+"""A stub resolver that looks up A, AAAA, SRV and NS records through the system's name servers.
 
-"There is no such record" is an answer. Whatever else is no record is a `LookupFailed`.
+A nonexistent name or record gives an empty result. Every other failure raises `LookupFailed`.
 """
 
 from __future__ import annotations
@@ -34,46 +34,55 @@ T = TypeVar("T")
 _Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 _TCP, _EDNS, _PLAIN = "tcp", "edns", "plain"
 ALIASES_MAX = 16
-"""In a row."""
+"""Maximum length of a CNAME chain."""
 PAUSE_S, PAUSE_S_MAX = 0.1, 2.0
-"""Between two rounds of questions to servers that do not answer; it doubles each time."""
+"""Initial and maximum delay between rounds of queries to unresponsive servers.
+
+It doubles each round.
+"""
 TURN_MAX = 500
-"""Addresses that become text in one turn of the event loop: one of IPv6 takes 10 µs."""
+"""How many addresses are formatted per event loop iteration; an IPv6 address takes 10 µs."""
 
 
 class _Found(NamedTuple):
-    """``owner``: where the aliases have led to, in lower case as on the wire."""
+    """The records at the end of a CNAME chain."""
 
     owner: bytes
+    """The name that owns the records, in lowercase wire format."""
     ttl: int
     rdatas: tuple[bytes, ...]
 
 
 class _Silence(LookupFailed):
-    """No server has answered in time."""
+    """No name server responded before the timeout."""
 
 
 class SystemResolver:
-    """Follows one name. Reads ``/etc/resolv.conf`` for each question, since this machine may be in
-    another network now. ``conf``, ``port``: used instead."""
+    """Resolves one name repeatedly through the system's name servers.
+
+    ``/etc/resolv.conf`` is read for every lookup, because the host may have moved to another
+    network. ``conf`` and ``port`` override the system settings.
+    """
 
     def __init__(self, conf: ResolvConf | None = None, port: int = 53) -> None:
         self._given = conf
         self._port = port
         self._meant = ""
-        """Which of the names that the followed one may stand for had records last."""
+        """The search-list expansion of the name that most recently had records."""
 
     async def find_addresses(self, name: str) -> Answer[str]:
-        """The A and AAAA records; if there are none, the addresses in ``/etc/hosts``. Also raises
-        `LookupFailed` for an address that nobody can reach: some resolvers answer like this for
-        names that they block."""
+        """Return the name's A and AAAA records, or its addresses in ``/etc/hosts`` if it has none.
+
+        Also raises `LookupFailed` for an unroutable address, which some resolvers return for
+        blocked names.
+        """
         conf = self._given or read_resolv_conf()
 
         async def find(candidate: str) -> Answer[str]:
             return await self._find_addresses(conf, candidate)
 
-        # Not before DNS, as the C library has it: many machines list their neighbours there with
-        # addresses that only they can reach, and what is found is published.
+        # Unlike the C library, prefer DNS: hosts files often list addresses that only this host can
+        # reach, and the result gets published.
         listed = tuple(
             one
             for one in read_hosts(name.removesuffix("."))
@@ -112,27 +121,32 @@ class SystemResolver:
         conf = self._given or read_resolv_conf()
 
         async def find(candidate: str) -> Answer[Service]:
-            # By TCP first: these records are long, and Consul leaves out by UDP what has no room,
-            # without saying so.
+            # Try TCP first: SRV responses are large, and over UDP Consul silently omits records
+            # that do not fit.
             answer = await self._ask(conf, candidate, "SRV", (_TCP, _EDNS, _PLAIN))
             if answer is None:
                 return Answer(())
             services = [_to_service(rdata) for rdata in answer.rdatas]
-            # A single dot says that the service is not available there (RFC 2782).
+            # A target of "." means that the service is not available at this name (RFC 2782).
             records = tuple(sorted(one for one in services if one.host not in ("", ".")))
             return Answer(records, answer.ttl)
 
         return await self._search(conf, name, find)
 
     async def find_name_servers(self, zone: str) -> tuple[str, ...]:
-        """The hosts of its NS records; none if there is no such zone. Raises `LookupFailed`."""
+        """Return the zone's NS host names, or nothing if it does not exist.
+
+        Raises `LookupFailed`.
+        """
         conf = self._given or read_resolv_conf()
         answer = await self._ask(conf, zone, "NS", (_EDNS, _PLAIN))
         return () if answer is None else tuple(map(name_text, answer.rdatas))
 
     async def find_zone(self, name: str) -> tuple[str, tuple[str, ...]]:
-        """The closest zone that ``name`` lies in, and the hosts of its NS records. Where a CNAME
-        leads does not matter. Raises `LookupFailed`."""
+        """Return the closest zone that encloses ``name``, and that zone's NS host names.
+
+        CNAME targets are ignored. Raises `LookupFailed`.
+        """
         conf = self._given or read_resolv_conf()
         zone = name
         while zone:
@@ -145,7 +159,7 @@ class SystemResolver:
     async def _search(
         self, conf: ResolvConf, name: str, find: Callable[[str], Awaitable[Answer[T]]]
     ) -> Answer[T]:
-        """The records of the first of the names that ``name`` may stand for which has any."""
+        """Return the records of the first search-list expansion of ``name`` that has any."""
         failure: LookupFailed | None = None
         answer = Answer[T](())
         for candidate in conf.candidates(name):
@@ -155,7 +169,7 @@ class SystemResolver:
                 found = await find(candidate)
             except LookupFailed as error:
                 if candidate == self._meant:
-                    raise  # the next one may belong to somebody else
+                    raise  # the next candidate may belong to someone else
                 failure = error
                 continue
             if found.records:
@@ -169,8 +183,11 @@ class SystemResolver:
     async def _ask(
         self, conf: ResolvConf, name: str, rtype: str, ways: Iterable[str]
     ) -> _Found | None:
-        """None if there is no such record. Each of the ``ways`` is tried until one has an answer:
-        some home routers drop questions with EDNS, and some networks drop TCP."""
+        """Query for one record type; return None if there is no such record.
+
+        The transports in ``ways`` are tried in order until one works, because some home routers
+        drop EDNS queries and some networks block TCP.
+        """
         what = f"cannot be looked up ({rtype})"
         try:
             name_wire(name)
@@ -187,7 +204,7 @@ class SystemResolver:
     async def _ask_servers(
         self, conf: ResolvConf, name: str, rtype: str, way: str
     ) -> _Found | None:
-        """Asks them in turn, again and again, but for those whose answer is of no use."""
+        """Query the servers in rounds until the timeout, dropping each one that fails."""
         servers = random.sample(conf.servers, len(conf.servers)) if conf.rotate else [*conf.servers]
         rounds = max(conf.attempts - 1, 1) if way == _PLAIN else 1
         by_tcp = conf.uses_tcp or way == _TCP
@@ -195,7 +212,8 @@ class SystemResolver:
         with trio.move_on_after(conf.timeout_s * len(servers) * rounds):
             while servers:
                 for server in tuple(servers):
-                    # Some, such as Consul, answer with a part of the records without EDNS.
+                    # Without EDNS, some servers (such as Consul) return only a subset of the
+                    # records.
                     wire = query(
                         name, rtype, secrets.randbits(16), recursion=True, edns=way == _EDNS
                     )
@@ -217,7 +235,10 @@ class SystemResolver:
         raise _Silence(f"no answer in time from {', '.join(conf.servers)}")
 
     async def _ask_server(self, server: str, request: Request, by_tcp: bool) -> Response | None:
-        """None while nobody listens there: the resolver of this machine may just be starting."""
+        """Query one server, retrying over TCP if the response is truncated.
+
+        Returns None if the UDP port is closed, because a local resolver may still be starting.
+        """
         if not by_tcp:
             try:
                 response = await ask_by_udp(server, self._port, request)
@@ -229,11 +250,11 @@ class SystemResolver:
 
 
 class _Unusable(Exception):
-    """An answer that does not say whether there are records; ``str()`` is its rcode."""
+    """A response that does not show whether records exist. The message is usually its rcode."""
 
 
 def _followed(response: Response, name: str, rtype: str) -> _Found | None:
-    """The records at the end of the aliases; None if there are none. Raises `_Unusable`."""
+    """Follow CNAMEs in a response and return the final records, or None. Raises `_Unusable`."""
     if response.rcode == dns.rcode.NXDOMAIN:
         return None
     if response.rcode != dns.rcode.NOERROR:
@@ -250,7 +271,7 @@ def _followed(response: Response, name: str, rtype: str) -> _Found | None:
 
 
 async def _to_texts(rdatas: list[bytes]) -> list[str]:
-    """Of A and AAAA records. Raises `LookupFailed` for an address that nobody can reach."""
+    """Format A and AAAA record data as addresses. Raises `LookupFailed` for an unroutable one."""
     texts: list[str] = []
     for first in range(0, len(rdatas), TURN_MAX):
         await wait_turn(len(rdatas))
@@ -262,7 +283,7 @@ async def _to_texts(rdatas: list[bytes]) -> list[str]:
 
 
 def _to_service(rdata: bytes) -> Service:
-    """RFC 2782: priority, weight, port and target."""
+    """Parse SRV record data: priority, weight (ignored), port and target (RFC 2782)."""
     priority, port = (int.from_bytes(rdata[at : at + 2], "big") for at in (0, 4))
     return Service(name_text(rdata[6:]).lower(), port, priority)
 

@@ -1,8 +1,9 @@
-"""DNS messages as bytes (RFC 1035), and their signatures (TSIG, RFC 8945).
+"""Encodes and parses DNS messages (RFC 1035) and their TSIG signatures (RFC 8945).
 
-All messages of name servers are read here. By hand, since dnspython holds the event loop too long
-(`docs/internals/providers.md`). Pure: ids and time come in as arguments. What is malformed, answers
-something else or is not signed as it should be raises `BadMessage`, and is never half an answer.
+All name server responses are parsed here rather than by dnspython, which blocks the event loop for
+too long (`docs/internals/providers.md`). No I/O: message ids and the time are passed in. A message
+that is malformed, does not match the request or is not properly signed raises `BadMessage`, and
+never gives a partial result.
 """
 
 from __future__ import annotations
@@ -20,11 +21,14 @@ import dns.rcode
 MESSAGE_BYTES_MAX = 65_535
 NAME_BYTES_MAX = 255
 PAYLOAD_MAX = 1232
-"""Bytes that reach everybody in one piece (DNS flag day 2020); what is longer comes by TCP."""
+"""The EDNS payload size that avoids IP fragmentation (DNS flag day 2020).
+
+Larger responses use TCP.
+"""
 FUDGE_S = 300
-"""How far the clocks of both sides may differ."""
+"""The clock skew that TSIG allows between client and server."""
 UNSIGNED_MAX = 99
-"""Messages in a row that need no signature (RFC 8945 5.3.1)."""
+"""Maximum number of consecutive unsigned messages in a signed transfer (RFC 8945 5.3.1)."""
 A, NS, CNAME, SOA, MX, TXT, AAAA, SRV, DNAME, DS, RRSIG = 1, 2, 5, 6, 15, 16, 28, 33, 39, 43, 46
 HTTPS = 65
 RTYPES = {"A": A, "NS": NS, "CNAME": CNAME, "SOA": SOA, "MX": MX, "TXT": TXT, "AAAA": AAAA}
@@ -39,12 +43,12 @@ HEADER = struct.Struct("!6H")
 RECORD = struct.Struct("!HHIH")
 QUESTION = struct.Struct("!HH")
 _TTL_MAX = 0x7FFF_FFFF
-"""A higher one counts as 0 (RFC 2181 8)."""
+"""The largest valid TTL. Larger values are treated as 0 (RFC 2181 8)."""
 _POINTERS_MAX = 127
 _ADDRESS_BYTES = {A: 4, AAAA: 16}
 _NAMES_IN = {NS: (0, 1, 0), CNAME: (0, 1, 0), DNAME: (0, 1, 0), MX: (2, 1, 0), SRV: (6, 1, 0)}
 _NAMES_IN[SOA] = (0, 2, 20)
-"""Types with names in their data: bytes before them, how many, and bytes behind them."""
+"""The layout of record types that contain names: leading bytes, number of names, trailing bytes."""
 _MAY_LACK_QUESTION = frozenset(
     {dns.rcode.FORMERR, dns.rcode.SERVFAIL, dns.rcode.NOTIMP, dns.rcode.REFUSED}
 )
@@ -53,15 +57,18 @@ _PLAIN = re.compile(rb"[A-Za-z0-9_*-]+")
 
 
 class BadMessage(ValueError):
-    """What came does not count as an answer; ``str()`` says why."""
+    """A received message is not a valid response. The exception's text gives the reason."""
 
 
 class NotSigned(BadMessage):
-    """It lacks the signature that the request asked for."""
+    """The response to a signed request has no TSIG signature."""
 
 
 class PeerRefusal(BadMessage):
-    """The server did not accept the signature of the request. ``code``: as in `BADKEY`."""
+    """The server rejected the request's TSIG signature.
+
+    ``code`` is the TSIG error, such as `BADKEY`.
+    """
 
     def __init__(self, code: str) -> None:
         super().__init__(f"it refuses the signature ({code})")
@@ -72,7 +79,7 @@ class PeerRefusal(BadMessage):
 
 
 def name_wire(name: str) -> bytes:
-    """Raises `ValueError` for what is no name."""
+    """Encode a domain name in wire format. Raises `ValueError` if the name is invalid."""
     try:
         if "\\" not in name:
             labels = name.encode("ascii").split(b".")
@@ -91,7 +98,7 @@ def name_wire(name: str) -> bytes:
 
 
 def name_text(wire: bytes) -> str:
-    """The inverse, for a name that is written out; without the final dot."""
+    """Decode an uncompressed wire-format name into text, without the trailing dot."""
     labels, at = [], 0
     while size := wire[at]:
         labels.append(wire[at + 1 : at + 1 + size])
@@ -106,14 +113,17 @@ def name_text(wire: bytes) -> str:
 def name_at(
     message: bytes, at: int, suffixes: dict[int, bytes], depth: int = 0
 ) -> tuple[bytes, int]:
-    """The name there, written out, and where it ends. ``suffixes``: what pointers of this message
-    have led to so far. Raises `BadMessage` or `IndexError` where no name stands."""
+    """Decompress the name at offset ``at``; return it and the offset that follows it.
+
+    ``suffixes`` caches the targets of the message's compression pointers. Raises `BadMessage` or
+    `IndexError` if the name is malformed.
+    """
     start = at
     parts: list[bytes] = []
     while size := message[at]:
         if size >= 0xC0:
             target = (size & 0x3F) << 8 | message[at + 1]
-            # Only backwards, and not for ever (RFC 1035 4.1.4).
+            # Allow only backward pointers, to a limited depth, to rule out loops (RFC 1035 4.1.4).
             if target >= start or depth > _POINTERS_MAX:
                 raise BadMessage("a name points astray")
             tail = suffixes.get(target)
@@ -138,8 +148,11 @@ def _joined(labels: list[bytes], tail: bytes) -> bytes:
 
 
 class Signer(NamedTuple):
-    """A TSIG key. ``name``, ``algorithm``: in lower case, as they are on the wire; ``digest``: what
-    Python calls it."""
+    """A TSIG key, prepared for signing.
+
+    ``name`` and ``algorithm`` are in lowercase wire format. ``digest`` is the hash's name in
+    `hashlib`.
+    """
 
     name: bytes
     algorithm: bytes
@@ -152,19 +165,20 @@ class Signer(NamedTuple):
 
 @lru_cache(maxsize=16)
 def make_signer(name: str, algorithm: str, secret: bytes) -> Signer:
-    """``name``, ``algorithm``: in lower case; an HMAC with a hash that Python knows."""
+    """Prepare a TSIG key. Both names must be lowercase, and the HMAC's hash known to `hashlib`."""
     return Signer(name_wire(name), name_wire(algorithm), algorithm.removeprefix("hmac-"), secret)
 
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A message ready to be sent. ``mac``: what its answer's signature rests on; ``wall``: when it
-    was signed, in seconds of our clock."""
+    """An encoded DNS request, with the data needed to verify its response."""
 
     wire: bytes
     mac: bytes = b""
+    """The request's TSIG MAC, which the response's signature covers."""
     signer: Signer | None = None
     wall: float = 0.0
+    """The local Unix time at which the request was signed."""
 
     @property
     def id(self) -> int:
@@ -176,7 +190,10 @@ class Request:
 
     @property
     def zone(self) -> bytes:
-        """Of an update: its zone, which stands first (RFC 2136 2.3), as `name_wire` has it."""
+        """The zone of an update request, in wire format.
+
+        It is the message's first name (RFC 2136 2.3).
+        """
         return self.wire[HEADER.size : self.wire.index(0, HEADER.size) + 1]
 
 
@@ -190,8 +207,11 @@ def query(
     edns: bool = False,
     dnssec: bool = False,
 ) -> bytes:
-    """A question. Without ``recursion`` only what the server itself is sure of is answered.
-    ``edns``: for longer answers by UDP (RFC 6891); ``dnssec``: with the signatures of the zone."""
+    """Encode a DNS query.
+
+    ``recursion`` sets the RD flag. ``edns`` allows larger UDP responses (RFC 6891), and ``dnssec``
+    requests the zone's DNSSEC signatures (only with ``edns``).
+    """
     wire = name_wire(name) + QUESTION.pack(RTYPES[rtype], rclass)
     flags = _RECURSION if recursion else 0
     if not edns:
@@ -201,15 +221,18 @@ def query(
 
 
 _TSIG_HEAD = b"\0\xff\0\0\0\0"
-"""Class ANY and TTL 0, as they are signed."""
+"""The TSIG record's class (ANY) and TTL (0), as they enter the MAC."""
 _NO_ERROR = b"\0\0\0\0"
-"""And no other data."""
+"""The TSIG error and other-data length fields, both zero."""
 _TSIG_ERRORS = {16: "BADSIG", 17: "BADKEY", 18: "BADTIME", 22: "BADTRUNC"}
 
 
 def sign(wire: bytes, signer: Signer | None, wall: float) -> Request:
-    """``wire`` with a TSIG record at its end (RFC 8945 4.2, 4.3.3); as it is without a key.
-    ``wall``: seconds of the wall clock, which the server compares with its own."""
+    """Append a TSIG record to a message (RFC 8945 4.2, 4.3.3), or leave it unsigned if there is no
+    key.
+
+    ``wall`` is the current Unix time, which the server compares with its own.
+    """
     if signer is None:
         return Request(wire)
     name, algorithm = signer.name, signer.algorithm
@@ -226,11 +249,13 @@ def sign(wire: bytes, signer: Signer | None, wall: float) -> Request:
 
 
 Record = tuple[int, bytes, int, int, int, int]
-"""Section; owner in lower case, as `name_wire` has it; type; TTL; begin and end of its data."""
+"""A parsed record: section, owner (lowercase wire format), type, TTL, and the start and end offsets
+of its data.
+"""
 
 
 class Tsig(NamedTuple):
-    """Where a TSIG record begins, and its data."""
+    """The owner of a TSIG record, its start offset, and the start and end offsets of its data."""
 
     owner: bytes
     start: int
@@ -239,8 +264,11 @@ class Tsig(NamedTuple):
 
 
 class Reader:
-    """Reads a message record by record. ``tsig`` is known, and ``rcode`` complete, after the last
-    one. ``end``: how far the message was read."""
+    """Parses a DNS message one record at a time.
+
+    ``tsig`` and the extended ``rcode`` are available only after all records have been read. ``end``
+    is the offset up to which the message has been parsed.
+    """
 
     def __init__(self, wire: bytes) -> None:
         self.wire = wire
@@ -258,15 +286,18 @@ class Reader:
             raise BadMessage("it is malformed") from e
 
     def check_answers(self, request: Request, *, is_transfer: bool = False) -> None:
-        """Raises `BadMessage` unless it is a response to this request. The messages of a transfer
-        may leave the question out (RFC 5936 2.2.1)."""
+        """Raise `BadMessage` unless this message is a response to ``request``.
+
+        The messages of a zone transfer may omit the question (RFC 5936 2.2.1).
+        """
         opcode = request.wire[2] << 8 & _OPCODE
         is_ours = self.id == request.id and self.flags & (RESPONSE | _OPCODE) == RESPONSE | opcode
         if is_ours and request.is_update:
-            self._rclass = None  # its own records may come back
+            self._rclass = None  # the response may echo the update's records, of any class
         elif is_ours:
             if self._questions:
-                # A first name is not compressed, and no length below 64 is taken for a letter.
+                # Comparing bytes is safe: the first name is never compressed, and lower() does not
+                # change length bytes, which are below 64.
                 question = slice(HEADER.size, self.end)
                 there, asked = self.wire[question], request.wire[question]
                 is_same = there.lower() == asked.lower() and there[-4:] == asked[-4:]
@@ -278,7 +309,7 @@ class Reader:
             raise BadMessage("it answers something else")
 
     def records(self) -> Iterator[Record]:
-        """Those of the answer and authority sections."""
+        """Yield the records of the answer and authority sections."""
         wire, at, suffixes = self.wire, self.end, self._suffixes
         *counts, others = self._counts
         try:
@@ -298,7 +329,7 @@ class Reader:
             raise BadMessage("it is malformed")
 
     def _read_others(self, at: int, count: int) -> None:
-        """The additional section, of which only the signature and the rest of the rcode matter."""
+        """Scan the additional section for the TSIG record and the extended rcode."""
         wire = self.wire
         for left in range(count, 0, -1):
             start, at = at, name_end(wire, at)
@@ -315,7 +346,7 @@ class Reader:
         self.end = at
 
     def rdata(self, rtype: int, at: int, end: int) -> bytes:
-        """The data of a record, with names written out."""
+        """Validate and return a record's data, with any names in it decompressed."""
         wire = self.wire
         if end > len(wire):
             raise BadMessage("it is malformed")
@@ -341,7 +372,7 @@ class Reader:
 
 
 def name_end(wire: bytes, at: int) -> int:
-    """Where the name ends that begins at ``at``. Raises `IndexError` if it does not end."""
+    """Return the offset just past the name at ``at``. Raises `IndexError` if it is truncated."""
     while size := wire[at]:
         if size >= 0xC0:
             return at + 2
@@ -350,7 +381,7 @@ def name_end(wire: bytes, at: int) -> int:
 
 
 def _is_text(wire: bytes, at: int, end: int) -> bool:
-    """Whether there are one or more strings."""
+    """Return whether TXT record data consists of one or more complete strings."""
     if at == end:
         return False
     while at < end:
@@ -359,7 +390,7 @@ def _is_text(wire: bytes, at: int, end: int) -> bool:
 
 
 class Signatures:
-    """Checks the signatures of all messages that answer one request (RFC 8945 5.3.1)."""
+    """Verifies the TSIG signatures of all response messages to one request (RFC 8945 5.3.1)."""
 
     def __init__(self, request: Request) -> None:
         self._signer = request.signer
@@ -370,8 +401,10 @@ class Signatures:
         self._unsigned = 0
 
     def check(self, message: Reader, *, is_last: bool = True) -> int | None:
-        """Takes a message in whose records were read. When it was signed, in seconds of the
-        server's clock; None if it need not be signed."""
+        """Verify the next message, whose records must already have been read.
+
+        Returns the server's signing time, or None if the message is legitimately unsigned.
+        """
         signer, tsig, wire = self._signer, message.tsig, message.wire
         if signer is None:
             if tsig is not None:
@@ -406,7 +439,7 @@ class Signatures:
         if algorithm != signer.algorithm or not hmac.compare_digest(expected, mac):
             raise BadMessage("its TSIG signature fails to verify")
         signed_wall, fudge = int.from_bytes(times[:6], "big"), int.from_bytes(times[6:], "big")
-        # Not with the time of now: our clock may have been set since the request was signed.
+        # Compare with the request's signing time: the local clock may have jumped since then.
         if abs(signed_wall - self._wall) > fudge:
             raise BadMessage("the current time is not within the validity time of its TSIG")
         self._mac, self._context, self._is_first, self._unsigned = mac, None, False, 0
@@ -418,7 +451,7 @@ def _sized(mac: bytes) -> bytes:
 
 
 def _tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, bytes]:
-    """Algorithm; time and fudge; MAC; original id; error and other data."""
+    """Split TSIG data into algorithm, time and fudge, MAC, original id, and error with the rest."""
     try:
         algorithm, at = name_at(wire, tsig.at, {})
         mac_at = at + 10
@@ -433,8 +466,7 @@ def _tsig_data(wire: bytes, tsig: Tsig) -> tuple[bytes, bytes, bytes, bytes, byt
 
 
 class RRs(NamedTuple):
-    """An RRset. ``owner``: in lower case, as `name_wire` has it. ``rdatas``: with names written
-    out."""
+    """An RRset in wire format, with a lowercase ``owner`` and decompressed ``rdatas``."""
 
     owner: bytes
     rtype: int
@@ -443,20 +475,21 @@ class RRs(NamedTuple):
 
 
 class Response(NamedTuple):
-    """``signed_at``: seconds of the server's clock; None where no signature was asked for."""
+    """A parsed and verified DNS response."""
 
     flags: int
     rcode: dns.rcode.Rcode
     answer: tuple[RRs, ...] = ()
     authority: tuple[RRs, ...] = ()
     signed_at: int | None = None
+    """The server's TSIG signing time, or None if the request was unsigned."""
 
     def find(self, name: str, rtype: int) -> RRs | None:
-        """The RRset at ``name`` in the answer section."""
+        """Return the answer section's RRset with this name and type, or None."""
         return self.find_at(name_wire(name.lower()), rtype)
 
     def find_at(self, owner: bytes, rtype: int) -> RRs | None:
-        """As `find`, for a name in lower case as it is on the wire."""
+        """Return an RRset like `find`, given its owner in lowercase wire format."""
         for rrs in self.answer:
             if rrs.rtype == rtype and rrs.owner == owner:
                 return rrs
@@ -467,7 +500,10 @@ to_rcode = lru_cache(maxsize=32)(dns.rcode.Rcode.make)
 
 
 def read(wire: bytes, request: Request, *, ignore_trailing: bool = False) -> Response:
-    """The answer to ``request``; to an update without records."""
+    """Parse and verify the response to ``request``.
+
+    The records in an update's response are omitted.
+    """
     message = Reader(wire)
     message.check_answers(request)
     ttls: dict[tuple[int, bytes, int], int] = {}

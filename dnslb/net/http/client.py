@@ -1,7 +1,7 @@
-"""The HTTP client of dnslb: TLS, proxies, limits, and failures as sentences for an operator.
+"""An HTTP client with TLS, proxy support, size and time limits, and operator-friendly errors.
 
-It follows no redirect, so credentials go only to the host that they are for. It unpacks no answer,
-so the size of each can be limited. No connection stays open after it was given up.
+It never follows redirects, so credentials go only to the intended host. It never decompresses
+responses, so their size can be limited. An abandoned request always closes its connection.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from dnslb.net.tls import handshake_sentence, hung_up_sentence, is_hang_up
 
 CLOSE_S_MAX = 1.0
 _HEADERS = {"User-Agent": f"dnslb/{__version__}", "Accept-Encoding": "identity"}
-# A long poll is silent for long. The kernel finds out within half a minute if the server is gone.
+# A long poll can be idle for a long time. TCP keepalive detects a dead server within 30 s.
 _KEEP_ALIVE = [
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
     (socket.IPPROTO_TCP, getattr(socket, "TCP_KEEPIDLE", 4), 10),
@@ -35,7 +35,7 @@ _KEEP_ALIVE = [
 
 @dataclass(frozen=True, slots=True)
 class HttpAnswer:
-    """Names of headers are in lower case."""
+    """An HTTP response. Header names are lowercase."""
 
     status: int
     headers: Mapping[str, str]
@@ -43,10 +43,9 @@ class HttpAnswer:
 
 
 class HttpFailure(DnslbError):
-    """There is no whole answer. The message says why, but not who was asked.
+    """A request did not get a complete response.
 
-    ``sent``: the server may have got the request, or a part of it. ``partial``: what has come of
-    the answer, if it has begun. ``by_proxy``: the proxy refuses, or cannot be used.
+    The message gives the reason but not the server.
     """
 
     def __init__(
@@ -58,29 +57,33 @@ class HttpFailure(DnslbError):
         by_proxy: bool = False,
     ) -> None:
         super().__init__(sentence)
+        # Whether the server may have received all or part of the request.
         self.sent = sent
+        # The part of the response that was received, if any.
         self.partial = partial
+        # Whether the proxy refused the request or is misconfigured.
         self.by_proxy = by_proxy
 
 
 class TooSlow(HttpFailure):
-    """The time that the answer was given is over."""
+    """The response did not arrive within the time limit."""
 
 
 class TooLarge(HttpFailure):
-    """The answer has more bytes than it may have. Its rest was not read."""
+    """The response exceeds the size limit. The rest of it was not read."""
 
 
 class _Stale(HttpFailure):
-    """An open connection failed when it was used again: the server may just have closed it."""
+    """A reused connection failed, probably because the server had just closed it."""
 
 
 class HttpClient:
-    """Requests to one service.
+    """An HTTP client with a connection pool for one service.
 
-    ``context``: None trusts nobody, which is enough for plain HTTP. ``shows_certificate``: the
-    server gets a certificate of ours, and may refuse it. ``proxy``: what `proxy_for` returns.
-    ``idle_s_max``: for so long an idle connection is kept; None: until the server closes it.
+    Without a TLS ``context``, no CA is trusted, which suffices for plain HTTP. Set
+    ``shows_certificate`` if the context has a client certificate, so that errors can mention it.
+    ``proxy`` is the result of `proxy_for`. Idle connections are kept for ``idle_s_max`` seconds or,
+    if that is None, until the server closes them.
     """
 
     def __init__(
@@ -101,13 +104,15 @@ class HttpClient:
         self._client: httpx.AsyncClient | None = None
 
     async def use(self, context: ssl.SSLContext) -> None:
-        """For renewed certificates. If ``context`` is another one, it closes all connections."""
+        """Switch to a TLS context with renewed certificates, closing all connections if it is a new
+        one.
+        """
         if context is not self._context:
             self._context = context
             await self.aclose()
 
     async def aclose(self) -> None:
-        """Closes all connections. Running requests fail, and later ones connect again."""
+        """Close all connections. Requests in progress fail, and later ones reconnect."""
         client, self._client = self._client, None
         if client is not None:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
@@ -122,8 +127,11 @@ class HttpClient:
         content: bytes | None = None,
         server_name: str | None = None,
     ) -> httpx.Request:
-        """For `ask` and `open`. ``server_name``: the name in the server's certificate, if it is not
-        the host of ``url``. Raises `HttpFailure`."""
+        """Build a request for `ask` or `open`. Raises `HttpFailure` if the URL is invalid.
+
+        ``server_name`` is the name expected in the server's certificate, if it differs from the
+        URL's host.
+        """
         extensions = {} if server_name is None else {"sni_hostname": server_name}
         try:
             return self._opened().build_request(
@@ -143,11 +151,12 @@ class HttpClient:
         may_repeat: bool = False,
         on_sent: Callable[[], None] = lambda: None,
     ) -> HttpAnswer:
-        """The whole answer, whatever its status. Raises `HttpFailure`.
+        """Send a request and return the complete response, whatever its status. Raises
+        `HttpFailure`.
 
-        ``may_connect``: if not, only an open connection is used. ``may_repeat``: the server may get
-        the request twice. So it is sent again if the server closes an idle connection at the very
-        moment at which it is used again. ``on_sent`` is called when all of the request has left.
+        If ``may_connect`` is false, only an existing connection is used. Set ``may_repeat`` for
+        idempotent requests, which are retried once if the server closes an idle connection just as
+        it is reused. ``on_sent`` is called once the whole request has been sent.
         """
         exchange = Exchange(request, bytes_max, self._shows_certificate, may_connect, on_sent)
         with trio.move_on_after(s_max):
@@ -169,8 +178,12 @@ class HttpClient:
     async def open(
         self, request: httpx.Request, *, head_s_max: float, bytes_max: int
     ) -> AsyncIterator[Exchange]:
-        """An answer whose head has arrived, and whose body may take long. ``bytes_max``: of a line,
-        or of the whole answer. Raises `HttpFailure`."""
+        """Send a request and yield the exchange as soon as the headers arrive, for streaming the
+        body.
+
+        ``bytes_max`` limits each line or, if it is read at once, the whole body. Raises
+        `HttpFailure`.
+        """
         exchange = Exchange(request, bytes_max, self._shows_certificate)
         async with self._run(exchange, head_s_max):
             yield exchange
@@ -204,7 +217,8 @@ class HttpClient:
             if self._proxy is not None:
                 own_context = self._context if self._proxy.startswith("https:") else None
                 proxy = httpx.Proxy(self._proxy, ssl_context=own_context)
-            # httpx would read the environment by itself, and raise for what it does not understand.
+            # Without trust_env=False, httpx reads the proxy variables itself and fails on some
+            # valid ones.
             return httpx.AsyncHTTPTransport(
                 verify=self._context,
                 trust_env=False,
@@ -221,12 +235,14 @@ class HttpClient:
 
 
 class _WouldConnect(Exception):
-    """A new connection would have to be made, which was not allowed."""
+    """The request needs a new connection, but the caller allowed only existing ones."""
 
 
 class Exchange:
-    """One request and its answer, as far as it has come. ``status`` and ``headers`` (their names in
-    lower case) are known once it is open."""
+    """One request and the part of its response received so far.
+
+    ``status`` and ``headers`` (with lowercase names) are set once `begin` has returned.
+    """
 
     def __init__(
         self,
@@ -252,7 +268,9 @@ class Exchange:
 
     @property
     def partial(self) -> HttpAnswer | None:
-        """What has come and was not taken."""
+        """The response with the body received but not yet consumed, or None before the headers
+        arrive.
+        """
         if self._response is None:
             return None
         return HttpAnswer(self.status, self.headers, bytes(self._rest))
@@ -263,7 +281,7 @@ class Exchange:
         return kind(sentence, sent=self._is_sent, partial=self.partial, by_proxy=by_proxy)
 
     async def begin(self, client: httpx.AsyncClient) -> None:
-        """Returns when the head of the answer has come."""
+        """Send the request and wait for the response headers."""
         self._request.extensions = {**self._request.extensions, "trace": self._note}
         with self._translated():
             response = await client.send(self._request, stream=True)
@@ -273,13 +291,13 @@ class Exchange:
         self._response = response
 
     async def whole(self) -> HttpAnswer:
-        """Reads the rest of the answer, and returns all that was not taken."""
+        """Read the rest of the body, and return the response with all unconsumed data."""
         while await self._receive():
             pass
         return HttpAnswer(self.status, self.headers, bytes(self._rest))
 
     async def line(self) -> bytes | None:
-        """Takes the next line, without its end; None if no complete one will come."""
+        """Read the next line and return it without the newline, or None at the end of the body."""
         while (end := self._rest.find(b"\n", self._looked_at)) < 0:
             self._looked_at = len(self._rest)
             if not await self._receive():
@@ -290,7 +308,7 @@ class Exchange:
         return line
 
     async def _receive(self) -> bool:
-        """Waits for more of the answer; False at its end."""
+        """Buffer the next chunk of the body. Return False at the end of the body."""
         with self._translated():
             piece = await anext(self._pieces, None)
         if piece is None:
@@ -301,13 +319,14 @@ class Exchange:
         return True
 
     async def aclose(self) -> None:
-        """The connection can be used again if the answer was read to its end."""
-        # The request refers to this object, which would wait for the garbage collector.
+        """Close the response. The connection is reusable only if the body was read to its end."""
+        # Break the reference cycle, so that this object is freed without the garbage collector.
         self._request.extensions.pop("trace", None)
         if self._response is None:
             return
-        # httpx nests generators, and closes only the outermost. If reading goes on, all end: with
-        # the answer, or cancelled as soon as the next byte has to be waited for.
+        # httpx nests async generators but closes only the outermost. Reading on in a cancelled
+        # scope finishes all of them, either at the end of the body or as soon as a read would
+        # block.
         with trio.CancelScope() as scope, suppress(httpx.HTTPError, httpx.StreamError):
             scope.cancel()
             while await anext(self._pieces, None) is not None:
@@ -315,7 +334,7 @@ class Exchange:
         await self._response.aclose()
 
     async def _note(self, event: str, info: Mapping[str, Any]) -> None:
-        """Gets what httpcore tells of the request (its trace extension)."""
+        """Track the request's progress through httpcore's trace extension."""
         step = event.partition(".")[2]
         if step == "connect_tcp.started":
             if not self._may_connect:
@@ -355,16 +374,20 @@ class Exchange:
             ) from error
 
 
-# What a request with httpx can raise. The last one: for a host name that cannot be encoded.
+# The exceptions that an httpx request can raise. UnicodeError means an unencodable host name.
 _FAILURES = (httpx.HTTPError, httpx.InvalidURL, httpx.StreamError, UnicodeError)
 _ENDS = (httpx.ReadError, httpx.WriteError, httpx.RemoteProtocolError)
 _HANG_UPS = frozenset({None, errno.ECONNRESET, errno.EPIPE, errno.ECONNABORTED})
-_CUT_OFF = ("disconnected", "peer closed connection")  # as h11 and httpcore put it
+_CUT_OFF = ("disconnected", "peer closed connection")  # phrases in h11 and httpcore errors
 _LENGTH_MAX = 200
 
 
 def _sentence(error: Exception, tls: bool, shows_certificate: bool) -> str:
-    """What went wrong. By ``tls``, a hang-up may be about our certificate, if we showed one."""
+    """Describe an httpx error for the operator.
+
+    If a client certificate was presented over TLS, a disconnect may mean that the server rejected
+    it.
+    """
     if not isinstance(error, httpx.TransportError):
         return _one_line(error)
     if isinstance(error, httpx.ProxyError):
@@ -389,7 +412,7 @@ def _sentence(error: Exception, tls: bool, shows_certificate: bool) -> str:
 
 
 def _causes(error: BaseException) -> Iterator[BaseException]:
-    """The error, what caused it, and what is in groups among them; nearest first."""
+    """Yield the error, its causes and the members of any exception groups, breadth first."""
     seen: set[int] = set()
     waiting: list[BaseException | None] = [error]
     while waiting:

@@ -1,4 +1,4 @@
-"""Requests and responses of our HTTP servers, and the routes between them."""
+"""Request and response types for dnslb's HTTP servers, and request routing."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ EVENTS = "text/event-stream"
 
 _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")  # RFC 9110 5.6.2
 _VALUE = re.compile(r"[\x21-\x7e\x80-\xff](?:[\t\x20-\x7e\x80-\xff]*[\x21-\x7e\x80-\xff])?|")
-# The server alone decides how an answer is framed and whether the connection goes on.
+# Handlers may not set these headers: the server controls framing and connection reuse.
 _FRAMING = frozenset({"connection", "content-length", "content-type", "transfer-encoding"})
 
 
 class HttpError(Exception):
-    """Lets a handler answer with an error: a status, and one sentence for the client."""
+    """Raised by a handler to respond with an error status and a one-line message."""
 
     def __init__(
         self, status: int, sentence: str = "", headers: tuple[tuple[str, str], ...] = ()
@@ -36,29 +36,30 @@ class HttpError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A request that was read whole and was within all limits.
-
-    ``path`` is as sent, still percent-encoded; `segments` are decoded. ``headers`` have lower
-    case names; a repeated header's values are joined by ``", "`` (RFC 9110 5.2). ``closing`` is
-    set when the server shuts down: whatever waits for long should then end.
-    """
+    """An HTTP request that was read completely and is within all limits."""
 
     method: str
     path: str
+    """The path as sent, still percent-encoded. See `segments` for the decoded form."""
     query: str = ""
     headers: Mapping[str, str] = field(default_factory=lambda: MappingProxyType({}), repr=False)
+    """The headers, with lowercase names. Repeated values are joined by ", " (RFC 9110 5.2)."""
     body: bytes = field(default=b"", repr=False)
     peer: Peer = Peer()
     closing: trio.Event = field(default_factory=trio.Event, compare=False, repr=False)
+    """Set when the server shuts down; long-running handlers should then finish."""
 
     @property
     def segments(self) -> tuple[str, ...]:
-        """The path's parts between the slashes, each decoded by itself."""
+        """The path's segments, each percent-decoded separately."""
         return tuple(unquote(part, errors="strict") for part in self.path.split("/")[1:])
 
     @property
     def parameters(self) -> dict[str, str]:
-        """The query's fields, of repeated ones the last; at most 64. Raises `HttpError` 400."""
+        """The query parameters; if one is repeated, the last value wins.
+
+        Raises `HttpError` 400 if the query string is invalid or has more than 64 fields.
+        """
         try:
             found = parse_qs(self.query, keep_blank_values=True, errors="strict", max_num_fields=64)
         except ValueError as error:
@@ -68,12 +69,11 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """An answer. ``body`` is all of it, or an async iterator: then it is sent as it comes, until
-    the iterator ends, the client leaves, or a write takes too long.
+    """An HTTP response with a complete or streamed body.
 
-    Each item of an iterator must stand by itself (a whole event), for ``heartbeat`` is sent
-    between items after ``heartbeat_s`` seconds without one. Raises ValueError for what HTTP
-    cannot carry.
+    If ``body`` is an async iterator, it is streamed until it ends, the client disconnects or a
+    write times out. Each item must be self-contained (a whole event), because ``heartbeat`` is sent
+    between items after ``heartbeat_s`` idle seconds. An invalid status or header raises ValueError.
     """
 
     status: int = 200
@@ -101,21 +101,24 @@ class Response:
     def text(
         cls, status: int, sentence: str, headers: tuple[tuple[str, str], ...] = ()
     ) -> Response:
-        """One line of plain text."""
+        """Return a response with one line of plain text."""
         return cls(status, sentence.encode() + b"\n", TEXT, headers)
 
     @classmethod
     def events(cls, body: AsyncIterator[bytes], *, heartbeat_s: float) -> Response:
-        """Server-sent events, kept alive by comments (the HTML standard, 9.2.7)."""
+        """Return a server-sent event stream with comments as heartbeats (HTML standard, 9.2.7)."""
         return cls(200, body, EVENTS, heartbeat=b":\n\n", heartbeat_s=heartbeat_s)
 
 
 Handler = Callable[[Request], Awaitable[Response]]
-"""Answers one request; may raise `HttpError`. Any other exception is a fault of ours: 500."""
+"""Handles one request.
+
+It may raise `HttpError`; any other exception is a bug and results in a 500.
+"""
 
 
 def reason_phrase(status: int) -> str:
-    """The status in words; empty for one without a registered name."""
+    """Return the reason phrase for a status code, or "" if it has no registered one."""
     try:
         return HTTPStatus(status).phrase
     except ValueError:
@@ -123,9 +126,10 @@ def reason_phrase(status: int) -> str:
 
 
 def split_target(target: bytes) -> tuple[str, str]:
-    """Path and query of a request target in origin, absolute or asterisk form (RFC 9112 3.2).
+    """Split a request target in origin, absolute or asterisk form (RFC 9112 3.2) into path and
+    query.
 
-    Raises ValueError for any other, and for a path that does not decode as UTF-8.
+    Raises ValueError for any other form, and for a path that is not valid UTF-8.
     """
     if not target.isascii():
         raise ValueError("The request target is not ASCII.")
@@ -145,10 +149,10 @@ def split_target(target: bytes) -> tuple[str, str]:
 
 
 class Routes:
-    """Handlers by method and path; itself a handler.
+    """A handler that dispatches requests to other handlers by method and path.
 
-    A path ending in ``/*`` stands for everything below it; the longest match wins. HEAD is
-    answered by GET's handler. Raises `HttpError` 404, or 405 with the methods that there are.
+    A path that ends in ``/*`` matches everything below it, and the longest match wins. HEAD
+    requests use the GET handler. Raises `HttpError` 404, or 405 with the allowed methods.
     """
 
     def __init__(self, handlers: Mapping[tuple[str, str], Handler]) -> None:

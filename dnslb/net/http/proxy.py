@@ -1,8 +1,8 @@
-"""Finds the proxy by which the environment wants a URL to be reached.
+"""Selects the proxy for a URL from the environment variables.
 
-`HTTP_PROXY`, `HTTPS_PROXY` and `ALL_PROXY` count as for curl: lower case wins. `NO_PROXY` means
-what it means to Go (golang.org/x/net/http/httpproxy): names with all names below them, addresses,
-both also with a port, and networks. httpx fails on some of these.
+`HTTP_PROXY`, `HTTPS_PROXY` and `ALL_PROXY` work as in curl, and the lowercase form wins. `NO_PROXY`
+works as in Go (golang.org/x/net/http/httpproxy): it lists domains (including subdomains) and
+addresses, each with an optional port, and networks. httpx fails on some of these entries.
 """
 
 from __future__ import annotations
@@ -20,8 +20,10 @@ _SCHEMES = ("http", "https", "socks5", "socks5h")
 
 
 def proxy_for(url: str) -> str | None:
-    """The URL of the proxy, which may have a password; None: ``url`` is reached directly. Raises
-    `ConfigError`, without the password."""
+    """Return the proxy URL for ``url``, or None for a direct connection.
+
+    The result may contain a password. Raises `ConfigError`, whose message never does.
+    """
     scheme, host, port = _place(url)
     named = getproxies()
     variable = scheme if named.get(scheme) else "all"
@@ -38,7 +40,7 @@ def proxy_for(url: str) -> str | None:
 
 
 def _place(url: str) -> tuple[str, str, int]:
-    """Protocol, host and port. A file may have given anything as a URL."""
+    """Return a URL's scheme, host and port. Raises `ConfigError` if it is invalid."""
     try:
         place = urlsplit(url)
         if place.hostname:
@@ -51,7 +53,7 @@ def _place(url: str) -> tuple[str, str, int]:
 def _is_usable(proxy: str) -> bool:
     try:
         place = urlsplit(proxy)
-        # As `getaddrinfo` does, which raises no OSError here.
+        # Encode the host as `getaddrinfo` will, where a failure would not be an OSError.
         is_place = bool((place.hostname or "").encode("idna")) and place.port != 0
     except ValueError:
         return False
@@ -59,7 +61,10 @@ def _is_usable(proxy: str) -> bool:
 
 
 def _is_direct(host: str, port: int, no_proxy: str) -> bool:
-    """A proxy has another loopback, so ours never goes there."""
+    """Return whether to bypass the proxy.
+
+    Loopback addresses always do, as a proxy cannot reach them.
+    """
     try:
         address = ip_address(host)
     except ValueError:
@@ -76,7 +81,10 @@ def _is_direct(host: str, port: int, no_proxy: str) -> bool:
 
 
 def _split(entry: str) -> tuple[str, int | None]:
-    """Host and port of an entry of `NO_PROXY`; networks and bare IPv6 addresses have none."""
+    """Split a `NO_PROXY` entry into host and port.
+
+    Networks and bare IPv6 addresses have no port.
+    """
     try:
         place = urlsplit(f"//{entry}")
         if "/" not in entry and (entry.startswith("[") or entry.count(":") == 1):
@@ -94,6 +102,9 @@ def _is_in(address: IPv4Address | IPv6Address, network: str) -> bool:
 
 
 def _is_below(host: str, name: str) -> bool:
-    """``.example.org`` and ``*.example.org`` are all names below it, without itself."""
+    """Return whether ``host`` is the domain ``name`` or one of its subdomains.
+
+    ``.example.org`` and ``*.example.org`` match only subdomains.
+    """
     name = name.removeprefix("*").rstrip(".")
     return host == name or host.endswith(name if name.startswith(".") else f".{name}")

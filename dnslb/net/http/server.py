@@ -1,8 +1,8 @@
-"""An HTTP/1.1 server on trio, with a limit for everything that a client can make grow or last.
+"""An HTTP/1.1 server for trio that limits every size and duration that a client controls.
 
-If all connections are in use, the longest idle one of the client that has the most is closed, so
-that no client crowds out another. After `HttpServer.shutdown` no connection lasts longer than the
-grace period.
+At the connection limit, it closes the longest-idle connection of the client with the most
+connections, so that no client can crowd out the others. After `HttpServer.shutdown`, no connection
+outlasts the grace period.
 """
 
 from __future__ import annotations
@@ -36,10 +36,11 @@ _BUSY = b"HTTP/1.1 503 Service Unavailable\r\nconnection: close\r\ncontent-lengt
 
 
 class HttpServer:
-    """One handler with its limits and counts. It serves once, in one trio run.
+    """An HTTP server for one handler, with its own limits and counters. It can be run only once.
 
-    ``on_error`` gets exceptions of handlers and streams, with a note of what was being answered.
-    ``on_refused`` gets each refusal, for the log. ``throttle`` may delay a peer's requests by 429.
+    ``on_error`` receives exceptions from handlers and streams, annotated with the request.
+    ``on_refused`` receives every rejection, for logging. ``throttle`` can rate-limit a peer with
+    status 429.
     """
 
     def __init__(
@@ -52,12 +53,12 @@ class HttpServer:
         throttle: Throttle | None = None,
     ) -> None:
         self._service = ServerState(handler, limits, on_error, on_refused, throttle)
-        # Per account, in the order of arrival.
+        # Open connections by `Peer.account`, in order of arrival.
         self._clients: dict[Hashable, dict[ClientState, None]] = {}
 
     @property
     def stats(self) -> HttpStats:
-        """The live counts; copy what must not change."""
+        """The server's live counters. Copy them if you need a snapshot."""
         return self._service.stats
 
     async def serve(
@@ -66,8 +67,9 @@ class HttpServer:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serves until `shutdown`, then closes the listeners and waits for the grace period to
-        end."""
+        """Serve until `shutdown`, then close the listeners and let requests finish within the grace
+        period.
+        """
         async with trio.open_nursery() as clients, trio.open_nursery() as accepting:
             accepting.start_soon(self._accept, listeners, clients)
             task_status.started()
@@ -80,10 +82,10 @@ class HttpServer:
         await trio.serve_listeners(self.serve_stream, list(listeners), handler_nursery=clients)
 
     def shutdown(self) -> None:
-        """Accepts no more clients, and closes idle connections. Running requests get the grace
-        period.
+        """Stop accepting connections, close idle ones, and give running requests the grace period.
 
-        Streams learn of it by ``closing`` of their request. Calling it again changes nothing.
+        Streaming handlers are notified through their request's ``closing`` event. Repeated calls
+        have no effect.
         """
         if self._service.closing.is_set():
             return
@@ -97,17 +99,17 @@ class HttpServer:
     async def serve_stream(
         self, stream: trio.abc.Stream, *, received: bytes = b"", peer: Peer | None = None
     ) -> None:
-        """Serves one client and closes the stream; for `serve`, and for callers that accept
-        connections themselves.
+        """Serve one connection and then close it. Callers that accept connections themselves use
+        this.
 
-        ``received``: bytes that were already read from the stream. ``peer``: replaces what the
-        stream says of its other end. Exceptions that a client or a handler caused are not raised.
+        ``received`` holds bytes already read from the stream. ``peer`` overrides the identity read
+        from the stream. Exceptions caused by a client or a handler do not propagate.
         """
         service = self._service
         try:
             peer_at_first = peer or read_peer(stream)
         except OSError:
-            return await trio.aclose_forcefully(stream)  # gone before it was looked at
+            return await trio.aclose_forcefully(stream)  # the client has already disconnected
         client = ClientState(service, peer_at_first)
         refusal = self._make_room(client)
         if refusal is not None:
@@ -131,7 +133,10 @@ class HttpServer:
     async def _shake_hands(
         self, client: ClientState, stream: trio.abc.Stream, peer: Peer | None
     ) -> bool:
-        """Completes the TLS handshake, if there is one, and reads the names in the certificate."""
+        """Complete the TLS handshake, if any, and read the client's certificate.
+
+        Return whether it worked.
+        """
         if not isinstance(stream, trio.SSLStream):
             return True
         done = False
@@ -163,7 +168,10 @@ class HttpServer:
         self._service.stats.open -= 1
 
     def _make_room(self, client: ClientState) -> Refusal | None:
-        """Closes an idle connection if that is needed. Returns the reason if there is none."""
+        """Evict an idle connection if a limit is reached.
+
+        Return the limit that applies if none is idle.
+        """
         limits = self._service.limits
         mine = self._clients.get(client.account, {})
         if len(mine) >= limits.connections_per_peer_max:
@@ -175,7 +183,7 @@ class HttpServer:
 
 
 def _evict_one(clients: dict[ClientState, None]) -> bool:
-    """Ends the client that has been idle for longest; False when none is idle."""
+    """Close the connection that has been idle longest. Return False if none is idle."""
     idle = [client for client in clients if client.idle_since is not None]
     if not idle:
         return False
@@ -186,8 +194,10 @@ def _evict_one(clients: dict[ClientState, None]) -> bool:
 
 
 async def _turn_away(stream: trio.abc.Stream) -> None:
-    """Sends a short answer if that costs nothing, and closes the stream. A TLS client gets no
-    answer."""
+    """Reject a connection with a 503 response and close it.
+
+    TLS connections are closed without one.
+    """
     if not isinstance(stream, trio.SSLStream):
         with trio.move_on_after(1), contextlib.suppress(*_GONE):
             await stream.send_all(_BUSY)
@@ -195,6 +205,6 @@ async def _turn_away(stream: trio.abc.Stream) -> None:
 
 
 async def _close(stream: trio.abc.Stream, limit_s: float) -> None:
-    """Closes TLS properly, so that the client knows that nothing was cut off."""
+    """Close the stream cleanly, so that a TLS client knows that the response was not truncated."""
     with trio.move_on_after(limit_s), contextlib.suppress(*_GONE):
         await stream.aclose()

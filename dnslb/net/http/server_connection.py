@@ -1,4 +1,4 @@
-"""One client's connection to an HTTP/1.1 server, with limits for all sizes and times."""
+"""Handles one client connection of the HTTP/1.1 server, enforcing all size and time limits."""
 
 from __future__ import annotations
 
@@ -28,35 +28,35 @@ from dnslb.net.listeners import Peer
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Sizes in bytes, durations in seconds; 0 bytes of body means that none is accepted.
+    """The size and time limits of an HTTP server. A ``body_bytes_max`` of 0 forbids request bodies.
 
-    ``idle_s`` must be well above the interval at which clients post, or each post meets a
-    connection that was just closed.
+    ``idle_s`` must be well above the interval at which clients post. Otherwise each request races
+    with the closing of its connection.
     """
 
     header_bytes_max: int = 16 * 1024
     body_bytes_max: int = 1024 * 1024
     bodies_bytes_max: int = 64 * 1024 * 1024
-    """All bodies being read or handled together: beyond it, 503."""
+    """Limit on the total size of all request bodies in memory. Beyond it, requests get a 503."""
     connections_max: int = 1024
     connections_per_peer_max: int = 256
-    """Per address, or per user of this machine; many agents may stand behind one address."""
+    """Connection limit per address or local user. Many agents may share one address."""
 
     handshake_s: float = 5.0
     header_s: float = 10.0
-    """From the first byte of a request to the end of its head, and, on a new connection, until
-    that first byte."""
+    """Timeout for receiving a request's headers, and for the first byte on a new connection."""
     body_s: float = 30.0
     handler_s: float = 60.0
-    """For a handler to make its answer; not for streaming it."""
+    """Timeout for a handler to return its response, not including streaming."""
     idle_s: float = 300.0
     send_s: float = 30.0
-    """For one write; frees us from readers that stall."""
+    """Timeout for one write, which disconnects clients that stop reading."""
     linger_s: float = 2.0
     linger_bytes_max: int = 8 * 1024 * 1024
-    """What is read and dropped after a refusal, so that the answer is not lost to a reset."""
+    """How much input to discard after a rejection, so that a TCP reset does not lose the response.
+    """
     grace_s: float = 5.0
-    """For requests under way at shutdown."""
+    """How long requests in progress may continue after shutdown."""
 
     def __post_init__(self) -> None:
         for name in self.__slots__:
@@ -66,11 +66,11 @@ class Limits:
 
 
 class Refusal(StrEnum):
-    """Why a client was not served, or not completely. The value is a metric's label."""
+    """Why a client was rejected or its request was cut short. The values are metric labels."""
 
     CONNECTIONS = "connections"
     PEER_CONNECTIONS = "peer_connections"
-    EVICTED = "evicted"  # idle, and its place was needed
+    EVICTED = "evicted"  # closed while idle, to make room for another connection
     HANDSHAKE_TIMEOUT = "handshake_timeout"
     HANDSHAKE_FAILED = "handshake_failed"
     HEADER_TIMEOUT = "header_timeout"
@@ -86,12 +86,12 @@ class Refusal(StrEnum):
     HANDLER_FAILED = "handler_failed"
     STREAM_FAILED = "stream_failed"
     SEND_TIMEOUT = "send_timeout"
-    DISCONNECTED = "disconnected"  # the client left in the middle of a request or an answer
-    GRACE_ENDED = "grace_ended"  # cut off at shutdown
+    DISCONNECTED = "disconnected"  # the client disconnected during a request or response
+    GRACE_ENDED = "grace_ended"  # still running when the shutdown grace period ended
 
 
 class Refused(HttpError):
-    """The server itself refuses a request. The connection ends after the answer."""
+    """The server rejects a request before it reaches the handler, and closes the connection."""
 
     def __init__(
         self,
@@ -106,27 +106,31 @@ class Refused(HttpError):
 
 @dataclass(slots=True)
 class HttpStats:
-    """Counts since the server was made; ``open`` and ``bodies_bytes`` are of this moment."""
+    """An HTTP server's counters.
+
+    ``open`` and ``bodies_bytes`` are gauges; the rest are cumulative.
+    """
 
     open: int = 0
     bodies_bytes: int = 0
     accepted: int = 0
     requests: int = 0
     answers: Counter[int] = field(default_factory=Counter)
-    """By status, the server's own refusals included."""
+    """Responses by status code, including the server's own rejections."""
     refused: Counter[Refusal] = field(default_factory=Counter)
 
 
 Throttle = Callable[[Peer], float]
-"""In how many seconds the peer may ask again; 0: it may now, and that is counted."""
+"""A rate limiter: returns the seconds that a peer must wait, or 0 to admit and count the request.
+"""
 
 OnRefused = Callable[[Refusal, Peer, str], None]
-"""Gets each refusal, with a sentence for the log. It has to limit the rate of the log itself."""
+"""A callback for each rejection, with a message for the log. It must rate-limit its own logging."""
 
 
 @dataclass(slots=True)
 class ServerState:
-    """What all connections to one server share."""
+    """The state shared by all connections to one server."""
 
     handler: Handler
     limits: Limits
@@ -138,20 +142,22 @@ class ServerState:
 
 
 class ClientState:
-    """What the server knows of one connection: the client, whether it is idle, and its limits."""
+    """The server's record of one connection: its peer, idle state and cancel scopes."""
 
     def __init__(self, service: ServerState, peer: Peer) -> None:
         self.service = service
         self.peer = peer
         self.account = peer.account
         self.whole = trio.CancelScope()
-        """Cancelling it ends the connection in any case. It gets a deadline at shutdown."""
+        """The cancel scope of the whole connection. Shutdown gives it a deadline."""
         self.idle_since: float | None = None
         self._idle: trio.CancelScope | None = None
 
     @contextlib.contextmanager
     def idling(self, limit_s: float) -> Iterator[trio.CancelScope]:
-        """A context in which the connection can be ended without a loss: `end_idle` cancels it."""
+        """Mark the connection as idle, and thus safe to close; `end_idle` cancels the yielded
+        scope.
+        """
         now = mono_s()
         with trio.CancelScope(deadline=now + limit_s) as scope:
             self._idle, self.idle_since = scope, now
@@ -163,18 +169,18 @@ class ClientState:
                 self._idle = self.idle_since = None
 
     def end_idle(self) -> None:
-        """Ends the connection if it is idle. It does not count as idle any more."""
+        """Close the connection if it is idle, and stop counting it as idle."""
         if self._idle is not None:
             self._idle.cancel()
             self._idle = self.idle_since = None
 
     def refused(self, kind: Refusal, sentence: str) -> None:
-        """Counts and reports a refusal."""
+        """Count and report a rejection."""
         self.service.stats.refused[kind] += 1
         self.service.on_refused(kind, self.peer, sentence)
 
     def failed(self, kind: Refusal, error: Exception, doing: str) -> None:
-        """Counts and reports an exception, with a note of what was being answered."""
+        """Count and report an exception, noting what the server was doing for which peer."""
         error.add_note(f"while {doing} for {self.peer}")
         self.service.stats.refused[kind] += 1
         self.service.on_error(error)
@@ -184,7 +190,7 @@ Send = Callable[[bytes], Awaitable[None]]
 
 
 class _Sender:
-    """Sends one item at a time, and knows when it sent the last."""
+    """Serializes writes to a stream and records the time of the last one."""
 
     def __init__(self, send: Send) -> None:
         self._send = send
@@ -205,11 +211,11 @@ async def send_stream(
     heartbeat: bytes = b"",
     heartbeat_s: float = 0.0,
 ) -> bool:
-    """Sends ``body`` item by item, with heartbeats. Returns True when all of it was sent, False
-    when the reader left before (``wait_left``).
+    """Stream ``body`` item by item, with heartbeats in between.
 
-    Leaves no task behind, and raises what ``send`` or ``body`` raise as itself, not as an exception
-    group. ``body`` is not closed: see `close_stream`.
+    Returns True if everything was sent, and False if ``wait_left`` reports a disconnect first.
+    Exceptions from ``send`` or ``body`` are raised directly, not in an exception group, and no task
+    is left running. ``body`` is not closed; use `close_stream`.
     """
     sender = _Sender(send)
     failures: list[Exception] = []
@@ -224,7 +230,7 @@ async def send_stream(
                 await sender.send(heartbeat)
 
     async def until_left() -> None:
-        # Without this, a stream without data would never notice that its reader is gone.
+        # Without this task, an idle stream would never notice that the client disconnected.
         await wait_left()
         nursery.cancel_scope.cancel()
 
@@ -241,7 +247,7 @@ async def send_stream(
             nursery.start_soon(beat_until_failure)
         try:
             async for item in body:
-                if item:  # h11 takes an empty piece for nothing, chunked coding for the end
+                if item:  # in chunked encoding, an empty chunk would mean the end
                     await sender.send(item)
             complete = True
         except Exception as error:  # noqa: BLE001  # raised again below, out of the nursery
@@ -253,7 +259,7 @@ async def send_stream(
 
 
 async def close_stream(body: AsyncIterator[bytes], limit_s: float) -> None:
-    """Lets a generator clean up, for ``limit_s`` at most, even when we are being cancelled."""
+    """Close an async generator within ``limit_s`` seconds, even during cancellation."""
     aclose = getattr(body, "aclose", None)
     if aclose is not None:
         with trio.move_on_after(limit_s, shield=True):
@@ -264,19 +270,21 @@ READ_BYTES = 64 * 1024
 
 
 class Disconnected(Exception):
-    """The client is gone or too slow, so no answer can be sent. Without a message it is not
-    counted, or was counted already."""
+    """The client disconnected or is too slow, so no response can be sent.
+
+    The event is counted and reported only if the exception has a message.
+    """
 
 
 class Connection:
-    """Speaks HTTP/1.1 with one client until either side ends it. h11 parses it.
+    """Serves HTTP/1.1 requests on one connection, using h11, until either side closes it.
 
-    A request is handled only when it has been read completely, within the limits, and its framing
-    is unambiguous (RFC 9112 6.3 and 11.2). The connection is closed after any refusal. Exceptions
-    of handlers and streams are counted and given to ``on_error``. Upgrades are ignored, which RFC
-    9110 7.8 allows, and there is no Date header (6.6.1).
+    A request is handled only if it was read completely within the limits and its framing is
+    unambiguous (RFC 9112 6.3 and 11.2). Any rejection closes the connection. Exceptions from
+    handlers and streams are counted and passed to ``on_error``. Upgrade requests are ignored, as
+    RFC 9110 7.8 allows, and no Date header is sent (6.6.1).
 
-    ``received``: bytes that were read from the stream before it was known to be HTTP.
+    ``received`` holds bytes that were read from the stream to detect the protocol.
     """
 
     def __init__(self, visit: ClientState, stream: trio.abc.Stream, received: bytes = b"") -> None:
@@ -295,7 +303,7 @@ class Connection:
             self._h11.receive_data(received)
 
     async def run(self) -> None:
-        """Returns when the connection may be closed. Raises nothing but cancellation."""
+        """Serve requests until the connection should be closed. Raises only on cancellation."""
         try:
             while await self._exchange():
                 self._h11.start_next_cycle()
@@ -308,7 +316,7 @@ class Connection:
     # ---------------------------------------------------------------- one request, one answer
 
     async def _exchange(self) -> bool:
-        """One request and its answer. Returns whether another may follow on this connection."""
+        """Serve one request. Return whether the connection can be reused for another."""
         try:
             if not await self._wait_first_byte():
                 return False
@@ -327,7 +335,7 @@ class Connection:
         return self._h11.our_state is h11.DONE and self._h11.their_state is h11.DONE
 
     async def _wait_first_byte(self) -> bool:
-        """Returns False if the connection ended before another request."""
+        """Wait for the next request to start. Return False if the connection ends first."""
         if self._h11.trailing_data[0]:
             self._first = False
             return not self._service.closing.is_set()
@@ -345,7 +353,10 @@ class Connection:
         return asked
 
     async def _fill(self) -> None:
-        """Reads once into h11; raises `Disconnected` at end of file."""
+        """Read from the stream once and feed the data to h11.
+
+        Raises `Disconnected` at end of file.
+        """
         try:
             data = await self._stream.receive_some(READ_BYTES)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
@@ -389,10 +400,12 @@ class Connection:
         )
 
     def _check_head(self, head: h11.Request) -> Mapping[str, str]:
-        """Refuses a request before its body is read, if it must not be handled. Returns its
-        headers."""
+        """Validate the request line and headers before the body is read, and return the headers.
+
+        Raises `Refused` if the request must not be handled.
+        """
         raw = head.headers.raw_items()
-        # h11 bounds only an unfinished head; one that came in a single read is measured here.
+        # h11 limits only incomplete headers, so check those that arrived in a single read.
         size = len(head.target) + sum(len(name) + len(value) + 4 for name, value in raw)
         if size > self._limits.header_bytes_max:
             raise Refused(Refusal.HEADER_SIZE, 431, "The request's head is too large.")
@@ -407,7 +420,7 @@ class Connection:
         if "transfer-encoding" in headers and (
             "content-length" in headers or head.http_version == b"1.0"
         ):
-            # RFC 9112 6.1: a proxy may have seen another end of this request.
+            # A proxy may have framed this request differently (request smuggling; RFC 9112 6.1).
             raise Refused(Refusal.MALFORMED, 400, "The length of the body is ambiguous.")
         if headers.get("expect", "100-continue").lower() != "100-continue":
             raise Refused(Refusal.UNSUPPORTED, 417, "That expectation is not met here.")
@@ -449,7 +462,7 @@ class Connection:
     # ------------------------------------------------------------------------------ the answer
 
     async def _handle(self, request: Request) -> Response:
-        """The handler's answer, or one that reports its failure."""
+        """Run the handler and return its response, or an error response on failure or timeout."""
         doing = f"answering {request.method} {request.path}"
         try:
             with trio.move_on_after(self._limits.handler_s):
@@ -501,7 +514,10 @@ class Connection:
             await close_stream(body, self._limits.linger_s)
 
     def _head(self, response: Response, length: int | None, *, last: bool) -> h11.Response:
-        """``length`` None: a stream. ``last``: nothing may follow on this connection."""
+        """Build the status line and headers.
+
+        ``length`` is None for a streamed body. ``last`` closes the connection after this response.
+        """
         headers = [("content-type", response.content_type), *response.headers]
         if length is None:
             headers.append(("cache-control", "no-store"))
@@ -519,7 +535,7 @@ class Connection:
         await self._send(h11.Data(data=data))
 
     async def _wait_left(self) -> None:
-        """Returns when the client has left."""
+        """Wait until the client disconnects, discarding anything that it sends."""
         try:
             while await self._stream.receive_some(READ_BYTES):
                 pass
@@ -541,7 +557,7 @@ class Connection:
     # -------------------------------------------------------------------------------- the end
 
     async def _refuse(self, refusal: Refused) -> None:
-        """Sends the reason, if the client can still receive it, and waits until it has arrived."""
+        """Report a rejection, and send the error response unless a response has already started."""
         self._visit.refused(refusal.kind, str(refusal))
         self._release_body()
         self._refused = True
@@ -554,11 +570,14 @@ class Connection:
         await self._send(head, h11.Data(data=text), h11.EndOfMessage())
 
     async def _linger(self) -> None:
-        """Reads on for a while after the last answer: closing with unread bytes would reset
-        the connection and the answer would be lost with it (RFC 9112 9.6)."""
+        """Drain the input briefly after the last response (a lingering close).
+
+        Closing with unread data would reset the connection, and the response could be lost (RFC
+        9112 9.6).
+        """
         with self._visit.idling(self._limits.linger_s):
             try:
-                # A TLS stream cannot close one direction; its clients know the length.
+                # TLS streams cannot be half-closed; their clients rely on Content-Length.
                 if isinstance(self._stream, trio.abc.HalfCloseableStream):
                     await self._stream.send_eof()
                 left = self._limits.linger_bytes_max
@@ -569,7 +588,10 @@ class Connection:
 
 
 def _malformed(error: h11.RemoteProtocolError) -> Refused:
-    """h11 says 431 for a head that is too large, 501 for an unknown transfer coding."""
+    """Convert an h11 parse error into a rejection.
+
+    h11 suggests 431 for oversized headers and 501 for an unknown transfer coding.
+    """
     status = error.error_status_hint
     kinds = {431: Refusal.HEADER_SIZE, 501: Refusal.UNSUPPORTED}
     sentence = f"The request cannot be read: {error}."
