@@ -21,32 +21,40 @@ from dnslb.model.status import MORE, SEVERITIES, Attention, Severity
 
 BURST = 20
 LINES_PER_S = 1.0
-"""The rate limit: `BURST` lines at once, then this many."""
+"""The sustained rate of alert log lines, after an initial burst of `BURST` lines."""
 BACKLOG_S = 60.0
-"""The minimum time between two reports that one rate limit delays lines."""
+"""The minimum time between two log lines reporting that a rate limit is delaying alerts."""
 INFO_S = 2.0
-"""Shorter `info` alerts are routine: at startup, every name has one until its first check."""
+"""How long an `info` alert must last before it is logged.
+
+Shorter ones are routine: at startup, every load balancer has one until its first health check.
+"""
 FLAP_RECOVERIES, FLAP_WINDOW_S = 2, 600.0
 """An alert is flapping if it fires again after this many recoveries within this time."""
 STABLE_S = 60.0
 UPDATE_S = (10.0, 60.0, 300.0, 900.0, 3600.0)
-"""The minimum time before each further line about a new text; the last value repeats."""
+"""The minimum interval before each successive log line about an alert's changed text; the last
+value repeats.
+"""
 
 Transition = Literal["firing", "flapping", "updated", "resolved"]
 AlertKey = tuple[str, str]
-"""Kind and subject."""
+"""The identity of an alert: its kind and subject."""
 _Limit = tuple[str, Severity, Transition]
 
 
 class AlertChange(NamedTuple):
-    """One line to log. For a resolved alert, ``alert`` is the last version that was logged."""
+    """An alert transition to log.
+
+    For a resolved alert, ``alert`` is the last version that was logged.
+    """
 
     transition: Transition
     alert: Attention
 
 
 class Backlog(NamedTuple):
-    """The number of firing alerts whose lines a rate limit delays."""
+    """The number of firing alerts that have not been logged yet because of a rate limit."""
 
     kind: str
     severity: Severity
@@ -58,16 +66,16 @@ class _Logged:
     """The last logged state of one alert. Times are monotonic."""
 
     alert: Attention | None = None
-    """None once it is logged as resolved."""
+    """The alert as last logged; None once it has been logged as resolved."""
     at: float = 0.0
-    """The time of its last line."""
+    """When the last line about this alert was logged."""
     updates: int = 0
-    """Lines about a new text since its severity last changed."""
+    """The number of text changes logged since the alert's severity last changed."""
     recoveries: tuple[float, ...] = ()
     """When it was last logged as resolved or less severe; at most `FLAP_RECOVERIES` entries."""
     is_flapping: bool = False
     better_since: float | None = None
-    """Since when it has been resolved or less severe than logged, without interruption."""
+    """Since when the alert has continuously been resolved, or less severe than logged."""
 
     def recent_recoveries(self, mono: float) -> int:
         return sum(mono - at < FLAP_WINDOW_S for at in self.recoveries)
@@ -105,7 +113,7 @@ class AlertChanges:
         return [*lines, *self._backlogs(delayed, mono)]
 
     def _due(self, key: AlertKey, alert: Attention | None, mono: float) -> AlertChange | None:
-        """Return the line that this alert needs now, rate limits aside."""
+        """Return the transition that should be logged for this alert now, ignoring rate limits."""
         logged = self._logged.get(key) or _Logged()
         before = logged.alert
         if before is not None and _rank(alert) < _rank(before):
@@ -130,9 +138,10 @@ class AlertChanges:
         return None
 
     def _admit(self, change: AlertChange, mono: float) -> bool:
-        """Take one line from the change's rate limit, if it has one left."""
+        """Charge one line to the change's rate limit; return False if the limit is exhausted."""
         transition, alert = change
-        if alert.subject == MORE:  # It gives the size of a mass failure, so it must not queue.
+        # This summary alert gives the size of a mass failure, so it is never delayed.
+        if alert.subject == MORE:
             return True
         limit = (alert.kind, alert.severity, transition)
         full_at = max(self._full_at.get(limit, mono), mono)

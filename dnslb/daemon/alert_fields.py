@@ -18,13 +18,16 @@ _OF_NAMES = _OF_FAILED_ADDRESSES | {
 
 
 class AlertSubjects:
-    """Resolves the subjects of the alerts in one status."""
+    """Maps each alert in a status to the load balancer and addresses that it concerns."""
 
     def __init__(self, status: Status) -> None:
         self._status = status
 
     def fields(self, alert: Attention) -> dict[str, str]:
-        """Return ``lb`` and ``address``, as far as they apply. Addresses are comma-separated."""
+        """Return the alert's ``lb`` and ``address`` log fields, where they apply.
+
+        Addresses are comma-separated.
+        """
         lb, addresses = self._about(alert)
         found = {"lb": lb, "address": ",".join(sorted(set(addresses))[:ADDRESSES_MAX])}
         return {name: value for name, value in found.items() if value}
@@ -45,7 +48,10 @@ class AlertSubjects:
         return view.name, (death.address for death in deaths)
 
     def _of_outage(self, subject: str, first_address: str) -> tuple[str, Iterable[str]]:
-        """An outage is named after the address that failed first, and may span many names."""
+        """Return the load balancer (if only one is affected) and the address of an outage alert.
+
+        An outage is named after the address that failed first, and may span many load balancers.
+        """
         effects = (row for row in self._status.attention if row.part_of == subject)
         names = {row.subject for row in effects if row.kind in _OF_FAILED_ADDRESSES}
         is_one = len(names) == 1 and names <= self._status.loadbalancers.keys()

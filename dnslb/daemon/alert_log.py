@@ -94,7 +94,10 @@ def _log_active(change: AlertChange, about: Mapping[str, str]) -> None:
 
 
 def _log_resolved(alert: Attention, about: Mapping[str, str]) -> None:
-    """The alert's text is left out: it is no longer true, and a search for it would match."""
+    """Log that an alert has resolved.
+
+    The alert's text is left out: it is no longer true, and a log search for it would match.
+    """
     fields = _fields(alert, "resolved", about)
     if alert.kind == "not-published" and alert.subject != MORE:
         fields |= _event_fields(alert, about) | {"event": "caught-up"}

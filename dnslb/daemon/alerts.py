@@ -1,7 +1,8 @@
-"""Alerts of the daemon and its parts, which `dnslbctl status` shows beside the controller's rows.
+"""Holds the alerts raised by the daemon itself, and records the daemon's latency metrics.
 
-They are about the process, its configuration (a reload that was refused, a setting that waits for
-a restart) and its accounts, and end with their cause. Also: what the daemon measures of itself.
+These alerts concern the process, its configuration (a rejected reload, a setting that needs a
+restart) and its provider accounts. `dnslbctl status` shows them together with the controller's
+alerts. Each is cleared when its cause goes away.
 """
 
 from __future__ import annotations
@@ -28,14 +29,19 @@ from dnslb.ports import Alerts
 
 CONFIG_REFUSED = "config-refused"
 _OF_ALL = frozenset({"server-silent", "raft-silent", "raft-no-reserve"})
-"""Kinds of alerts that are not about this instance alone."""
+"""Alert kinds that concern the whole cluster rather than this instance alone."""
 _SAME_OUTAGE_S = 5.0
-"""So much later than the leader this instance may see an outage."""
+"""An outage that this instance sees within this time after the leader did counts as the same
+outage.
+"""
 
 
 class ActiveAlerts:
-    """Alerts by (kind, subject). One that stays the same keeps its age. ``wall``: seconds of the
-    wall clock. ``changed`` is called when an alert comes, goes or changes."""
+    """The daemon's firing alerts, keyed by kind and subject.
+
+    Raising an alert again keeps its start time. ``wall`` reads the wall clock in seconds.
+    ``changed`` is called whenever an alert fires, changes or resolves.
+    """
 
     def __init__(self, wall: Callable[[], float], changed: Callable[[], None]) -> None:
         self._wall = wall
@@ -71,15 +77,17 @@ class ActiveAlerts:
             self._changed()
 
     def added_to(self, status: Status) -> Status:
-        """``status`` with these alerts among its rows, worst first. Of an outage the leader knows
-        more, so its words replace ours."""
+        """Return ``status`` with the daemon's alerts merged in, most urgent first.
+
+        The leader knows more about an outage, so its outage alert replaces this instance's.
+        """
         basis = (status.attention, self._rows)
         if basis != self._basis:
             self._basis, self._merged = basis, self._merge(status)
         return replace(status, attention=self._merged)
 
     def without_own(self, rows: Iterable[Attention]) -> list[Attention]:
-        """What is as true of the other instances."""
+        """Return the alerts that also apply to other instances, dropping those local to this one."""
         return [r for r in rows if r.kind in _OF_ALL or (r.kind, r.subject) not in self._rows]
 
     def _merge(self, status: Status) -> tuple[Attention, ...]:
@@ -97,7 +105,11 @@ class ActiveAlerts:
 
 
 class ProviderAlerts:
-    """The alerts of one provider of several: their subjects name it, and it ends only its own."""
+    """The alerts of one provider in a multi-provider setup.
+
+    The provider's name is appended to each subject, and `clear` only affects this provider's
+    alerts.
+    """
 
     def __init__(self, alerts: Alerts, provider: str) -> None:
         self._alerts = alerts
@@ -130,7 +142,7 @@ class ProviderAlerts:
 
 
 class Observations:
-    """Measures the daemon by the events and statuses that pass through it."""
+    """Updates the daemon's latency and endpoint metrics from controller events and statuses."""
 
     def __init__(self, counters: Counters) -> None:
         self._counters = counters
@@ -156,7 +168,7 @@ class Observations:
         self._counters.endpoints.put(status.loadbalancers, applied, status.at.mono)
 
     def _newly_applied(self, changes: tuple[ChangeView, ...]) -> Iterator[ChangeView]:
-        """Each change once, when it is first seen as applied."""
+        """Yield the DNS changes that have been applied since the previous status."""
         self._changes = changes
         before, self._applied = self._applied, set[tuple[str, float]]()
         for change in changes:

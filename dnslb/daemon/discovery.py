@@ -1,8 +1,8 @@
-"""Finds endpoints that the configuration does not list: behind host names and SRV records, and in
-files that other programs write.
+"""Discovers endpoints from host names, SRV records and files written by other programs.
 
-Only the lease holder looks, and tells the controller, which stores what is new for all members.
-What fails, or is empty, changes nothing: the last good answer stays, and a row says so.
+Only the leader polls these discovery sources. It passes new results to the controller, which stores
+them for all members. A failed or empty lookup changes nothing: the last good result stays in use,
+and an alert is raised.
 """
 
 from __future__ import annotations
@@ -34,17 +34,19 @@ ALERT = "endpoints-from"
 LOOK_S = 1.0
 STORE_S_MAX = 15.0
 LOOKUPS_MAX = 20
-"""At once."""
+"""The maximum number of concurrent DNS lookups."""
 T = TypeVar("T")
 
 
 class _Index:
-    """Of what was found, so that each of thousands of places need not go through all of it.
-    ``hosts``: by name."""
+    """An index of the discovered endpoints, so that thousands of sources need not each scan all of
+    them.
+    """
 
     def __init__(self, found: Found) -> None:
         self.found = found
         self.count = sum(map(len, found.values()))
+        # The discovered addresses of each host name.
         self.hosts: dict[str, list[str]] = {}
         for there in found.values():
             for target in there:
@@ -52,8 +54,12 @@ class _Index:
 
 
 class Discovery:
-    """Runs in the background. ``tell`` gets each new answer until it is in force. ``resolver`` is
-    called for each name that is followed. ``dead``: which addresses of a load balancer are dead."""
+    """A background task that polls each discovery source and reports changed endpoints.
+
+    ``tell`` receives a new result on every poll until it has been stored. ``resolver`` is called
+    once for each DNS name that is tracked. ``dead`` returns the unhealthy addresses of a load
+    balancer.
+    """
 
     def __init__(
         self,
@@ -78,11 +84,12 @@ class Discovery:
         self._lookups = trio.CapacityLimiter(LOOKUPS_MAX)
         self._answered: set[str] = set()
         self._all_answered = trio.Event()
+        # The discovered endpoints that are stored and in effect, by discovery source.
         self.in_force: Found = {}
         self._indexed = _Index(self.in_force)
 
     async def wait_answered(self) -> None:
-        """Returns when every place has been looked at, with or without success."""
+        """Wait until every discovery source has been polled once, successfully or not."""
         while not self._places <= self._answered:
             await self._all_answered.wait()
 
@@ -97,7 +104,10 @@ class Discovery:
         self._fit()
 
     def lead(self, leads: bool) -> None:
-        """Whether this instance looks. When it leads again, what it knew before may be old."""
+        """Start or stop polling as this instance gains or loses leadership.
+
+        Cached lookups are dropped, because they may be stale by the time it leads again.
+        """
         if leads != self._leads:
             self._leads = leads
             self._names, self._services, self._files = {}, {}, {}
@@ -111,7 +121,7 @@ class Discovery:
             self._watched.set(places)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Poll the configured discovery sources until cancelled."""
         while True:
             revision = self._watched.revision
             async with trio.open_nursery() as nursery:
@@ -145,7 +155,10 @@ class Discovery:
             await trio.sleep(LOOK_S)
 
     async def _look(self, place: str) -> tuple[tuple[Target, ...], list[str]]:
-        """All targets, and what is wrong. No targets: there is no good answer."""
+        """Poll one discovery source, and return its targets and any errors.
+
+        No targets means that there is no usable result.
+        """
         try:
             rows, problems = await self._rows(place)
         except DnslbError as error:
@@ -166,7 +179,7 @@ class Discovery:
             for name, lookup in lookups.items():
                 nursery.start_soon(find, name, lookup)
         hosts = {row: found[row.name] if row.name else (row.target.host,) for row in rows}
-        # Counted before they are made: there may be very many.
+        # Check the limits before building the targets, since there may be very many.
         here = sum(map(len, hosts.values()))
         others = self._index().count - len(self.in_force.get(place, ()))
         for count, most in ((here, ADDRESSES_MAX), (here + others, ENDPOINTS_MAX)):
@@ -176,7 +189,10 @@ class Discovery:
         return tuple(dict.fromkeys(targets)), problems
 
     async def _rows(self, place: str) -> tuple[Sequence[ListedTarget], list[str]]:
-        """What is listed there, before names are looked up. Raises `DnslbError`."""
+        """Return a source's entries, with host names still unresolved, and any errors.
+
+        Raises `DnslbError`.
+        """
         if place.startswith("/"):
             file = self._files.setdefault(place, TargetFile(place))
             return await file.targets(), []
@@ -202,7 +218,7 @@ class Discovery:
         return rows, [f"{name} {lookup.problem}"] if lookup.problem else []
 
     def _lookup(self, place: str, name: str) -> Lookup[str]:
-        """Begins with what is in force."""
+        """Create the address lookup for a host name, seeded with the addresses currently in effect."""
         known = list(self._index().hosts.get(name.removesuffix("."), ()))
         ask = partial(self._resolver().find_addresses, name)
         return Lookup(ask, known, self._clock, partial(self._is_dead, place))
@@ -213,11 +229,13 @@ class Discovery:
         return self._indexed
 
     def _is_dead(self, place: str, address: str) -> bool:
-        """For all load balancers that use this place."""
+        """Return whether the address is unhealthy in every load balancer that uses this discovery
+        source.
+        """
         return all(address in self._dead(name) for name in self._users.get(place, ()))
 
     def _is_idle(self, place: str, service: Service) -> bool:
-        """Whether all addresses of a service are dead."""
+        """Return whether all addresses of an SRV target are unhealthy."""
         lookup = self._names.get(place, {}).get(f"{service.host}.")
         return lookup is not None and all(self._is_dead(place, one) for one in lookup.known)
 
@@ -228,7 +246,7 @@ class Discovery:
         first, *others = problems
         if others:
             first += f" (and {plural(len(others), 'more problem')})"
-        # Both search in the domains of /etc/resolv.conf, as dnslb does.
+        # Both suggested commands use the search domains in /etc/resolv.conf, as dnslb does.
         step = f"see what `getent ahosts {place}` finds on this machine"
         if place.startswith(SRV):
             step = f"see what `dig +search {place.removeprefix(SRV)} SRV` answers on this machine"
@@ -257,12 +275,15 @@ class Discovery:
 
 
 class TargetFile:
-    """A list of endpoints that another program writes. It is read when it is the same in two looks,
-    so that no half of it is taken for the whole."""
+    """A file of endpoints that another program writes.
+
+    The file is only read once it is unchanged between two polls, so that a partly written file is
+    never taken for the complete list.
+    """
 
     def __init__(self, path: str) -> None:
         self._path = path
-        # Other parts must not wait for a thread that hangs with the file.
+        # Use a separate thread limit, so that a hung file system does not block other components.
         self._thread = trio.CapacityLimiter(1)
         self._look: Attempt[os.stat_result] | None = None
         self._seen: object = None
@@ -272,7 +293,10 @@ class TargetFile:
         self.warnings: list[TargetWarning] = []
 
     async def targets(self) -> tuple[ListedTarget, ...]:
-        """Raises `InvalidValue` while the file is wrong; empty before it was read."""
+        """Return the file's targets, which are empty until it has first been read.
+
+        Raises `InvalidValue` while the file is invalid.
+        """
         seen = await self._in_thread(self._signature)
         if seen == self._seen and seen != self._read:
             await self._in_thread(self._parse)
@@ -286,7 +310,10 @@ class TargetFile:
         return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=self._thread)
 
     def _signature(self) -> object:
-        """Is another one when the file has changed. While one look hangs, no other begins."""
+        """Return a value that changes whenever the file does.
+
+        While one `stat` call hangs, no other is started.
+        """
         look = self._look = self._look or Attempt(lambda: os.stat(self._path))
         try:
             found = look.result(FILE_S_MAX)

@@ -1,4 +1,4 @@
-"""Alerts about endpoints' certificates that end soon, as the agents see them."""
+"""Raises alerts for endpoint TLS certificates that the agents report as expiring soon."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _STEP = "renew it, and see why that did not happen by itself; then reload the se
 
 
 class ExpiringCertificates:
-    """One alert for each day on which some end, since many endpoints may share a certificate."""
+    """Keeps one alert per certificate expiry date, since many endpoints may share a certificate."""
 
     def __init__(self, alerts: Alerts) -> None:
         self._alerts = alerts
@@ -23,9 +23,12 @@ class ExpiringCertificates:
         self._days: frozenset[str] = frozenset()
 
     def add_report(self, report: Report, agents: Collection[str]) -> None:
-        """``agents``: the configured ones; what others saw is forgotten."""
+        """Update the alerts from a health report.
+
+        Data from agents that are not in ``agents`` is dropped.
+        """
         if not report.complete:
-            return  # an agent that has just started does not know yet
+            return  # a newly started agent has not seen all certificates yet
         seen = {name: ends for name, ends in self._seen.items() if name in agents}
         seen.pop(report.agent, None)
         if report.expiring and report.agent in agents:

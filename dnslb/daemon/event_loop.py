@@ -1,10 +1,10 @@
-"""Runs the controller: gives it one event at a time, and carries out the actions that it returns.
+"""Runs the controller: feeds it one event at a time and executes the actions that it returns.
 
-Other tasks do what takes time (zones, commits, resigning). Their results come back as events,
-through the mailbox.
+Slow work (provider calls, state commits, giving up the lease) runs in other tasks, whose results
+come back as events through the `Mailbox`.
 
-Actions are carried out in their order. An exception in a step ends the process: a controller that
-may be wrong must not go on (`safety.md` 4.8).
+Actions are executed in order. An exception in the controller ends the process, because a controller
+whose state may be wrong must not continue (`safety.md` 4.8).
 """
 
 from __future__ import annotations
@@ -62,12 +62,14 @@ from dnslb.ports import Elector, StateStore, Verifier
 
 
 class Dispatcher:
-    """Gives each request about a zone to the provider that the zone belongs to. Each provider has
-    workers, searches and a verifier of its own, so that one that is down delays nothing at the
-    others.
+    """Routes each request about a zone to the provider that hosts the zone.
 
-    ``verifiers``: by the name of the provider. Those without one are never asked to verify.
-    ``settings``: those by which the controller decides now."""
+    Each provider has its own zone workers, zone finder and verifier, so that an outage of one
+    provider does not delay the others.
+
+    ``verifiers`` is keyed by provider name; providers without an entry are not verified.
+    ``settings`` are the settings that the controller currently uses.
+    """
 
     def __init__(self, settings: Settings, verifiers: Mapping[str, Verifier]) -> None:
         self.settings = settings
@@ -79,7 +81,10 @@ class Dispatcher:
         self._nursery: trio.Nursery | None = None
 
     def add(self, provider: str, context: WorkerContext) -> None:
-        """Before anything is asked of this provider. It may replace one that a reload removed."""
+        """Register a provider before its first request.
+
+        It may replace one that a reload removed.
+        """
         self._workers = {key: one for key, one in self._workers.items() if key[0] != provider}
         self._contexts[provider] = context
         finder = self._finders[provider] = ZoneFinder(context)
@@ -87,7 +92,7 @@ class Dispatcher:
             self._nursery.start_soon(finder.run)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Runs until cancelled, with a worker for each zone that was ever named."""
+        """Run the zone finders, and a worker for each zone requested so far, until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             for finder in self._finders.values():
@@ -106,7 +111,9 @@ class Dispatcher:
         return worker
 
     def recall_nowait(self, zone: str) -> None:
-        """Also where the zone belonged to another provider when its plan was made."""
+        """Recall the zone's unsent plan at every provider, since the zone may have moved after it
+        was planned.
+        """
         for provider in self._contexts:
             if (worker := self._workers.get((provider, zone))) is not None:
                 worker.recall_nowait()
@@ -119,7 +126,9 @@ class Dispatcher:
             self._finders[provider].find_nowait(own)
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, Expected]) -> None:
-        """As `dnslb.ports.Verifier.expect_nowait`."""
+        """Pass the zone's expected records to its provider's verifier
+        (`dnslb.ports.Verifier.expect_nowait`).
+        """
         verifier = self._verifiers.get(self.settings.provider_of(zone).name)
         before = self._verified_by.pop(zone, None)
         if before is not None and before is not verifier:
@@ -133,25 +142,25 @@ class Dispatcher:
 REPORTERS_MAX = 256
 EVENTS_MAX = 100_000
 TOGETHER_MAX = 50
-"""Answers about zones that are taken at once: no step may hold the event loop for long."""
+"""The maximum number of zone results in one batch, so that no step blocks the event loop for long.
+"""
 _News = ReportArrived | StateLoaded
-"""What an instance without the lease only wants to know."""
+"""Events that are not urgent for an instance that does not hold the lease."""
 
 
 class MailboxFull(RuntimeError):
-    """More events wait than can have been asked for. That is a bug, so the process must end."""
+    """The controller's event queue overflowed. This indicates a bug, so the process must exit."""
 
 
 class Mailbox:
-    """The queue of events for the controller.
+    """The controller's event queue.
 
-    A newer report of an agent replaces the one that still waits, and goes to the end. Nothing else
-    is joined, dropped or reordered (`safety.md` 5.8). The number of agents is limited, and each
-    other event answers something that was asked. So a full mailbox is a bug, and raises an
-    exception.
+    A newer report from an agent replaces that agent's queued report and moves to the end of the
+    queue. No other event is merged, dropped or reordered (`safety.md` 5.8). The number of agents is
+    limited, and every other event is the response to a request, so a full queue is a bug and raises
+    `MailboxFull`.
 
-    ``coalesced``: how many reports were replaced by newer ones. ``refused``: reports of agents
-    beyond ``reporters_max``, who cannot all be configured. ``observe`` gets each event that is put.
+    ``observe`` is called with every event that is queued.
     """
 
     def __init__(
@@ -172,14 +181,17 @@ class Mailbox:
         self._quiet = trio.Event()
         self._pressed = trio.Event()
         self._patient: UnionType = ZoneAnswer
+        # The number of queued reports that were replaced by a newer one.
         self.coalesced = 0
+        # The number of reports dropped because more than ``reporters_max`` agents had a report
+        # queued. That many agents cannot all be configured.
         self.refused = 0
 
     def __len__(self) -> int:
         return len(self._waiting)
 
     def put_nowait(self, event: Event) -> None:
-        """Queues an event. Raises `MailboxFull`."""
+        """Queue an event. Raises `MailboxFull`."""
         self._observe(event)
         if isinstance(event, ReportArrived):
             self._put_report(event)
@@ -197,7 +209,8 @@ class Mailbox:
         if isinstance(older, ReportArrived):
             self.coalesced += 1
             if older.report.seen_mono > event.report.seen_mono:
-                # It took longer to get here; of one agent the younger one counts (`safety.md` 4.2).
+                # This report was delayed in transit; keep the agent's more recent one (`safety.md`
+                # 4.2).
                 event = older
         elif self._reporters >= self._reporters_max:
             self.refused += 1
@@ -207,12 +220,12 @@ class Mailbox:
         self._waiting[agent] = event
 
     async def deliver(self, report: Report) -> None:
-        """`dnslb.ports.Deliver`: does not wait."""
+        """Queue a health report without blocking. Implements `dnslb.ports.Deliver`."""
         self.put_nowait(ReportArrived(report))
         await trio.lowlevel.checkpoint()
 
     def get_nowait(self) -> Event | None:
-        """The oldest event, or None when nothing waits."""
+        """Remove and return the oldest event, or None if the queue is empty."""
         for key in self._waiting:
             event = self._waiting.pop(key)
             if isinstance(key, str):
@@ -222,7 +235,7 @@ class Mailbox:
         return None
 
     def get_batch_nowait(self) -> Event | None:
-        """As `get_nowait`; answers about zones that follow one another come as one event."""
+        """Remove and return the oldest event, combining consecutive zone results into one event."""
         event = self.get_nowait()
         if not isinstance(event, ZoneAnswer):
             return event
@@ -237,7 +250,7 @@ class Mailbox:
         return next(iter(self._waiting.values()), None)
 
     async def wait_pressing(self, patient: UnionType = ZoneAnswer) -> None:
-        """Returns when an event waits that is none of ``patient``."""
+        """Wait until an urgent event is queued, meaning one that is not of a type in ``patient``."""
         await trio.lowlevel.checkpoint()
         self._patient = patient
         if all(isinstance(event, patient) for event in self._waiting.values()):
@@ -245,8 +258,10 @@ class Mailbox:
             await self._pressed.wait()
 
     async def wait_filled(self) -> None:
-        """Returns when something waits; always a checkpoint. By this call, the controller has
-        handled all that it got before."""
+        """Wait until the queue is not empty. This is always a trio checkpoint.
+
+        Calling it also signals that the controller has handled every event it took before.
+        """
         self._is_handled = True
         if not self._waiting:
             self._quiet.set()
@@ -257,7 +272,7 @@ class Mailbox:
 
     @property
     def is_quiet(self) -> bool:
-        """Whether nothing waits, and the last event has been handled."""
+        """Whether the queue is empty and the last event has been handled."""
         return self._is_handled and not self._waiting
 
     async def wait_quiet(self) -> None:
@@ -268,8 +283,11 @@ class Mailbox:
 
 
 class CommitQueue:
-    """Gives commits to the state store, one at a time, in order. Each is answered once, as durable
-    or as failed. A slow disk delays only what needs the commit."""
+    """Submits commits to the state store one at a time, in order.
+
+    Each commit produces exactly one event: `Committed` or `CommitFailed`. A slow disk only delays
+    the work that depends on the commit.
+    """
 
     def __init__(self, store: StateStore, tell: Callable[[Event], None]) -> None:
         self._store = store
@@ -284,7 +302,7 @@ class CommitQueue:
         self._wanted.set()
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Submit queued commits until cancelled."""
         while True:
             while not self._waiting:
                 self._wanted = trio.Event()
@@ -305,32 +323,40 @@ class CommitQueue:
 
     @property
     def is_busy(self) -> bool:
-        """Whether a commit waits or is under way."""
+        """Whether a commit is queued or in progress."""
         return bool(self._waiting) or self._under_way
 
     async def wait_idle(self) -> None:
-        """Returns when nothing waits and nothing is under way."""
+        """Wait until no commit is queued or in progress."""
         await trio.lowlevel.checkpoint()
         while self.is_busy:
             await self._idle.wait()
 
 
 TURN_S = 0.005
-"""How long the controller works before other tasks have their turn."""
+"""How long the controller may run before it yields to other tasks."""
 _TURNS_AHEAD = 8
-"""Turns of the event loop that a commit or a write gets before the next event is handled. That
-takes 0.2 ms if nobody else has anything to do, and a pass may take some milliseconds."""
+"""The number of event loop iterations that a commit or write gets before the next event is handled.
+
+They take 0.2 ms on an idle loop, whereas a controller pass may take several milliseconds.
+"""
 _REST_SHARE = 10.0
 _REST_S_MAX = 0.05
-"""After a pass, answers about zones are collected for ten times as long as the pass took, so that
-thousands of them need few passes. Other events do not wait."""
+"""The longest time for which zone results are batched after a controller pass.
+
+They are batched for `_REST_SHARE` times the duration of the pass, so that thousands of them need
+few passes. Other events are not delayed.
+"""
 FOLLOWER_REST_S = 0.2
-"""How long an instance without the lease collects news after a pass. When an endpoint dies, each
-agent reports it twice, and the one that writes may need the same processor."""
+"""How long a follower batches reports and state updates after a controller pass.
+
+When an endpoint fails, each agent reports it twice, and the leader may be competing for the same
+CPU.
+"""
 
 
 class Decider(Protocol):
-    """`dnslb.decide.controller.Controller`, as this loop sees it."""
+    """The part of `dnslb.decide.controller.Controller` that the event loop uses."""
 
     def work(self, event: Event, now: Now) -> Generator[None, None, list[Action]]: ...
 
@@ -338,9 +364,13 @@ class Decider(Protocol):
 
 
 class Reconciler:
-    """``monitor_list``: None if the settings say so; then the controller never asks for it.
-    ``publish`` gets each status, ``answer`` the result of each operator's command, ``use_found``
-    the endpoints that were found elsewhere, ``use_names`` who has the plain names."""
+    """The main loop: passes queued events to the controller and executes the resulting actions.
+
+    ``publish`` receives each status, ``answer`` the reply to each operator command, ``use_found``
+    the discovered endpoints, and ``use_names`` which provider's zones go by their unqualified
+    names. ``monitor_list`` is None if the settings disable the stored monitor list; the controller
+    then never asks to write it.
+    """
 
     def __init__(
         self,
@@ -375,7 +405,7 @@ class Reconciler:
         self._leads = False
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Run the controller loop and its helper tasks until cancelled."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             nursery.start_soon(self._commits.run)
@@ -388,7 +418,7 @@ class Reconciler:
         while True:
             due_mono = self._controller.deadline()
             deadline = float("inf") if due_mono is None else due_mono
-            # One pass at a time, and other tasks in between, also during a flood of events.
+            # Let other tasks run between controller passes, even during a flood of events.
             with trio.CancelScope(deadline=deadline):
                 await self._mailbox.wait_filled()
             if self._rested_mono > self._clock.now().mono:
@@ -427,13 +457,13 @@ class Reconciler:
                 turn_ends_mono = mono_s() + TURN_S
 
     def _rest_s(self, took_s: float) -> float:
-        """How long events that can wait are collected after a pass that took so long."""
+        """Return how long to batch non-urgent events after a controller pass that took ``took_s``."""
         if self._leads:
             return min(_REST_SHARE * took_s, _REST_S_MAX)
         return 0.0 if len(self._mailbox) else FOLLOWER_REST_S
 
     def carry_out(self, actions: Iterable[Action]) -> None:
-        """In their order. Actions about zones need `run` to be running."""
+        """Execute the controller's actions in order. Zone actions require `run` to be running."""
         for action in actions:
             self._carry_out(action)
 

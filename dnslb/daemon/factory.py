@@ -1,6 +1,7 @@
-"""Makes the parts that the configuration names. The only module that knows their classes.
+"""Builds the configured coordinator, providers, verifiers and health sources.
 
-It imports them inside its functions, so that a daemon loads only the parts that it uses.
+This is the only module that knows their concrete classes. It imports them inside its functions, so
+that a daemon only loads the components that it uses.
 """
 
 from __future__ import annotations
@@ -56,8 +57,10 @@ if TYPE_CHECKING:
 def make_coordinator(
     config: Config, clock: Clock, counters: Counters, daemon: Surroundings
 ) -> Coordinator:
-    """Locks the state directory. Raises `LocalError` when it cannot be used, or another process
-    uses it."""
+    """Create the coordinator for the configured election mode, and lock its state directory.
+
+    Raises `LocalError` if the directory is unusable or locked by another process.
+    """
     if config.election == "raft":
         from dnslb.daemon.coordinators.raft import RaftCoordinator  # noqa: PLC0415 - lazy: start-up
 
@@ -76,16 +79,20 @@ def make_coordinator(
 
 
 def _keeps_files(config: Config) -> bool:
-    """Whether this process alone writes to the state directory: with k8s there may be none, and a
-    dry run may use that of a daemon."""
+    """Return whether this process has a state directory of its own to write to.
+
+    On Kubernetes there may be none, and a dry run may share the directory of a running daemon.
+    """
     return not config.dry_run and (
         config.election != "k8s" or config.by_flag.get("state-dir") is not None
     )
 
 
 def make_recorder(config: Config, clock: Clock, alerts: Alerts) -> Recorder | None:
-    """None where the settings keep no journal, as in a dry run, which may run beside a daemon with
-    the same state directory."""
+    """Create the journal recorder, or return None if no journal is kept.
+
+    A dry run keeps none, because it may share its state directory with a running daemon.
+    """
     if config.journal_s_max == 0 or not _keeps_files(config):
         return None
     return Recorder(
@@ -100,13 +107,19 @@ def make_recorder(config: Config, clock: Clock, alerts: Alerts) -> Recorder | No
 
 
 AUTODNS_CALLS_PER_S_BESIDE = 0.5
-"""Of the three that AutoDNS grants a daemon takes 2.5."""
+"""The AutoDNS call rate for a process that runs alongside a daemon.
+
+AutoDNS allows 3 calls per second, and the daemon uses 2.5.
+"""
 
 
 def make_publication(config: Config, clock: Clock, *, beside: bool = False) -> Publication:
-    """``config``: with one provider. Opens nothing yet. ``beside``: a daemon may be at work with
-    the same provider, so only what its call budget leaves is used. Raises `ConfigError` for
-    settings that make no sense."""
+    """Create the provider that ``config`` selects, with its optional hooks. No connection is opened
+    yet.
+
+    ``config`` must have exactly one provider. ``beside`` means that a daemon may be using the same
+    provider, so only the rest of its rate limit is used. Raises `ConfigError` for invalid settings.
+    """
     publication = _make_publication(config, clock, beside)
     return with_views(publication, config.provider_name) if config.provider_name else publication
 
@@ -192,14 +205,16 @@ def _ask_serials(servers: tuple[tuple[str, int], ...]) -> Ask:
         try:
             return await serials.ask(zone)
         except NotKnown:
-            return ()  # the verifier says so
+            return ()  # the verifier reports this error
 
     return ask
 
 
 def unservable_names(config: Config) -> Iterator[tuple[str, str]]:
-    """Load balancers that name servers would not load, and why: the daemon runs, and does not
-    write these."""
+    """Yield each load balancer whose records a name server would refuse to load, with the reason.
+
+    The daemon still runs, but does not write these load balancers.
+    """
     if config.file is None:
         return
     from dnslb.providers.zonefile.disk import ZoneFiles  # noqa: PLC0415 - lazy: start-up
@@ -212,8 +227,10 @@ def unservable_names(config: Config) -> Iterator[tuple[str, str]]:
 
 
 def names_without_zone(config: Config) -> Iterator[tuple[str, str]]:
-    """Load balancers that have no zone file now, and what to do: the daemon runs, and looks for one
-    again and again."""
+    """Yield each load balancer that currently has no zone file, with advice.
+
+    The daemon still runs, and keeps looking for the file.
+    """
     if config.file is None:
         return
     from dnslb.providers.zonefile.disk import ZoneFiles  # noqa: PLC0415 - lazy: start-up
@@ -310,7 +327,7 @@ def _octodns(octodns: OctodnsConfig, owner_id: str, clock: Clock) -> Publication
     files = [file for secret in secrets if (file := file_of(secret)) is not None]
 
     def renew() -> tuple[dict[str, object], list[str]] | None:
-        # All of them: a class may need several that belong together.
+        # Reread every secret file: an octoDNS provider may need several that are rotated together.
         if not any([file.renew() for file in files]):  # noqa: C419
             return None
         return revealed(table.settings), [secret.reveal() for secret in secrets]
@@ -357,11 +374,13 @@ def _powerdns(config: Config, powerdns: PowerdnsConfig, clock: Clock) -> Publica
 
 
 RELOADED_BY_OTHERS_S = 600.0
-"""Without a reload command, cron or a deployment may tell the name server of new zone files."""
+"""The time allowed for cron or a deployment tool to reload the name server when no reload command
+is configured.
+"""
 
 
 def make_verifier(config: Config, publication: Publication, clock: Clock) -> Verifier | None:
-    """None if the settings say that no server is asked."""
+    """Create the verifier that queries the provider's name servers, or None if verification is off."""
     if config.unverified(publication.provider.capabilities) is not None:
         return None
     from dnslb.verify.periodic import Observer  # noqa: PLC0415 - lazy: start-up
@@ -382,7 +401,7 @@ def make_verifier(config: Config, publication: Publication, clock: Clock) -> Ver
 
 
 def make_questions(config: Config, publication: Publication) -> tuple[Exchange, ServerFinder]:
-    """How servers are asked what a zone answers, and which ones."""
+    """Create the DNS query client and the name server finder for a provider."""
     from dnslb.verify.dns_query import Exchange  # noqa: PLC0415 - lazy: start-up
     from dnslb.verify.servers import (  # noqa: PLC0415 - lazy: start-up
         ServerFinder,
@@ -392,7 +411,7 @@ def make_questions(config: Config, publication: Publication) -> tuple[Exchange, 
     async def addresses(host: str) -> tuple[str, ...]:
         known = None
         if publication.addresses is not None:
-            with suppress(ProviderError):  # it is said elsewhere that it fails
+            with suppress(ProviderError):  # provider errors are reported elsewhere
                 known = await publication.addresses(host)
         return await resolve_addresses(host) if known is None else known
 
@@ -409,21 +428,22 @@ def make_questions(config: Config, publication: Publication) -> tuple[Exchange, 
 
 
 def make_resolver() -> Resolver:
-    """For host names in the configuration that stand for endpoints."""
+    """Create the resolver for endpoints that are configured by host name."""
     from dnslb.net.dns.resolver import SystemResolver  # noqa: PLC0415 - lazy: start-up
 
     return SystemResolver()
 
 
 class CheckCounts(Protocol):
-    """Totals. ``missed``: checks that were left out because there was no time for them."""
+    """Running totals of the built-in health checks."""
 
     started: int
     missed: int
+    """The number of checks that were skipped because the prober was overloaded."""
 
 
 class LocalSource(Source, Protocol):
-    """A source whose checks run in this process, so they prove nothing after a long stall."""
+    """A health source whose checks run in this process, so a long stall invalidates their results."""
 
     def void_in_flight(self) -> None: ...
 
@@ -439,7 +459,7 @@ class LocalSource(Source, Protocol):
 
     @property
     def held(self) -> int:
-        """Connections that are open between checks now."""
+        """The number of connections currently kept open between checks."""
 
     @property
     def counts(self) -> CheckCounts: ...
@@ -450,7 +470,7 @@ class LocalSource(Source, Protocol):
 
 
 class OpenedSource(Source, Protocol):
-    """A source with files or sockets, which are opened before anything else begins."""
+    """A health source with files or sockets that must be opened before anything else starts."""
 
     async def open(self) -> None: ...
 
@@ -458,7 +478,9 @@ class OpenedSource(Source, Protocol):
 
 
 class AgentSource(OpenedSource, Protocol):
-    """A source that hears agents, and can tell them something."""
+    """A health source that receives reports from remote agents and can ask them to recheck
+    endpoints.
+    """
 
     def doubt(self, monitors: Iterable[Monitor], seen_by: str) -> None: ...
 
@@ -466,14 +488,16 @@ class AgentSource(OpenedSource, Protocol):
 
 
 class StoreSource(OpenedSource, MonitorListStore, Protocol):
-    """A source that also stores the monitor list."""
+    """A health source that also stores the monitor list for the agents."""
 
 
 def make_prober(
     config: Config, clock: Clock, tell_late: Callable[[str | None], None]
 ) -> LocalSource:
-    """The built-in source, whose reports are this instance's vote. ``tell_late``: gets a sentence
-    while checks come late."""
+    """Create the built-in health checker, whose reports are this instance's vote.
+
+    ``tell_late`` receives a message while checks are running late, and None once they are on time.
+    """
     from dnslb.sources.prober.prober import Prober  # noqa: PLC0415 - lazy: not all instances check
 
     return Prober(config.instance_id, clock=clock, tell_late=tell_late)
@@ -482,7 +506,7 @@ def make_prober(
 def make_receiver(
     config: Config, clock: Clock, agents: Callable[[], Collection[str]], alerts: Alerts
 ) -> AgentSource | None:
-    """Where agents report; None without ``-healthd-listen``."""
+    """Create the HTTPS receiver for agent reports, or None without ``--healthd-listen``."""
     if config.healthd is None:
         return None
     from dnslb.net.tls import TlsFiles  # noqa: PLC0415 - lazy: start-up
@@ -506,7 +530,7 @@ def make_store_source(
     alerts: Alerts,
     counters: Counters,
 ) -> StoreSource | None:
-    """Where a healthd keeps its reports; None without ``-etcd``."""
+    """Create the source that reads healthd's reports from etcd, or None without ``--etcd``."""
     if config.etcd is None:
         return None
     from dnslb.net.tls import TlsFiles  # noqa: PLC0415 - lazy: start-up
@@ -521,7 +545,7 @@ def make_store_source(
         agents=agents,
         clock=clock,
         alerts=alerts,
-        # Agents that report straight get the whole list, so nobody has to act.
+        # Agents that report directly get the full monitor list, so no action is needed.
         left_out="warning" if config.healthd is None else "info",
         login=Login(
             etcd.user,

@@ -1,4 +1,6 @@
-"""The sources of one instance: which run, what they check, and where their reports go."""
+"""Runs an instance's health sources and routes their reports to the controller and the other
+members.
+"""
 
 from __future__ import annotations
 
@@ -23,14 +25,16 @@ from dnslb.ports import Alerts, Deliver, MonitorListStore, Source
 CHECKS_LATE = "checks-late"
 LOOK_S_MAX = 5.0
 TOLD_S = 0.1
-"""What our check finds makes other agents check, too. After this time their reports are here."""
+"""The time allowed for other agents to report after our own check has prompted them to recheck."""
 
 
 class Sources:
-    """The prober runs while this instance is one of the agents, the receiver and etcd always.
+    """The health sources of one instance: the built-in prober, the agent receiver and etcd.
 
-    Each report goes to ``share``, for the other members, and to ``deliver``, for the controller. If
-    it has a new failure, all other agents check that endpoint at once."""
+    The prober only runs while this instance is one of the agents. Each report goes to ``share``,
+    for the other members, and to ``deliver``, for the controller. When a report contains a new
+    failure, all other agents check that endpoint immediately.
+    """
 
     def __init__(
         self,
@@ -64,12 +68,11 @@ class Sources:
 
     @property
     def monitor_list(self) -> MonitorListStore | None:
-        """The store in which agents find the monitor list if they do not fetch it from us, if there
-        is one."""
+        """The store (etcd) from which agents read the monitor list, or None if there is none."""
         return self._store
 
     async def open(self) -> None:
-        """Opens what listens, and files. Raises `TlsError` or `ListenError`."""
+        """Open the sources' listeners and files. Raises `TlsError` or `ListenError`."""
         for source in self._opened:
             await source.open()
 
@@ -79,7 +82,7 @@ class Sources:
                 await source.aclose()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Runs all sources until cancelled or stopped."""
+        """Run all health sources until cancelled or stopped."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             for source in (*self._opened, *self._more):
@@ -103,23 +106,28 @@ class Sources:
         self._fit_prober()
 
     def void_in_flight(self) -> None:
-        """After a long stall of the event loop, checks that were under way do not count."""
+        """Discard the results of checks that were in progress during a long event loop stall."""
         if self._prober is not None:
             self._prober.void_in_flight()
 
     async def _pass_on(self, report: Report) -> None:
-        """`dnslb.ports.Deliver`."""
+        """Pass a health report to the other members and the controller.
+
+        Implements `dnslb.ports.Deliver`.
+        """
         self._share(report)
         self._certificates.add_report(report, self._settings.agents)
         if doubted := self._doubts.add_report(report):
             self._doubt(doubted, report.agent)
-        # It is on its way to the other members before our own controller begins with it.
+        # Yield, so that the report is sent to the other members before our controller starts on it.
         await trio.lowlevel.checkpoint()
         await self._deliver(report)
 
     def _doubt(self, monitors: Sequence[Monitor], seen_by: str) -> None:
-        """The agent ``seen_by`` sees these fail, so all others that can be told check them at
-        once. All check their anchors: perhaps it is their own network that fails."""
+        """Ask all other agents to immediately recheck the monitors that agent ``seen_by`` saw fail.
+
+        Every agent also rechecks its anchors, in case its own network is what failed.
+        """
         anchors = self._settings.anchors
         if self._prober is not None:
             is_ours = seen_by == self._config.instance_id
@@ -130,12 +138,14 @@ class Sources:
                 self._receiver.doubt(anchors, "")
 
     async def look(self, called: str) -> None:
-        """Has the endpoints checked that an operator calls so. Returns when our own checks have
-        ended, and the agents that we can tell had time to report."""
+        """Immediately check the endpoints that match the operator's selector ``called``.
+
+        Return once our own checks have finished and the other agents have had time to report.
+        """
         monitors: list[Monitor] = []
         for lb in self._settings.loadbalancers:
             monitors += [one.monitor for one in lb.endpoints if one.is_called(called)]
-            await trio.lowlevel.checkpoint()  # there may be thousands
+            await trio.lowlevel.checkpoint()  # there may be thousands of load balancers
         del monitors[DOUBTS_MAX:]
         if self._receiver is not None:
             self._receiver.recheck(monitors)
@@ -147,8 +157,11 @@ class Sources:
                 await trio.sleep(TOLD_S)
 
     def recheck_freed(self, before: OperatorState, after: OperatorState) -> None:
-        """Where an operator's order has ended, the server may just have come back: our own checks
-        and the agents that we can tell look at once. Each member of a cluster does so."""
+        """Immediately recheck the endpoints whose override has ended, since they may have just
+        recovered.
+
+        Both the built-in prober and the connected agents recheck. Every cluster member does this.
+        """
         if before.overrides is after.overrides:
             return
         names = {lb for lb, _ in before.overrides.keys() - after.overrides}
@@ -165,18 +178,21 @@ class Sources:
             self._receiver.recheck(freed)
 
     def round_trip_s(self, monitor: Monitor) -> float | None:
-        """How long the last check of this instance took; None if it got no answer or did not
-        check."""
+        """Return the duration of this instance's last check of the monitor; None without a check or
+        a response.
+        """
         return None if self._prober is None else self._prober.round_trip_s(monitor)
 
     def status(self, monitor: Monitor) -> int:
-        """The HTTP status code of that check's answer, if it was good; else 0."""
+        """Return the HTTP status code of this instance's last check of the monitor if it passed,
+        else 0.
+        """
         return 0 if self._prober is None else self._prober.status(monitor)
 
     def _fit_prober(self) -> None:
-        """Starts or ends the prober as this instance joins or leaves the agents."""
+        """Start or stop the built-in prober as this instance joins or leaves the set of agents."""
         if self._nursery is None:
-            return  # `run` begins with it
+            return  # `run` will call this again
         wanted = self._config.instance_id in self._settings.agents
         if wanted and self._prober is None:
             self._prober = factory.make_prober(self._config, self._clock, self._tell_late)
@@ -212,21 +228,26 @@ class Sources:
 
 
 DOUBTS_MAX = 100
-"""Of one report. If more fail at once, the regular checks find it as soon."""
+"""The maximum number of immediate rechecks that one report triggers.
+
+If more endpoints fail at once, the regular checks detect that just as quickly.
+"""
 
 
 class Doubts:
-    """Remembers which endpoints each agent saw fail.
+    """Detects newly failing endpoints by comparing each agent's report with its previous one.
 
-    An agent reports its first failed check: its vote is still up, with a message that says why.
-    Agents of older releases report only a vote of down.
+    An agent reports its first failed check as an up vote with a failure reason. Agents of older
+    releases only report the later down vote.
     """
 
     def __init__(self) -> None:
         self._last: dict[str, tuple[Report, frozenset[int]]] = {}
 
     def add_report(self, report: Report) -> list[Monitor]:
-        """The monitors that fail for this agent since its last report."""
+        """Record a report, and return the monitors that have started failing since the agent's
+        previous one.
+        """
         last = self._last.get(report.agent)
         if last is not None and _says_the_same(report, last[0]):
             self._last[report.agent] = report, last[1]

@@ -1,6 +1,6 @@
-"""The sockets that the daemon listens on: /metrics, the control socket, and the raft address.
+"""The daemon's listeners: the metrics port, the control socket and the Raft port.
 
-The answers are made in `dnslb.metrics`, `dnslb.control` and `dnslb.election.raft`.
+The request handlers are in `dnslb.metrics`, `dnslb.control` and `dnslb.election.raft`.
 """
 
 from __future__ import annotations
@@ -57,9 +57,12 @@ CLOSE_S_MAX = 1.0
 
 
 class Listeners:
-    """The port of /metrics, and the control socket. They are opened first, so that nothing else
-    begins if one cannot be opened. If the default port is in use, another one is taken, with a
-    warning; any other port is then an error."""
+    """The metrics port and the control socket.
+
+    They are opened first, so that nothing else starts if one is unavailable. If the default metrics
+    port is in use, a free port is chosen and a warning is logged; an explicitly configured port
+    that is in use is an error.
+    """
 
     def __init__(self, config: Config, counters: Counters) -> None:
         self._config = config
@@ -70,11 +73,11 @@ class Listeners:
 
     @property
     def port(self) -> int:
-        """The port that /metrics has; 0 while it is not open."""
+        """The port that serves /metrics; 0 until it is open."""
         return bound_port(self._ports[0]) if self._ports else 0
 
     async def open(self) -> None:
-        """Raises `ListenError`."""
+        """Open the metrics port and the control socket. Raises `ListenError`."""
         config = self._config
         self._ports = await self._open_port()
         self._socket = await open_unix(config.control_socket, group=config.control_group)
@@ -107,8 +110,12 @@ class Listeners:
         status_of: StatusOf = unanswered,
         task_status: trio.TaskStatus[Handlers] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serves until both are shut and their clients have left. Passes on the handlers of the
-        control API, since the raft port needs them, too."""
+        """Serve metrics and the control API until both are shut down and their clients have
+        disconnected.
+
+        The control API's handlers are returned through ``task_status``, because the Raft port also
+        serves them.
+        """
         assert self._socket is not None
         config, started = self._config, clock.now()
         provider = config.provider_text
@@ -157,7 +164,10 @@ class Listeners:
             task_status.started(control.handlers)
 
     def shut_control(self) -> None:
-        """Accepts no more commands. /readyz still says that the daemon is stopping."""
+        """Stop accepting commands.
+
+        The metrics port stays open, so /readyz can report the shutdown.
+        """
         for server in self._servers[:1]:
             server.shutdown()
 
@@ -166,7 +176,7 @@ class Listeners:
             server.shutdown()
 
     async def aclose(self) -> None:
-        """Closes the sockets, and removes the control socket's file."""
+        """Close the sockets and remove the control socket's file."""
         with trio.move_on_after(CLOSE_S_MAX, shield=True):
             for listener in (*self._ports, *([self._socket] if self._socket else [])):
                 await listener.aclose()
@@ -184,9 +194,9 @@ class Listeners:
 
 
 Accept = Callable[[trio.abc.Stream, bytes], Awaitable[None]]
-"""Serves a stream that another member dialled; the bytes were read from it already."""
+"""Serves a connection opened by another member, given the bytes that were already read from it."""
 Dial = Callable[[str], Awaitable[trio.abc.Stream]]
-"""A stream to ``host:port``; raises OSError or trio.BrokenResourceError."""
+"""Opens a stream to ``host:port``; raises OSError or trio.BrokenResourceError."""
 
 LISTENER = "raft"
 NAMED_AGAIN_S = 3600.0
@@ -195,16 +205,18 @@ _USE_OUR_RAFTADMIN = "; instead of the Go raftadmin, use the raftadmin that is i
 LOOK_S, LOOK_AGAIN_S = 60.0, 1.0
 ENDS_SOON_S = 30 * 86_400.0
 ENDS_SOON_SHARE = 0.2
-"""Share of its lifetime, so that a certificate that is renewed every day causes no warnings."""
+"""The expiry warning starts no earlier than this final fraction of a certificate's lifetime, so
+that short-lived certificates that are renewed daily cause no warnings.
+"""
 ENDS, NOT_IN_FORCE = "certificate-ends", "certificate-not-in-force"
 
 
 class RaftListener:
-    """The raft port: streams between members and, for operators on other machines, the control API.
+    """The Raft port, which carries member traffic and the control API for remote operators.
 
-    With certificates, both ends of every stream have to show one. Without them, only loopback
-    addresses are served, unless ``-raft-insecure`` is set, which logs a warning. The port is opened
-    before anything else begins, and served once the control API is ready.
+    With TLS configured, both ends of every connection must present a certificate. Without TLS, only
+    loopback addresses are served, unless ``--raft-insecure`` is set, which logs a warning. The port
+    is opened before anything else starts, and served once the control API is ready.
     """
 
     def __init__(
@@ -223,16 +235,16 @@ class RaftListener:
 
     @property
     def port(self) -> int:
-        """The port that is listened on; 0 while it is not open."""
+        """The port being listened on; 0 until it is open."""
         return bound_port(self._listeners[0]) if self._listeners else 0
 
     @property
     def tls_problem(self) -> TlsError | None:
-        """Why the newest certificate files are not in force, if they are not."""
+        """The error that prevents the latest certificate files from being used, if any."""
         return self._as_server.problem if self._as_server else None
 
     async def open(self) -> None:
-        """Reads the certificates and opens the sockets. Raises `TlsError` or `ListenError`."""
+        """Read the certificates and open the sockets. Raises `TlsError` or `ListenError`."""
         config = self._config
         self.open_files()
         if config.tls is None and config.insecure:
@@ -246,7 +258,7 @@ class RaftListener:
         self._listeners = await open_tcp(config.bind.port, config.bind.host)
 
     def open_files(self) -> None:
-        """Reads the certificates, where there are any. Raises `TlsError`."""
+        """Read the certificates, if TLS is configured. Raises `TlsError`."""
         config = self._config
         if config.tls is not None:
             files = TlsFiles(config.tls.ca, config.tls.crt, config.tls.key)
@@ -266,8 +278,10 @@ class RaftListener:
         return client_context(files)
 
     def _check(self, files: TlsFiles) -> OwnCertificate:
-        """Finds mistakes at the start that the other members would find later. Raises
-        `TlsError`."""
+        """Validate this member's certificate now, rather than letting its peers reject it later.
+
+        Raises `TlsError` if they would.
+        """
         host = self._config.address.host
         step = f"dnslb pki issue {self._instance_id} -role member -host {host} makes the right one"
         try:
@@ -280,17 +294,19 @@ class RaftListener:
         return own
 
     async def watch(self, alerts: Alerts) -> None:
-        """Warns before our certificate ends, and if newer files cannot be used."""
+        """Periodically alert if this member's certificate expires soon or its replacement files are
+        unusable.
+        """
         while True:
             self.look(alerts, wall_s())
             is_looking = self._as_server is not None and self._as_server.is_looking
             await trio.sleep(LOOK_AGAIN_S if is_looking else LOOK_S)
 
     def look(self, alerts: Alerts, wall: float) -> None:
-        """One look of `watch`."""
+        """Check this member's certificate files once, and raise or clear their alerts."""
         if self._as_server is None or self._own is None:
             return
-        self._as_server.context()  # which reads the files again if they have changed
+        self._as_server.context()  # rereads the files if they have changed
         problem, own, subject = self._as_server.problem, self._own, self._instance_id
         if problem is None:
             alerts.clear(NOT_IN_FORCE, subject)
@@ -307,7 +323,7 @@ class RaftListener:
     # ------------------------------------------------------------------- the other ends of streams
 
     def secured(self, dial: Dial) -> Dial:
-        """``dial``, followed by a TLS handshake if there are certificates."""
+        """Wrap ``dial`` so that it also performs a TLS handshake when TLS is configured."""
 
         async def dial_tls(address: str) -> trio.abc.Stream:
             stream = await dial(address)
@@ -325,8 +341,10 @@ class RaftListener:
         return dial_tls
 
     def prove(self, stream: trio.abc.Stream, instance_id: str) -> str | None:
-        """Why the other end is not the member ``instance_id``. None if it is, or if there are no
-        certificates. To be called after the handshake."""
+        """Return why the peer's certificate does not identify it as member ``instance_id``.
+
+        Return None if it does, or if TLS is not configured. Call this after the handshake.
+        """
         if self._as_server is None:
             return None
         if not isinstance(stream, trio.SSLStream):
@@ -343,8 +361,10 @@ class RaftListener:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serves until it is shut and its clients have left. An exception from ``accept`` ends
-        it."""
+        """Serve the Raft port until it is shut down and its clients have disconnected.
+
+        An exception from ``accept`` also ends it.
+        """
 
         async def others(stream: trio.abc.Stream, *, received: bytes, peer: Peer) -> None:
             await accept(stream, received)
@@ -362,7 +382,10 @@ class RaftListener:
         await shared.serve(self._listeners, task_status=task_status)
 
     def shut(self) -> None:
-        """Accepts no more connections, and ends those of HTTP. `accept` ends those of members."""
+        """Stop accepting connections and close the HTTP ones.
+
+        Member connections are closed by ``accept``.
+        """
         for server in self._serving or ():
             server.shutdown()
 
@@ -396,7 +419,9 @@ class RaftListener:
 
 
 def _said_of(own: OwnCertificate, wall: float) -> tuple[Severity, str] | None:
-    """A warning about the validity of our certificate, if one is due."""
+    """Return the severity and text of an alert if the certificate is expired, not yet valid or
+    expiring soon.
+    """
     ends, begins = to_time(own.ends_wall), to_time(own.begins_wall)
     soon_s = min(ENDS_SOON_S, ENDS_SOON_SHARE * (own.ends_wall - own.begins_wall))
     if own.ends_wall <= wall:

@@ -1,7 +1,7 @@
-"""Gives operators' commands to the controller, and waits for their results.
+"""Submits operator commands to the controller and waits for their results.
 
-The controller decides whether a command is allowed. Each command gets an answer, or the sentence
-that its result is unknown.
+The controller decides whether a command is allowed. Every command gets a reply; after a timeout,
+the reply states that the result is unknown.
 """
 
 from __future__ import annotations
@@ -26,14 +26,14 @@ from dnslb.net.watchable import Watchable
 from dnslb.ports import Operations, Watched
 
 COMMANDS_MAX = 100
-"""How many may wait at once; operators and scripts are few."""
+"""The maximum number of commands awaiting the controller's reply at one time."""
 CHECK_S_MAX = 5.0
 TOLD_S_MAX = 0.5
-"""How long a result takes from the check to the status."""
+"""The time allowed for a health check result to appear in the status."""
 
 
 class DaemonOperations:
-    """Implements `dnslb.ports.Operations`."""
+    """Runs operator commands on this instance. Implements `dnslb.ports.Operations`."""
 
     def __init__(
         self,
@@ -43,7 +43,9 @@ class DaemonOperations:
         tell: Callable[[Event], None],
         look: Callable[[str], Awaitable[None]],
     ) -> None:
-        """``look``: has the endpoints checked that an operator calls so, and waits for it."""
+        """``look`` health-checks the endpoints that match an operator's selector, and waits for the
+        results.
+        """
         self._status = status
         self._log = log
         self._clock = clock
@@ -52,7 +54,7 @@ class DaemonOperations:
         self._tickets = count(1)
         self._waiting: dict[int, tuple[trio.Event, list[Answer]]] = {}
         self.began_wall = clock.now().wall
-        """When the present lease began: what was written before is not among the changes."""
+        """When the current lease began. Earlier writes are not in the status's list of changes."""
         self.stopping = False
 
     @property
@@ -64,23 +66,29 @@ class DaemonOperations:
         return self._log
 
     def answer(self, answer: Answer) -> None:
-        """The controller's answer to a command. Nobody may be waiting for it any more."""
+        """Pass the controller's reply to the waiting command, unless that has already timed out."""
         if (waiting := self._waiting.get(answer.ticket)) is not None:
             event, box = waiting
             box.append(answer)
             event.set()
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
+        """Run a command, wait for it to take effect in DNS, and describe the result.
+
+        Raises `CommandRefused` if the controller rejects the command.
+        """
         before, given = published_of(self._status.value), self._clock.now()
         answer: Answer | None = None
         limit = f"{round(timeout_s, 1):g} s"
         late: tuple[str, ...] = (f"not all of it shows in DNS after {limit}",)
         with trio.move_on_after(timeout_s) as patience:
             if command.kind == "clear":
-                # What was seen before a restart says nothing of the server that returns.
+                # Check again: results from before the server's restart say nothing about its health
+                # now.
                 await self._look(read_called(command.subjects[0]))
             if command.kind == "drain":
-                # What lives decides whether it is allowed, and after a start nobody knows that yet.
+                # Whether a drain is allowed depends on endpoint health, which is unknown just after
+                # startup.
                 with trio.move_on_after(CHECK_S_MAX):
                     await self._status.wait_value(lambda status: status.gate is None)
             answer = await self._ask(command)
@@ -110,8 +118,11 @@ class DaemonOperations:
     async def _wait_answered(
         self, command: Command, answer: Answer, before: Published, given: Now, deadline: float
     ) -> CommandReply:
-        """Until people get of DNS what the command wants, or that cannot be by the ``deadline``.
-        Raises `NoLeader` when another instance has to go on with it."""
+        """Wait until clients see the command's effect in DNS, or until that is impossible by
+        ``deadline``.
+
+        Raises `NoLeader` if this instance loses the lease, so that the new leader can continue.
+        """
         done_wall: float | None = None
         why: str | None = None
         while why is None:
@@ -120,7 +131,7 @@ class DaemonOperations:
                 raise NoLeader("this instance does not lead any more; the order stands: repeat it")
             found_wall = waiting.since_wall(status, command, answer, self.began_wall)
             done_wall = found_wall and min(found_wall, done_wall or found_wall)
-            # The wall clock may be set meanwhile.
+            # Convert to monotonic time, because the wall clock may be stepped while we wait.
             done_mono = math.inf if done_wall is None else given.mono + done_wall - given.wall
             if done_mono <= self._clock.now().mono:
                 break
@@ -140,8 +151,10 @@ class DaemonOperations:
         return CommandReply(True, (answer.sentence, *detail, *seen), waited=True)
 
     async def _wait_checked(self, answer: Answer) -> None:
-        """Until all that may return is seen alive, or the other members have checked it, too: they
-        do so when they hear of the end of the order."""
+        """After a clear, wait until the affected endpoints are healthy or have been checked again.
+
+        The other members check them as soon as they learn that the override has ended.
+        """
         status = self._status.value
         checks = [one.endpoint.monitor for one in awaited(status, answer)]
         longest_s = max((m.timeout_s for m in checks if len(status.agents) > 1), default=0.0)
@@ -167,8 +180,10 @@ class DaemonOperations:
 
 
 class LeaderOperations:
-    """`Operations` in a cluster: status and log are those of this member, commands go to the
-    leader. ``perform`` does that, also if this member leads."""
+    """`Operations` for a cluster member: status and log are local, and commands go to the leader.
+
+    ``perform`` routes a command to the leader, which may be this member.
+    """
 
     def __init__(
         self, local: Operations, perform: Callable[[Command, float], Awaitable[CommandReply]]

@@ -1,7 +1,8 @@
-"""Tells an operator the result of a command: whether it is in force, and what is in DNS now.
+"""Describes the result of an operator command: whether it took effect, and what is in DNS now.
 
-Compares the status before the command with the newest one. Each address that the command names gets
-a sentence. It says "left" or "entered" only after the provider accepted the write. Does no I/O.
+It compares the status from before the command with the latest one, and reports on each address that
+the command names. An address is only reported as withdrawn or published after the provider has
+accepted the write. No I/O.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from dnslb.model.sites import site_in
 from dnslb.model.status import ChangeView, EndpointView, LoadBalancerView, Status, ZoneView
 
 Published = Mapping[str, tuple[str, ...] | None]
-"""Load balancer → the addresses in DNS; None while that is not known."""
+"""The addresses in DNS for each load balancer; None while they are unknown."""
 
 
 def published_of(status: Status) -> Published:
@@ -27,7 +28,9 @@ def published_of(status: Status) -> Published:
 
 
 def is_settled(status: Status, command: Command, answer: Answer, since_wall: float) -> bool:
-    """Whether waiting longer would tell the operator nothing new."""
+    """Return whether the command has taken effect or is blocked, so that further waiting is
+    pointless.
+    """
     if command.kind == "pause":
         scope = command.subjects[0] if command.subjects else ANY_SCOPE
         return not any(status.zones[zone].in_flight for zone in _zones_of(status, scope))
@@ -43,7 +46,9 @@ def is_settled(status: Status, command: Command, answer: Answer, since_wall: flo
 
 
 def awaited(status: Status, answer: Answer) -> Iterator[EndpointView]:
-    """Of the endpoints that may return: those that are not seen alive, or not for long enough."""
+    """Yield the cleared endpoints that are still unpublished because they do not count as healthy
+    yet.
+    """
     for name in answer.lbs:
         view = status.loadbalancers.get(name)
         if view is None or view.frozen is not None:
@@ -57,7 +62,7 @@ def awaited(status: Status, answer: Answer) -> Iterator[EndpointView]:
 def sentences(
     before: Published, status: Status, command: Command, answer: Answer
 ) -> tuple[str, ...]:
-    """One for each address that the command names, by load balancer."""
+    """Return the detail lines of a command's reply, such as one per load balancer and address."""
     if command.kind == "pause":
         if not is_settled(status, command, answer, 0.0):
             return ("a write that had begun before is still under way",)
@@ -113,7 +118,9 @@ def _of_address(before: Published, status: Status, name: str, address: str) -> s
 
 
 def _of_site(before: Published, status: Status, answer: Answer) -> Iterable[str]:
-    """How many addresses changed, and the names where DNS is not as wanted yet."""
+    """Yield the result of a site-wide command: how many addresses changed, and where DNS still
+    differs.
+    """
     site = frozenset(answer.addresses)
     left = entered = 0
     open_: dict[str, list[str]] = {}
@@ -148,7 +155,7 @@ def _because(status: Status, name: str) -> str:
 
 
 def _why_not(status: Status, name: str) -> str | None:
-    """Why DNS is not as wanted at ``name``; None when it is."""
+    """Return why the records of ``name`` differ from the desired ones, or None if they match."""
     view = status.loadbalancers.get(name)
     if view is None:
         return None
@@ -173,13 +180,13 @@ def _why_not(status: Status, name: str) -> str | None:
 
 
 def is_unsure(status: Status, view: LoadBalancerView) -> bool:
-    """Whether an earlier write may still change its records: its result is not known."""
+    """Return whether a write with an unknown outcome may still change the load balancer's records."""
     zone = status.zones.get(view.zone or "")
     return zone is not None and view.name in zone.unsure
 
 
 def why_stopped(status: Status, view: LoadBalancerView) -> str | None:
-    """Why nothing is written for it until a person acts."""
+    """Return why the load balancer is frozen or paused, or None if it is neither."""
     if view.frozen is not None:
         return f"the load balancer is frozen: {view.frozen}"
     return _why_paused(status, view.zone or "", view.name)
@@ -190,7 +197,7 @@ def why_held(change: ChangeView) -> str:
 
 
 def _why_standing(status: Status, name: str) -> str | None:
-    """Why the records of a released name are not deleted yet; None if they may be in a moment."""
+    """Return what blocks the deletion of a released name's records, or None if nothing does."""
     if (why := _why_left_alone(status, name)) is not None:
         return why
     zone = status.zones.get(longest_zone(name, status.zones) or "")
@@ -212,8 +219,11 @@ def _why_paused(status: Status, zone: str, name: str) -> str | None:
 
 
 def _open_change(status: Status, view: LoadBalancerView) -> ChangeView | None:
-    """Of those that stand between DNS and what is wanted. An address that waits to return is not
-    wanted yet."""
+    """Return the newest held change, or else the newest failed one, that blocks the desired
+    records.
+
+    Changes that add an address that is not yet desired are ignored.
+    """
     mine = [
         change
         for change in status.changes
@@ -235,7 +245,10 @@ def _synced(status: Status, command: Command) -> list[str]:
 
 
 def _is_compared(zone: ZoneView, since_wall: float) -> bool:
-    """A failure from before the command says nothing about its result."""
+    """Return whether the zone has been synced, or has failed to sync, since ``since_wall``.
+
+    A failure from before the command says nothing about the command's result.
+    """
     if (zone.failed_wall or 0.0) >= since_wall:
         return True
     is_read = (zone.last_read_wall or 0.0) >= since_wall
@@ -243,8 +256,9 @@ def _is_compared(zone: ZoneView, since_wall: float) -> bool:
 
 
 def _zones_of(status: Status, subject: str) -> list[str]:
-    """The zones that ``name`` stands for: a zone, that of a load balancer, or all if it is
-    empty."""
+    """Return the zones that ``subject`` selects: a zone, a load balancer's zone, or all zones if it
+    is empty.
+    """
     if subject == ANY_SCOPE:
         return list(status.zones)
     try:
@@ -264,7 +278,7 @@ def _of_zone(zone: ZoneView) -> str:
 
 
 def _of_resumed(status: Status) -> Iterable[str]:
-    """What will be written now that the pause is over."""
+    """Yield a line for each DNS change that will be written now that the pause has ended."""
     for change in status.changes:
         if change.state in ("pending", "applying"):
             after = ", ".join(change.after) or "nothing"

@@ -1,7 +1,7 @@
-"""Says from when on people get of DNS what an order wanted, for commands that wait for it.
+"""Computes when clients see the effect of a drain or clear, for commands run with ``--wait``.
 
-Written is not enough: a server may only be stopped when no name server answers its address any
-more, and resolvers have forgotten the answers from before. Does no I/O.
+A completed write is not enough: a drained server may only be stopped once no name server returns
+its address and resolver caches have expired. No I/O.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ _LONGER_FOR = "give a longer --for"
 
 
 def why_in_vain(status: Status, command: Command, answer: Answer) -> str | None:
-    """Why waiting longer does not help: a person has to do something first."""
+    """Return why the command cannot take effect without operator action, or None if waiting can
+    help.
+    """
     for view, address in _meant(status, answer):
         order = _order_on(status, view, address)
         if command.kind == "clear" and order is not None:
@@ -42,7 +44,7 @@ def why_in_vain(status: Status, command: Command, answer: Answer) -> str | None:
 
 
 def is_in_force(status: Status, answer: Answer) -> bool:
-    """Whether there is still an order on all that was named."""
+    """Return whether every address that the command named still has an override."""
     return all(_order_on(status, view, address) for view, address in _meant(status, answer))
 
 
@@ -53,7 +55,7 @@ def _order_on(status: Status, view: LoadBalancerView, address: str) -> Override 
 
 
 def _is_known(view: LoadBalancerView, address: str) -> bool:
-    """Whether what is wanted was decided with the order on the address."""
+    """Return whether the desired records already take the address's override into account."""
     return any(one.endpoint.address == address and one.override for one in view.endpoints)
 
 
@@ -67,8 +69,11 @@ def _why_stopped(status: Status, view: LoadBalancerView, address: str) -> str | 
 
 
 def since_wall(status: Status, command: Command, answer: Answer, began_wall: float) -> float | None:
-    """From when on people get what the order wanted; None if that cannot be said yet. May be in the
-    future: then old answers run out. ``began_wall``: since when changes are known."""
+    """Return the time from which clients see the command's effect, or None if it is not known yet.
+
+    The time is in the future while cached responses have yet to expire. ``began_wall`` is the start
+    of the known change history.
+    """
     found = [began_wall]
     done = [c for c in status.changes if c.state in ("applied", "published")]
     if len(done) >= DONE_MAX:
@@ -108,8 +113,12 @@ def _answered_wall(
     changes: list[ChangeView],
     began_wall: float,
 ) -> float | None:
-    """Since when all name servers that can be asked answer with the address, or without it, as is
-    wanted. If none can be asked, since when it is written. ``changes``: the newest first."""
+    """Return since when all reachable name servers have served the address's desired state, or
+    None.
+
+    If no name server can be queried, return the time of the write. ``changes`` is sorted newest
+    first.
+    """
     is_wanted, zone = address in view.desired, status.zones.get(view.zone or "")
     if zone is None or view.published is None or (address in view.published) != is_wanted:
         return None
@@ -128,14 +137,20 @@ def _answered_wall(
 def _run_out(
     view: LoadBalancerView, address: str, changes: list[ChangeView], gone_wall: float
 ) -> Iterator[float]:
-    """When the answers with the address run out. Some may be older than a lower TTL."""
+    """Yield the times at which cached responses that contain the address expire.
+
+    Some of those responses may date from before the TTL was lowered.
+    """
     had = [change for change in changes if address in change.before]
     yield gone_wall + (had[0].ttl_before if had else view.ttl)
     yield from (change.ended_wall + change.ttl_before for change in had)
 
 
 def why_too_late(status: Status, answer: Answer, done_wall: float, *, is_over: bool) -> str:
-    """``is_over``: the drain ends by itself before."""
+    """Return the message for a wait that cannot finish in time because of resolver caches.
+
+    ``is_over`` means that the drain expires before the cached responses do.
+    """
     unseen = next(_unseen(status, answer), None)
     gone = "no name server answers it any more"
     if unseen is not None:
@@ -148,7 +163,9 @@ def why_too_late(status: Status, answer: Answer, done_wall: float, *, is_over: b
 
 
 def seen(status: Status, command: Command, answer: Answer) -> tuple[str, ...]:
-    """What DNS answers, and what nobody could see of that."""
+    """Return the closing lines of a successful wait: what was verified in DNS, and what could not
+    be.
+    """
     unseen = [*_unseen(status, answer)]
     if command.kind == "drain":
         end = "the answers from before have run out"
@@ -169,7 +186,7 @@ def _unseen(status: Status, answer: Answer) -> Iterator[str]:
 
 
 def lagging(status: Status, answer: Answer) -> Iterator[str]:
-    """Name servers that do not answer yet what was written."""
+    """Yield a line for each name server that does not serve the written records yet."""
     for name in _zones(status, answer):
         zone = status.zones.get(name)
         yield from (f"{lag.server}: {lag.sentence}" for lag in (zone.lagging if zone else ()))

@@ -1,7 +1,7 @@
-"""The interface of the three elections (``-election``).
+"""The common interface of the three leader election modes (``--election``).
 
-Implemented by `singleton_coordinator`, `kubernetes_coordinator` and `raft_coordinator`. The rest of
-the daemon does not know which of them it has.
+It is implemented in `singleton`, `kubernetes` and `raft`. The rest of the daemon does not know
+which mode is in use.
 """
 
 from __future__ import annotations
@@ -23,22 +23,26 @@ from dnslb.ports import Alerts, Cluster, Elector, Fence, Source, StateStore
 
 
 class Coordinator:
-    """Decides who may write, stores the decisions, and knows the members.
+    """Elects the instance that may write to DNS, stores its decisions, and tracks cluster
+    membership.
 
-    The defaults are those of an instance that talks to no other. Calls come in this order:
-    ``open``, ``serve``, ``store.run``, ``elector.run``; ``leave``, ``shut``, ``aclose``. A dry run
-    calls neither ``elector.run`` nor ``leave``.
+    The default implementations suit an instance without peers. The call order is ``open``,
+    ``serve``, ``store.run``, ``elector.run``, and at shutdown ``leave``, ``shut``, ``aclose``. A
+    dry run calls neither ``elector.run`` nor ``leave``.
     """
 
     voters: tuple[str, ...] = ()
-    """Members that vote on the health of endpoints, as known at the start; later changes go to
-    `Surroundings.voters`."""
+    """The members that vote on endpoint health, as known at startup.
+
+    Later changes are reported through `Surroundings.voters`.
+    """
     sources: tuple[Source, ...] = ()
-    """Where reports from other members come in."""
+    """The sources that deliver health reports from other members."""
     own_alerts: frozenset[str] = frozenset()
-    """Kinds of alerts about this instance that another one may not know."""
+    """Alert kinds that are local to this instance, so that another instance may not know of them.
+    """
     successors: Successors | None = None
-    """Who could take over the lease; None for a singleton."""
+    """The instances that could take over the lease; None for a singleton."""
 
     def __init__(
         self, daemon: Surroundings, store: StateStore, elector: Elector, cluster: Cluster
@@ -51,48 +55,62 @@ class Coordinator:
     # ------------------------------------------------------------------------------- its life
 
     async def open(self) -> None:
-        """Opens sockets and reads credentials, before anything else begins. Raises `DnslbError`."""
+        """Open sockets and read credentials, before anything else starts. Raises `DnslbError`."""
         await trio.lowlevel.checkpoint()
 
     async def serve(
         self, handlers: Handlers, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Talks to other members, until shut or cancelled. ``handlers``: the control API, for
-        people and members elsewhere."""
+        """Communicate with the other members until shut down or cancelled.
+
+        ``handlers`` is the control API, which is offered to remote operators and members.
+        """
         await trio.lowlevel.checkpoint()
         task_status.started()
 
     def reload(self, config: Config) -> None:
-        """Puts into force what can change without a restart."""
+        """Apply the settings that can change without a restart."""
 
     async def leave(self, *, clean: bool) -> None:
-        """Gives up the lease before a stop, to another instance if there is one. ``clean``: every
-        write has ended by itself, and none will begin."""
+        """Release the lease before shutdown, handing it to another instance if there is one.
+
+        ``clean`` means that every write finished without being cancelled, and that no more will
+        start.
+        """
         await self.elector.resign("stopping")
 
     def shut(self) -> None:
-        """Ends the connections to and from other members."""
+        """Close the connections to and from other members."""
 
     async def aclose(self) -> None:
-        """Called last. Another process may use the state directory from now on."""
+        """Release the remaining resources.
+
+        After this last call, another process may use the state directory.
+        """
         await trio.lowlevel.checkpoint()
 
     # ------------------------------------------------------------------------- the right to write
 
     async def confirm(self, plan: Plan) -> str | None:
-        """Makes sure that the lease was still ours after the plan was made, if another member could
-        have taken it without our knowledge. Returns a sentence if it was not."""
+        """Confirm that we still held the lease after the plan was made; return the reason if not.
+
+        This matters where another member could take the lease without our knowledge.
+        """
         return None
 
     def guard(self, fence: Fence) -> Fence:
-        """``fence``, with additional checks by what the members know of zone markers."""
+        """Wrap ``fence`` with additional checks against the ownership markers that the cluster
+        knows.
+        """
         return fence
 
     # -------------------------------------------------------------------------- the other members
 
     @property
     def member_alerts(self) -> Alerts:
-        """For alerts about this instance that the other members should show too, if they can."""
+        """The sink for alerts about this instance that the other members should also show, where
+        possible.
+        """
         return self._daemon.alerts
 
     @property
@@ -101,31 +119,37 @@ class Coordinator:
         return True
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
-        """Carries out an operator's command, here or at the leader. Raises `CommandRefused`."""
+        """Run an operator command, locally or on the leader. Raises `CommandRefused`."""
         return await self._daemon.perform(command, timeout_s)
 
     async def read(self, path: str, parameters: Mapping[str, str]) -> bytes | None:
-        """The answer of the leader's control API; None if this instance has to answer. Raises
-        `CommandRefused` if the leader cannot be asked."""
+        """Forward a control API read to the leader; return None if this instance should respond
+        itself.
+
+        Raises `CommandRefused` if the leader is unreachable.
+        """
         return None
 
     async def read_members(self, path: str, parameters: Mapping[str, str]) -> MemberAnswers:
-        """What the control API of each other member answers by itself."""
+        """Send a control API read to every other member, and return each member's own response."""
         return MemberAnswers({}, {})
 
     async def snapshot(self) -> Backup:
-        """The stored state as a file, to be restored elsewhere. Raises `CommandRefused`."""
+        """Return a backup of the stored state that can be restored elsewhere.
+
+        Raises `CommandRefused`.
+        """
         raise CommandRefused(
             "only a raft cluster has snapshots; see docs/upgrading.md for backups of this instance"
         )
 
     def share_report(self, report: Report) -> None:
-        """Sends a report that reached this instance to the other members."""
+        """Forward a health report that this instance received to the other members."""
 
     @property
     def shared_reports(self) -> tuple[Report, ...]:
-        """The newest report of each agent that came from other members."""
+        """The latest health report of each agent that was forwarded by other members."""
         return ()
 
     def share_attention(self, rows: Sequence[Attention]) -> None:
-        """Lets the other members show these rows, too, while this instance leads."""
+        """Send these alerts to the other members to display, while this instance is the leader."""

@@ -1,4 +1,6 @@
-"""``-election k8s``: one replica that competes for a Lease, with the state in a ConfigMap."""
+"""The coordinator for ``--election k8s``: replicas compete for a Lease and keep state in a
+ConfigMap.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +37,8 @@ from dnslb.net.clock import Clock
 
 
 class KubernetesCoordinator(Coordinator):
+    """Coordinates replicas through a Kubernetes Lease and a ConfigMap."""
+
     def __init__(
         self, config: Config, clock: Clock, counters: Counters, daemon: Surroundings
     ) -> None:
@@ -91,7 +95,10 @@ class KubernetesCoordinator(Coordinator):
         await self._elector.step_aside(reason)
 
     async def open(self) -> None:
-        """Loads how the API server is reached; asks it nothing yet. Raises `ConfigError`."""
+        """Load the API server's connection settings, without contacting it yet.
+
+        Raises `ConfigError`.
+        """
         await self._client.load()
         self.reload(self._config)
 
@@ -106,7 +113,7 @@ class KubernetesCoordinator(Coordinator):
         self._serving.cancel()
 
     def reload(self, config: Config) -> None:
-        """Says whether this replica decides by its own checks alone."""
+        """Raise an alert if this replica's own health checks are its only source of votes."""
         self._daemon.alerts.clear("decides-alone")
         if config.agents == (config.instance_id,):
             self._daemon.alerts.put(
@@ -120,8 +127,11 @@ class KubernetesCoordinator(Coordinator):
             )
 
     async def leave(self, *, clean: bool) -> None:
-        """No mark of a clean stop is needed: the Lease is released only when no write is under
-        way."""
+        """Release the Lease.
+
+        No clean-shutdown mark is needed, because the Lease is only released when no write is in
+        progress.
+        """
         await self._elector.leave()
 
     async def aclose(self) -> None:
@@ -132,7 +142,11 @@ class KubernetesCoordinator(Coordinator):
         return self._contest.is_candidate
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
-        """Here or not at all: replicas do not talk to each other. Raises `CommandRefused`."""
+        """Run an operator command on this replica.
+
+        Raises `CommandRefused` if another replica holds the Lease, since replicas cannot forward
+        commands.
+        """
         leader, place = self._cluster.leader_name(), self._place
         if leader and leader != place.instance_id:
             raise CommandRefused(

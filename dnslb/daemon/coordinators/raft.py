@@ -1,4 +1,4 @@
-"""``-election raft``: one member of a raft cluster, behind the raft address."""
+"""The coordinator for ``--election raft``: runs one Raft member and its listener."""
 
 from __future__ import annotations
 
@@ -33,8 +33,11 @@ from dnslb.ports import Alerts, Fence
 
 
 class RaftCoordinator(Coordinator):
-    """A dry run shows what the member's directory holds, and takes no part: it opens no port and
-    votes in no election. Raises `LocalError` when the directory cannot be used."""
+    """Coordinates instances as the members of a Raft cluster.
+
+    A dry run shows the state in the member's directory but does not participate: it opens no port
+    and does not vote. The constructor raises `LocalError` if the directory cannot be used.
+    """
 
     def __init__(
         self, config: Config, clock: Clock, counters: Counters, daemon: Surroundings
@@ -44,7 +47,10 @@ class RaftCoordinator(Coordinator):
         self._takes_part = not config.dry_run
         self._member_scope = trio.CancelScope()
         self._faulty = trio.CancelScope()
-        """While this member leaves the lead to others, since its configuration has a mistake."""
+        """The scope in which this member avoids leadership because its configuration has an error.
+
+        A successful reload cancels it.
+        """
         self._is_faulty = bool(config.faults)
         self._new_epoch = raft.new_epoch
         self._listener = RaftListener(raft, config.instance_id, config.control_socket, counters)
@@ -72,7 +78,7 @@ class RaftCoordinator(Coordinator):
         self.voters, self.sources = self._voting.agents, (member.source,)
         self.own_alerts = frozenset((LEADERLESS, REMOVED, ADDRESS, CONFIG_REFUSED, STATE_DIRECTORY))
         member.tell_digest(config.digest, partial(parts_of, config))
-        # The others count on it as soon as it is in the log, committed or not.
+        # The other members count a voter as soon as it is in the log, whether committed or not.
         voters = member.node.member.configuration.voters
         if config.dry_run and config.instance_id in voters:
             is_alone = len(voters) == 1
@@ -115,7 +121,10 @@ class RaftCoordinator(Coordinator):
         self._member.tell_digest(config.digest, partial(parts_of, config))
 
     async def leave(self, *, clean: bool) -> None:
-        """No mark of a clean stop is needed: leases end by themselves."""
+        """Give up leadership.
+
+        No clean-shutdown mark is needed, because leases expire on their own.
+        """
         await self._member.elector.leave()
         await self._member.watch.check()
 
@@ -167,7 +176,7 @@ class RaftCoordinator(Coordinator):
             self._daemon.voters(self._voting.agents)
 
     def _change_voters(self, voters: tuple[str, ...]) -> None:
-        """The committed configuration has these voters now."""
+        """Update the voting agents after a committed change of the Raft membership."""
         self._voting.change(voters)
         self._daemon.voters(self._voting.agents)
 
@@ -180,12 +189,12 @@ class RaftCoordinator(Coordinator):
 
 
 class VotingAgents:
-    """Whose votes count where the voters of the cluster are the agents (`safety.md` 4.1).
+    """Tracks whose health votes count when the Raft voters act as the agents (`safety.md` 4.1).
 
-    A new voter counts once it has reported a full round; until then it would only keep the others
-    from a majority. Those that were voters when this instance started count at once: of three that
-    start together none may decide alone. This instance itself always counts. ``voters``: those at
-    the start."""
+    A new voter counts only after it has reported a full round of checks; before that, it would only
+    keep the others from reaching a majority. The voters at startup (``voters``) count immediately,
+    so that none of three members that start together can decide alone. This instance always counts.
+    """
 
     def __init__(self, instance_id: str, voters: tuple[str, ...]) -> None:
         self._instance_id = instance_id
@@ -197,14 +206,16 @@ class VotingAgents:
         return tuple(one for one in self._voters if one not in self._newcomers)
 
     def change(self, voters: tuple[str, ...]) -> None:
-        """The committed configuration has these voters now."""
+        """Record the voters of a newly committed Raft membership."""
         before = frozenset(self._voters)
         new = frozenset(voters) - before if before else frozenset()
         self._newcomers = (self._newcomers & frozenset(voters)) | (new - {self._instance_id})
         self._voters = voters
 
     def add_report(self, report: Report) -> bool:
-        """Returns whether the agents have changed."""
+        """Start counting a new voter on its first complete report; return whether the agents
+        changed.
+        """
         if report.agent not in self._newcomers or not report.complete:
             return False
         self._newcomers -= {report.agent}

@@ -1,4 +1,4 @@
-"""``-election singleton``: one instance alone, with its state in a directory."""
+"""The coordinator for ``--election singleton``: a single instance with a local state directory."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ _RESTART_ADVICE = "first note what dnslbctl overrides shows, and repeat those co
 
 
 class SingletonCoordinator(Coordinator):
-    """Raises `LocalError` when the state directory cannot be used, or another process uses it."""
+    """The coordinator of a single instance, which holds the lease by locking its state directory.
+
+    The constructor raises `LocalError` if the directory is unusable or locked by another process.
+    """
 
     def __init__(self, config: Config, clock: Clock, daemon: Surroundings) -> None:
         self._directory = StateDirectory(config.state_dir)
@@ -63,7 +66,7 @@ class SingletonCoordinator(Coordinator):
 
 
 class _OneMember:
-    """Implements `dnslb.ports.Cluster`: this instance, and nobody to add."""
+    """A `dnslb.ports.Cluster` that contains only this instance and rejects membership commands."""
 
     def __init__(
         self, instance_id: str, election: str, elector: SingletonElector, watch: StoreWatch

@@ -1,4 +1,4 @@
-"""What both roles of a hand-over need of their instance."""
+"""The instance state and callbacks that the leader and followers need for a leadership handover."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ from dnslb.ports import Alerts
 
 @dataclass(frozen=True, slots=True)
 class HandoverContext:
+    """The parts of the running instance that the leadership handover uses."""
+
     instance_id: str
     publications: Mapping[str, Publication]
     """The open providers by name; a reload changes this mapping."""
@@ -28,7 +30,10 @@ class HandoverContext:
 
 
 def unreachable(errors: Mapping[str, str]) -> str:
-    """Return a clause that names each provider and its error. An only provider has no name."""
+    """Return a clause that names each unreachable provider and its error.
+
+    A sole provider is not named.
+    """
     return "; ".join(
         f"it cannot reach {f'provider {name}' if name else 'the DNS provider'}: {error}"
         for name, error in errors.items()

@@ -1,5 +1,7 @@
-"""A follower's part in a hand-over: it probes providers for the leader. If it has handed over
-itself, it keeps an alert until it reaches the provider again."""
+"""The follower's side of a leadership handover: probes DNS providers at the leader's request.
+
+A former leader that handed over also keeps an alert firing until it can reach the provider again.
+"""
 
 from __future__ import annotations
 
@@ -22,12 +24,17 @@ from dnslb.net.clock import mono_s
 
 TICK_S = 1.0
 RECHECK_S = 15.0
-"""Between the probes of a former leader, until it reaches the provider again."""
+"""The interval at which a former leader probes the provider that it could not reach."""
 INHERIT_S = 30.0
-"""A member that gets the lease this soon after a probe request is taken for the successor."""
+"""A member that gets the lease within this time of a probe request assumes that it was handed over.
+"""
 
 
 class Follower:
+    """Responds to the leader's probe requests, and tracks the providers that this member cannot
+    reach.
+    """
+
     def __init__(self, probes: ProviderProbes, context: HandoverContext) -> None:
         self._probes = probes
         self._context = context
@@ -40,8 +47,11 @@ class Follower:
         self._handed_over_mono = -math.inf
 
     async def run(self) -> int | None:
-        """Return when this member leads. If it may have been handed the leadership, return the
-        number of recent hand-overs before that one."""
+        """Run until this member becomes the leader.
+
+        If leadership may have been handed over to it, return the number of recent handovers before
+        this one; otherwise return None.
+        """
         recheck_mono = mono_s() + RECHECK_S
         while not self._context.leads():
             await trio.sleep(TICK_S)

@@ -30,13 +30,15 @@ from dnslb.net.clock import mono_s
 POLL_S = 2.0
 """The shortest time between a response of a provider and the next probe."""
 HANGS_S = 2.0
-"""A write hangs if it takes longer than this, and twice as long as the last one."""
+"""A write counts as hung once it has taken this long and twice as long as the previous one."""
 FAST_ROUNDS, PAUSE_S = 6, 5.0
-"""After so many rounds of an outage, there is a pause between rounds."""
+"""After `FAST_ROUNDS` probe rounds in one outage, further rounds are `PAUSE_S` apart."""
 
 
 class Handover:
-    """Runs the leader's part while this member has the lease, and ``follower`` otherwise."""
+    """Runs the leader's side of the handover while this member has the lease, and the follower's
+    otherwise.
+    """
 
     def __init__(self, successors: Successors, context: HandoverContext) -> None:
         self._successors = successors
@@ -45,18 +47,18 @@ class Handover:
         self._probes = ProviderProbes(context.publications, lambda: successors.others + 1)
         self.follower = Follower(self._probes, context)
         self._targets: dict[str, ProbeTarget] = {}
-        """By provider, a load balancer whose zone was read successfully."""
+        """The probe target for each provider: a load balancer whose zone was read successfully."""
         self._suspects: set[str] = set()
-        """Providers with a failed call that no response has followed."""
+        """Providers that have not responded since a call to them failed."""
         self._write_s: dict[str, float] = {}
-        """By provider, how long the last successful write took."""
+        """The duration of the last successful write to each provider."""
         self._applying: dict[str | None, float] = {}
         """When each plan that is being written was first seen."""
         self._replies: Mapping[str, ProbeReply] = {}
-        """Of the last round, by member."""
+        """Each member's reply in the last probe round."""
 
     async def run(self) -> None:
-        """Run until cancelled."""
+        """Alternate between the follower and leader roles until cancelled."""
         async with trio.open_nursery() as nursery:
             self._probes.nursery = nursery
             try:
@@ -70,7 +72,7 @@ class Handover:
                 nursery.cancel_scope.cancel()
 
     def observe(self, event: Event) -> None:
-        """Learn from the result of a call that the controller asked for."""
+        """Update provider reachability from the result of a call that the controller requested."""
         match event:
             case ZoneRead(outcome):
                 self._record_result(outcome.zone, outcome.result)
@@ -144,7 +146,10 @@ class Handover:
         return due
 
     async def _round(self, providers: set[str]) -> None:
-        """Probe ``providers``; during an outage, also ask the other members, and decide."""
+        """Run one probe round.
+
+        During an outage, also ask the other members, and hand over if one qualifies.
+        """
         policy, began_mono = self._policy, mono_s()
         targets = {
             provider: target
@@ -217,8 +222,11 @@ class Handover:
         self.follower.raise_alert(targets, errors, servers)
 
     def _target(self, provider: str) -> ProbeTarget | None:
-        """Return what to probe; None if no load balancer uses the provider. In a long outage the
-        name changes now and then, because its own zone may be what is broken."""
+        """Return the load balancer to probe the provider with, or None if none uses the provider.
+
+        During a long outage the choice is rotated, in case only that load balancer's zone is
+        broken.
+        """
         settings, outage = self._context.settings(), self._policy.outages.get(provider)
         known, turn = self._targets.get(provider), 0 if outage is None else outage.rounds
         if known is not None and turn < FAST_ROUNDS and known.name in settings.by_name:

@@ -25,10 +25,11 @@ _AT_ONCE_MAX = 4
 
 
 class ProviderProbe:
-    """The probes of one provider. ``members``: how many share the probes' part of its rate limit.
+    """Probes one DNS provider and tracks whether it is reachable.
 
-    Probes run in ``nursery`` and are not cancelled when a caller stops waiting: a read through
-    octoDNS can take longer than several rounds.
+    ``members`` is the number of members that share the probe allowance of the provider's rate
+    limit. Probes run in ``nursery`` and are not cancelled when a caller stops waiting, because a
+    read through octoDNS can take longer than several rounds.
     """
 
     def __init__(self, publication: Publication, members: int, nursery: trio.Nursery) -> None:
@@ -43,7 +44,7 @@ class ProviderProbe:
         """When each of the latest consecutive successful probes began."""
         self._succeeded_mono = -math.inf
         self.reached_mono = -math.inf
-        """When the provider last responded, be it only to say when to try again."""
+        """When the provider last responded, even if only with a rate-limit error."""
         self.error: str | None = None
         """Why the last probe failed; None if the provider has responded since."""
         self.silent_server = ""
@@ -54,8 +55,10 @@ class ProviderProbe:
         return self._running.value > 0
 
     def start(self, target: ProbeTarget, *, overlap: bool = False) -> None:
-        """Start a probe unless one is running, or the provider must not be called yet.
-        ``overlap``: start one beside those that hang."""
+        """Start a probe, unless one is running or a rate limit or backoff forbids it.
+
+        With ``overlap``, start one even while earlier probes hang.
+        """
         now, cost = mono_s(), Cost(max(target.calls, 1))
         if self._nursery.cancel_scope.cancel_called:
             return
@@ -68,12 +71,14 @@ class ProviderProbe:
         self._nursery.start_soon(self._run, target.name, now)
 
     async def wait(self) -> None:
-        """Return when no probe is running any more, or one has reached the provider."""
+        """Wait until no probe is running, or until one has reached the provider."""
         reached_mono = self.reached_mono
         await self._running.wait_value(lambda count: not count or self.reached_mono > reached_mono)
 
     def successes(self, since_mono: float) -> int:
-        """Return the consecutive successes that began since then; 0 unless the last is recent."""
+        """Return the number of consecutive successful probes since ``since_mono``; 0 if the last is
+        not recent.
+        """
         if mono_s() - self._succeeded_mono > RECENT_S:
             return 0
         return sum(began >= since_mono for began in self._successes)
@@ -123,7 +128,10 @@ class ProviderProbe:
 
 
 class ProviderProbes:
-    """The probes of all providers of an instance. ``members``: the size of the cluster."""
+    """The reachability probes for all providers of an instance.
+
+    ``members`` returns the cluster size.
+    """
 
     def __init__(self, publications: Mapping[str, Publication], members: Callable[[], int]) -> None:
         self._publications = publications
@@ -132,13 +140,16 @@ class ProviderProbes:
         self.nursery: trio.Nursery | None = None
 
     def get(self, provider: str) -> ProviderProbe | None:
-        """Return None while there is no ``nursery``, and for a provider that was removed."""
+        """Return the provider's probe; None before ``nursery`` is set, or if the provider was
+        removed.
+        """
         publication = self._publications.get(provider)
         if publication is None or self.nursery is None:
             return None
         probe = self._probes.get(provider)
         if probe is None or probe.publication is not publication:
-            # The first member of a cluster probes before the others are added.
+            # Assume at least three members: the first one starts probing before the others are
+            # added.
             members = max(self._members(), 3)
             probe = self._probes[provider] = ProviderProbe(publication, members, self.nursery)
         return probe
