@@ -1,10 +1,10 @@
-"""The daemon's log on standard error: a line for people, or one JSON object a line.
+"""Sets up the daemon's log on standard error, and keeps the event log for `dnslbctl events`.
 
-Not the event log that operators read by `dnslbctl events`. A record may carry more than its
-sentence: ``log.info("...", extra={"fields": {"zone": zone}})``.
+The log is plain text or one JSON object per line. A record can carry structured fields:
+``log.info("...", extra={"fields": {"zone": zone}})``.
 
-One record is one line, whatever stands in it, and no known secret is ever written. In systemd's
-journal each line has its level, and no time of its own.
+Each record is one line regardless of its content, and known secrets are always masked. Under
+systemd's journal, each line carries its level and no timestamp.
 """
 
 from __future__ import annotations
@@ -28,9 +28,11 @@ from dnslb.net.file_access import SecretFile
 from dnslb.net.journald import JournalFormatter, is_journal
 
 LINE_LENGTH_MAX = 16_384
-# A shorter one would black out ordinary words; it is still kept out of sentences by its type.
+# Masking a shorter secret would also mask ordinary words. The `Secret` type still keeps it out of
+# messages.
 MASKED_LENGTH_MIN = 6
-# These log headers and whole URLs, credentials among them; -dump-http is the redacted way.
+# The `_NOISY` libraries log headers and full URLs, including credentials; --dump-http logs a
+# redacted version to this logger instead.
 _exchanges = logging.getLogger("dnslb.http")
 _LIKE_FIELD = re.compile(r'\A"|(?:\A|\s)[\w.-]+=')
 _UNSAFE = re.compile(r'[\s="]|\A\Z')
@@ -44,7 +46,10 @@ def set_up_logging(
     secrets: Iterable[Secret] = (),
     stream: TextIO | None = None,
 ) -> None:
-    """Sends all records to ``stream`` (standard error); may be called again at a reload."""
+    """Send all log records to ``stream`` (default: standard error).
+
+    May be called again on reload.
+    """
     handler = logging.StreamHandler(stream or sys.stderr)
     in_journal = is_journal(handler.stream)
     formatter = _JsonFormatter(secrets) if as_json else _LineFormatter(secrets, not in_journal)
@@ -55,31 +60,35 @@ def set_up_logging(
     logging.getLogger("dnslb").setLevel(logging.DEBUG if debug else logging.INFO)
     for name in _NOISY:
         logging.getLogger(name).setLevel(logging.WARNING)
-    # If nobody reads the log any more, that is no reason for a traceback at each record.
+    # Do not print a traceback for every record when the log's reader has gone away.
     logging.raiseExceptions = False
-    # These are never shown, and finding them takes longer than writing the line.
-    logging._srcfile = None  # as the logging HOWTO has it
+    # Source locations, threads and processes are never shown, and collecting them takes longer than
+    # writing the line.
+    logging._srcfile = None  # as recommended by the logging HOWTO
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
 
 
 def log_exchange(text: str) -> None:
-    """Logs a request or an answer for -dump-http, with a record for each of its lines."""
+    """Log an HTTP request or response for --dump-http, one record per line."""
     for line in text.splitlines():
         _exchanges.info("%s", line)
 
 
 _hidden_since: deque[str] = deque(maxlen=32)
-"""Secrets that were read from their files again since the log was set up."""
+"""Secrets to mask that were reread from their files after logging was set up."""
 
 
 def hide(secret: str) -> None:
-    """Keeps a secret that was just learnt out of the log."""
+    """Mask a newly loaded secret in all further log output."""
     if len(secret) >= MASKED_LENGTH_MIN and secret not in _hidden_since:
         _hidden_since.append(secret)
 
 
 def file_of(secret: Secret | None) -> SecretFile | None:
-    """The file of a secret. What is read from it again is kept out of the log."""
+    """Return the file that a secret came from, if any.
+
+    Values reread from it are masked in the log.
+    """
     if secret is None or secret.file is None:
         return None
 
@@ -93,15 +102,17 @@ def file_of(secret: Secret | None) -> SecretFile | None:
 
 
 class _Formatter(logging.Formatter):
+    """The base of both log formats: masks secrets and keeps each value on one line."""
+
     def __init__(self, secrets: Iterable[Secret]) -> None:
         super().__init__()
         texts = {secret.reveal() for secret in secrets}
         long_enough = (text for text in texts if len(text) >= MASKED_LENGTH_MIN)
-        # The longest first: one may be a part of another.
+        # Mask the longest secret first, since one may contain another.
         self._masked = sorted(long_enough, key=len, reverse=True)
 
     def _clean(self, value: object) -> str:
-        """``value`` as text on one line, bounded, without secrets."""
+        """Return ``value`` as a single line of limited length, with secrets masked."""
         text = str(value)
         for secret in (*self._masked, *_hidden_since):
             text = text.replace(secret, HIDDEN)
@@ -128,8 +139,11 @@ class _Formatter(logging.Formatter):
 
 
 class _LineFormatter(_Formatter):
-    """``2026-01-31T12:00:00.000Z warning the sentence key=value``. What could be mistaken for a
-    field, or for several, stands in quotes. ``dated``: with the time."""
+    """Formats a record as text: ``2026-01-31T12:00:00.000Z warning the message key=value``.
+
+    Text that could be mistaken for one or more fields is quoted. The timestamp is only included if
+    ``dated`` is set.
+    """
 
     def __init__(self, secrets: Iterable[Secret], dated: bool) -> None:
         super().__init__(secrets)
@@ -154,7 +168,7 @@ def _quoted(text: str) -> str:
 
 
 class _JsonFormatter(_Formatter):
-    """One object a line, with the keys of the Go programs and ``logger``."""
+    """Formats a record as one line of JSON, with the Go programs' keys plus ``logger``."""
 
     def format(self, record: logging.LogRecord) -> str:
         entry: dict[str, object] = {
@@ -187,11 +201,11 @@ log = logging.getLogger("dnslb.events")
 
 
 class EventLog:
-    """The newest events, for operators; each is also a line of the log. They do not survive a
-    restart.
+    """An in-memory buffer of recent events for operators. Each event is also written to the log.
 
-    Implements `dnslb.ports.Watched`. The revision counts all entries ever written, so that a reader
-    can count what it missed."""
+    The buffer is lost on restart. Implements `dnslb.ports.Watched`; the revision counts all entries
+    ever appended, so that a reader can tell how many it missed.
+    """
 
     def __init__(self, entries_max: int = ENTRIES_MAX) -> None:
         self._entries: deque[LogEntry] = deque(maxlen=entries_max)
@@ -201,7 +215,7 @@ class EventLog:
 
     @property
     def value(self) -> tuple[LogEntry, ...]:
-        """The newest entries, oldest first."""
+        """The buffered events, oldest first."""
         if self._shown is None:
             self._shown = tuple(self._entries)
         return self._shown
@@ -221,7 +235,7 @@ class EventLog:
         log.log(level, "%s", entry.message, extra={"fields": fields})
 
     async def wait_changed(self, revision: int) -> tuple[LogEntry, ...]:
-        """Returns the newest entries once the revision differs from ``revision``."""
+        """Wait until the revision differs from ``revision``, then return the buffered events."""
         await trio.lowlevel.checkpoint()
         while self._written == revision:
             await self._changed.wait()

@@ -1,8 +1,8 @@
-"""Writes the monitor list where agents fetch it, and writes it again if somebody changes it.
+"""Writes the monitor list to the store that agents read, and restores it if it is overwritten.
 
-Only the lease holder writes it, through the same gate as DNS, and nothing waits between the gate
-and the first byte (`safety.md` 3.6). If another program keeps replacing the list, it is written
-less and less often: each change makes all agents start their checks anew.
+Only the leader writes it, through the same write gate as DNS, with no wait between the gate's check
+and the first byte (`safety.md` 3.6). If another program keeps replacing the list, rewrites back
+off, because every change makes all agents restart their checks.
 """
 
 from __future__ import annotations
@@ -26,19 +26,22 @@ log = logging.getLogger("dnslb.daemon.monitor_list")  # JSON logs show this name
 PREPARE_S_MAX = 10.0
 SEND_S_MAX = 5.0
 CALM_S = 600.0
-"""Older writes do not count as a sign of another writer."""
+"""The window in which repeated rewrites count as evidence of a competing writer."""
 RIVAL_WRITES = 3
 WRITES_KEPT = 32
 FAILED, CONTESTED = "monitor-list", "monitor-list-contested"
 _PAUSE_S = 0.5
-"""After each attempt, also if the list was right already or the gate was closed."""
+"""The pause after each write attempt, even if the list was already correct or the gate was closed.
+"""
 _AFTER_FAILURE = Backoff(first_s=0.5, max_s=30.0, jitter=0.5)
 _AFTER_RIVAL = Backoff(first_s=5.0, max_s=300.0, jitter=0.5)
 
 
 class MonitorListWorker:
-    """``observe_s`` gets the seconds that each write took; ``on_error`` is called for each that
-    failed."""
+    """A background task that keeps the stored monitor list up to date.
+
+    ``observe_s`` receives the duration of each write; ``on_error`` is called for each failed one.
+    """
 
     def __init__(
         self,
@@ -64,14 +67,16 @@ class MonitorListWorker:
         self._writes: deque[float] = deque(maxlen=WRITES_KEPT)
 
     def keep_nowait(self, wanted: KeepMonitorList) -> None:
-        """Writes this list from now on, or none. A write of an older list is cancelled."""
+        """Set the monitor list to maintain (none if it has no token), cancelling any write of an
+        older one.
+        """
         self._wanted = wanted
         self._changed.set()
         if self._scope is not None:
             self._scope.cancel()
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Maintain the monitor list until cancelled."""
         while True:
             self._changed = trio.Event()
             wanted = self._wanted
@@ -113,7 +118,9 @@ class MonitorListWorker:
         await self._store.wait_differs(wanted.monitors)
 
     async def _write(self, wanted: KeepMonitorList, token: FencingToken) -> bool:
-        """Whether the list was written."""
+        """Write the monitor list if it differs and the gate allows it; return whether it was
+        written.
+        """
         if self._gate.refuses_token(token) is not None:
             return False
         prepared: PreparedListing | None = None

@@ -1,5 +1,4 @@
-"""The DNS providers of an instance, by name; "" where there is only one. A reload may add and
-remove some."""
+"""Manages the open DNS providers of an instance, which a reload can add to or remove from."""
 
 from __future__ import annotations
 
@@ -21,8 +20,10 @@ CLOSE_S_MAX = 30.0
 
 
 class ProviderSet:
-    """``beside``: another daemon may be at work with the same ones. ``left``: is set when a
-    provider leaves the configuration; `close` it then."""
+    """The open DNS providers and their verifiers, by name. A sole provider has the name "".
+
+    ``beside`` means that another daemon may be using the same providers.
+    """
 
     def __init__(self, clock: Clock, *, beside: bool) -> None:
         self._clock = clock
@@ -31,13 +32,17 @@ class ProviderSet:
         self._looks = defaultdict[str, trio.Lock](trio.Lock)
         self._is_separate = defaultdict[str, dict[str, bool]](dict)
         self._unclosed: list[Publication] = []
+        # For each provider, an event that is set when a reload removes it. The caller must then
+        # `close` it.
         self.left: dict[str, trio.Event] = {}
         self.publications: dict[str, Publication] = {}
         self.verifiers: dict[str, Verifier] = {}
 
     def open(self, config: Config) -> list[str]:
-        """Opens those that are new, and returns their names. Raises `DnslbError`, and none of them
-        is open then."""
+        """Open the providers that are new in ``config``, and return their names.
+
+        Raises `DnslbError` if one fails, in which case none of them is opened.
+        """
         new = [one for one in config.by_provider if one.provider_name not in self._opened]
         made = [factory.make_publication(one, self._clock, beside=self._beside) for one in new]
         for one, publication in zip(new, made, strict=True):
@@ -51,8 +56,12 @@ class ProviderSet:
     def guard(
         self, name: str, guard: Callable[[Fence], Fence], is_shared: Callable[[str], bool]
     ) -> None:
-        """Before a provider is used. ``guard``: what the coordinator puts in front of its markers;
-        ``is_shared``: whether several providers keep a zone."""
+        """Wrap a provider's fence with additional ownership checks. Call this before using the
+        provider.
+
+        ``guard`` adds the coordinator's checks. ``is_shared`` returns whether several providers
+        host a zone.
+        """
         publication = self.publications[name]
         if publication.fence is not None:
             fence = guard(publication.fence)
@@ -62,8 +71,11 @@ class ProviderSet:
             self.publications[name] = replace(publication, fence=fence)
 
     def settings(self, config: Config) -> tuple[ProviderSettings, ...]:
-        """What the controller needs of those that ``config`` has. Of new settings, the running ones
-        use other zones, and BIND's server and key."""
+        """Return the controller's settings for each provider in ``config``.
+
+        For a provider that is already running, only the zones and BIND's server and key are taken
+        from the new configuration.
+        """
         found = []
         for new in config.by_provider:
             opened = self._opened[new.provider_name]
@@ -73,7 +85,9 @@ class ProviderSet:
         return tuple(found)
 
     def reload(self, config: Config) -> None:
-        """Lets each use what it can of its new settings, and removes all others."""
+        """Apply the reloadable settings to each provider in ``config``, and remove all other
+        providers.
+        """
         for name in self._opened.keys() - {one.provider_name for one in config.by_provider}:
             del self._opened[name]
             self.verifiers.pop(name, None)
@@ -83,19 +97,21 @@ class ProviderSet:
             self.publications[one.provider_name].reload(one)
 
     async def close(self, publication: Publication) -> None:
-        """One that has left."""
+        """Close a provider that a reload has removed."""
         with trio.move_on_after(CLOSE_S_MAX):
             await publication.aclose()
         self._unclosed = [one for one in self._unclosed if one is not publication]
 
     async def aclose(self) -> None:
-        """Closes all."""
+        """Close all providers, including removed ones that are still open."""
         async with trio.open_nursery() as nursery:
             for publication in (*self.publications.values(), *self._unclosed):
                 nursery.start_soon(publication.aclose)
 
     def in_force(self, running: Config) -> Config:
-        """``running``, which the process began with, with all that are open now."""
+        """Return the startup configuration ``running``, updated with the providers that are open
+        now.
+        """
         return (
             replace(running, providers=tuple(self._opened.values()))
             if running.providers

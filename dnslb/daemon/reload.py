@@ -1,7 +1,7 @@
-"""Reads the configuration again, and puts it into force if it has no mistakes.
+"""Reloads the configuration, and applies it only if it is valid.
 
-All mistakes are reported at once, and change nothing. Nothing waits for a reload, since it may hang
-on a file while the process has to end.
+All errors are reported together and leave the running configuration unchanged. Shutdown never waits
+for a reload, because a reload can hang on a file.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ _AFTER_RESTART = "this takes effect after a restart"
 
 
 def differences_needing_restart(old: Config, new: Config) -> dict[str, str]:
-    """Return a message by name for each setting that differs and needs a restart.
+    """Return a message for each changed setting that needs a restart, keyed by the setting's name.
 
-    Tables of the file change at once, except for the providers'.
+    Changes to the file's tables apply immediately, except for the provider tables.
     """
     sentences = dict(_differences(old, new, "-"))
     after = {one.provider_name: one for one in new.providers}
@@ -43,8 +43,11 @@ def differences_needing_restart(old: Config, new: Config) -> dict[str, str]:
 
 
 def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, str]]:
-    """``prefix``: stands before the name of a setting. Of one provider among several, only its own
-    settings are compared."""
+    """Yield the name and message of each changed setting that needs a restart.
+
+    ``prefix`` is prepended to the names. For one provider among several, only that provider's
+    settings are compared.
+    """
     for flag in FLAGS:
         if flag.live or flag is Config.source:
             continue
@@ -63,8 +66,10 @@ def _differences(old: Config, new: Config, prefix: str) -> Iterator[tuple[str, s
 
 
 def change_of_providers(old: Config, new: Config) -> str | None:
-    """Why nothing of ``new`` can be used before a restart, or None. A reload can add and remove
-    tables ``[provider.NAME]``, but not let one be of another type."""
+    """Return why a change of providers prevents any reload until a restart, or None if it does not.
+
+    A reload can add and remove ``[provider.NAME]`` tables, but cannot change a provider's type.
+    """
     if not (old.providers or new.providers):
         return None
     before, after = ({p.provider_name: p.provider for p in c.by_provider} for c in (old, new))
@@ -89,7 +94,7 @@ def _shown(value: object) -> str:
 
 
 def described(instance: Instance) -> str:
-    """What the instance is doing, in one line for its supervisor (``systemctl status``)."""
+    """Return the instance's one-line status for its supervisor, as shown by ``systemctl status``."""
     if not instance.ready.is_set():
         return "starting"
     if instance.operations.stopping:
@@ -98,7 +103,7 @@ def described(instance: Instance) -> str:
 
 
 def sentence(status: Status) -> str:
-    """Whether it writes, how its load balancers are, and the worst thing that needs a person."""
+    """Summarize a status in one line: leadership, load balancer health and the most severe alert."""
     writes = "may not write" if status.lease is None else "may write"
     lbs = status.loadbalancers.values()
     healthy = sum(lb.state == "healthy" for lb in lbs)
@@ -120,7 +125,7 @@ RESTART = "config-restart"
 
 @dataclass(eq=False)
 class _Reload:
-    """``reply``: what came of it, once it is ``over``."""
+    """One requested reload. ``reply`` holds its result once ``over`` is set."""
 
     asked: trio.Event = field(default_factory=trio.Event)
     over: trio.Event = field(default_factory=trio.Event)
@@ -128,7 +133,10 @@ class _Reload:
 
 
 class Reloader:
-    """One reload at a time, in the background. ``load`` reads the configuration again."""
+    """Runs configuration reloads in the background, one at a time.
+
+    ``load`` rereads the configuration.
+    """
 
     def __init__(self, instance: Instance, load: Callable[[], Config], notifier: Notifier) -> None:
         self._instance = instance
@@ -138,26 +146,32 @@ class Reloader:
         self._is_busy = False
 
     async def perform(self) -> CommandReply:
-        """Asks for a reload, and waits for its result: every mistake, or what changed."""
+        """Request a reload and wait for its result: either all errors, or a summary of what was
+        applied.
+        """
         asked = self.ask()
         await asked.over.wait()
         return asked.reply
 
     def ask(self) -> _Reload:
-        """If a reload is running, another one follows, since the files may have changed
-        meanwhile."""
+        """Request a reload without waiting for it.
+
+        If one is already running, another follows, because the files may have changed since it
+        started.
+        """
         if self._is_busy:
             log.warning("a reload is under way already; another one follows when it has ended")
         self._next.asked.set()
         return self._next
 
     async def run(self) -> None:
-        """Until cancelled, also in the middle of a reload."""
+        """Run requested reloads until cancelled, which may interrupt a reload."""
         while True:
             present = self._next
             await present.asked.wait()
             self._next, self._is_busy = _Reload(), True
-            # Before the start is over the supervisor takes READY=1 for that.
+            # Do not notify systemd during startup: it would take READY=1 to mean that startup is
+            # complete.
             started = self._instance.ready.is_set()
             if started:
                 await self._notifier.insist_reloading()
@@ -169,11 +183,13 @@ class Reloader:
 
 
 async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply:
-    """Compares with the configuration at the start of the process: what differs there needs a
-    restart."""
+    """Reread and apply the configuration, and return the result for the operator.
+
+    Settings that need a restart are detected by comparing with the configuration at process start.
+    """
     running = instance.providers.in_force(instance.config)
     try:
-        # In a thread: thousands of endpoints take longer to read than the loop may stand still.
+        # Parse in a thread: thousands of endpoints would block the event loop for too long.
         config = await trio.to_thread.run_sync(load, abandon_on_cancel=True)
     except ConfigProblems as problems:
         _refuse(instance, problems)
@@ -231,7 +247,7 @@ def _tell_refused(instance: Instance, sentence: str, next_step: str) -> None:
 
 
 def _log_as(config: Config, running: Config) -> None:
-    """Applies -debug at once, and keeps all secrets, old and new, out of the log."""
+    """Apply the new --debug setting, and mask both the old and the new secrets in the log."""
     set_up_logging(
         debug=config.debug,
         as_json=running.json_logging,

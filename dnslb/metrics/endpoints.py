@@ -1,6 +1,6 @@
-"""How available each endpoint was since the process started, for /metrics.
+"""Tracks each endpoint's availability since process start, for /metrics.
 
-No decision waits for it: statuses are only queued, and a task of its own looks at them.
+Statuses are queued and processed by a separate task, so this never delays a failover.
 """
 
 from __future__ import annotations
@@ -18,15 +18,21 @@ from dnslb.model.health import VerdictState
 from dnslb.model.status import ChangeView, LoadBalancerView, renewed
 
 ENDPOINTS_MAX = 1000
-"""With more endpoints, these have no metrics of their own unless that is asked for."""
+"""The number of endpoints above which per-endpoint metrics are off, unless explicitly enabled."""
 WAITING_MAX = 1000
-"""Of more statuses the oldest are left out, so that short outages may be missing."""
+"""The maximum number of queued statuses.
+
+Beyond it the oldest are dropped, so short outages may be missed.
+"""
 
 Views = Mapping[str, LoadBalancerView]
 
 
 class _News(NamedTuple):
-    """``applied``: changes that the provider has accepted just now."""
+    """A queued status update.
+
+    ``applied`` has the DNS changes that the provider has just accepted.
+    """
 
     views: Views
     applied: Sequence[ChangeView]
@@ -35,19 +41,23 @@ class _News(NamedTuple):
 
 @dataclass(slots=True)
 class EndpointTotals:
-    """``withdrawals``: how often its address left DNS while it was down; ``withdrawal_s``: how long
-    that took in all, from the beginning of each outage."""
+    """The availability and withdrawal totals of one endpoint."""
 
     seen: Availability
     withdrawals: int = 0
+    """How many times its address was withdrawn from DNS while it was down."""
     withdrawal_s: float = 0.0
+    """The total time from the start of those outages until the withdrawal."""
 
     def turn(self, state: VerdictState | None, mono: float) -> None:
         self.seen.turn(state, max(mono, self.seen.since))
 
 
 class EndpointTally:
-    """``wanted`` None: counts while there are at most `ENDPOINTS_MAX`."""
+    """Accumulates per-endpoint availability metrics from successive statuses.
+
+    ``wanted`` turns them on or off; None turns them on for up to `ENDPOINTS_MAX` endpoints.
+    """
 
     def __init__(self, wanted: bool | None = None) -> None:
         self._wanted = wanted
@@ -58,22 +68,22 @@ class EndpointTally:
         self._of: dict[str, dict[tuple[str, str], EndpointTotals]] = {}
 
     def counts(self, views: Views) -> bool:
-        """Whether the endpoints of ``views`` have metrics."""
+        """Return whether per-endpoint metrics are enabled for these load balancers."""
         if self._wanted is not None:
             return self._wanted
-        # Asked for each status, so thousands of names are not added up to the end.
+        # This runs for every status, so stop summing as soon as the limit is exceeded.
         totals = accumulate(view.total for view in views.values())
         return all(total <= ENDPOINTS_MAX for total in totals)
 
     def put(self, views: Views, applied: Sequence[ChangeView], mono: float) -> None:
-        """Does not wait."""
+        """Queue a status update without blocking."""
         before, self._newest = self._newest, views
         if self._wanted is not False and (views is not before or applied):
             self._waiting.append(_News(views, applied, mono))
             self._filled.set()
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Process queued status updates until cancelled."""
         while True:
             while self._waiting:
                 await self._add(self._waiting.popleft())
@@ -94,7 +104,7 @@ class EndpointTally:
 
     def _look(self, view: LoadBalancerView, mono: float) -> None:
         known = self._of.get(view.name, {})
-        if view.frozen is not None:  # it shows no endpoints
+        if view.frozen is not None:  # a frozen load balancer lists no endpoints
             for totals in known.values():
                 totals.turn("unknown", mono)
             self._of[view.name] = known
@@ -115,7 +125,9 @@ class EndpointTally:
                 totals.withdrawal_s += max(0.0, mono - totals.seen.out_since)
 
     def totals(self, mono: float) -> Iterator[tuple[tuple[str, str, str], EndpointTotals]]:
-        """Until now, by load balancer, endpoint and address."""
+        """Yield each endpoint's totals up to ``mono``, keyed by load balancer, endpoint and
+        address.
+        """
         for lb, endpoints in self._of.items():
             for (endpoint, address), totals in endpoints.items():
                 totals.turn(totals.seen.state, mono)

@@ -1,7 +1,7 @@
-"""The Prometheus text format 0.0.4: metrics as values, and their bytes.
+"""Metric types and their encoding in the Prometheus text format 0.0.4.
 
-This is written by hand because prometheus_client appends ``_total`` to every counter, which would
-rename the counters taken over from the Go program.
+prometheus_client is not used because it appends ``_total`` to every counter, which would rename the
+counters inherited from the Go program.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ _HELP_ESCAPES = str.maketrans({"\\": r"\\", "\n": r"\n"})
 
 @dataclass(frozen=True, slots=True)
 class Family:
-    """One metric. ``samples``: values by the label's values; () for one without labels.
+    """A counter or gauge with all its samples.
 
-    Raises ValueError for a name that the format does not know.
+    Raises ValueError for an invalid metric or label name.
     """
 
     name: str
@@ -34,6 +34,7 @@ class Family:
     help: str
     labels: tuple[str, ...] = ()
     samples: Mapping[tuple[str, ...], float] = field(default_factory=dict)
+    """The value for each tuple of label values; the key is () for a metric without labels."""
 
     def __post_init__(self) -> None:
         for name in (self.name, *self.labels):
@@ -41,7 +42,7 @@ class Family:
                 raise ValueError(f"{name!r} is no name of a metric or label")
 
     def pieces(self) -> Iterator[str]:
-        """The text in parts that each take a millisecond or two."""
+        """Yield the metric's text in chunks that each take a millisecond or two to produce."""
         yield _head(self.name, self.kind, self.help)
         lines: list[str] = []
         for values, value in self.samples.items():
@@ -56,9 +57,9 @@ class Family:
 
 
 class Histogram:
-    """Counts observations by upper bound; mutable, for one owner.
+    """A mutable Prometheus histogram with a single owner.
 
-    ``bounds`` ascend; the one above all is implied.
+    ``bounds`` are the buckets' upper bounds in ascending order; the +Inf bucket is implied.
     """
 
     def __init__(self, name: str, help_: str, bounds: tuple[float, ...]) -> None:
@@ -75,7 +76,7 @@ class Histogram:
         return sum(self._counts)
 
     def observe(self, value: float) -> None:
-        """Counts one observation, in the unit that the name says."""
+        """Record one observation, in the unit of the metric."""
         self._counts[bisect_left(self._bounds, value)] += 1
         self._sum += value
 
@@ -93,7 +94,7 @@ class Histogram:
 
 
 def number(value: float) -> str:
-    """As the format writes it: whole numbers without a fraction, infinities and NaN by name."""
+    """Format a sample value: whole numbers without a fraction, and infinities and NaN by name."""
     if type(value) is int:
         return str(value)
     if math.isinf(value):
@@ -104,7 +105,7 @@ def number(value: float) -> str:
 
 
 def escaped(value: str) -> str:
-    """A label's value; for most there is nothing to do."""
+    """Escape a label value for the text format."""
     return value if value.isalnum() else value.translate(_LABEL_ESCAPES)
 
 
@@ -112,7 +113,7 @@ def _head(name: str, kind: str, help_: str) -> str:
     return f"# HELP {name} {help_.translate(_HELP_ESCAPES)}\n# TYPE {name} {kind}\n"
 
 
-@lru_cache(maxsize=16_384)  # several metrics have the same endpoints
+@lru_cache(maxsize=16_384)  # several metrics share the same endpoint labels
 def _labels(names: tuple[str, ...], values: tuple[str, ...]) -> str:
     if not names:
         return ""

@@ -1,8 +1,9 @@
-"""The table of all metrics: name, type, help text, labels, and where the value comes from.
+"""Defines every Prometheus metric: its name, type, help text, labels and value.
 
-The first group has the names, types and labels of the Go program, so that dashboards and alerts
-go on working; "etcdcontroller" there means any source of reports. The others begin with ``dnslb_``.
-Few metrics have endpoints as labels, and none does with ten thousand of them.
+The first group keeps the names, types and labels of the Go program, so that existing dashboards and
+alerts keep working; in those names, "etcdcontroller" stands for any source of health reports.
+dnslb's own metrics start with ``dnslb_``. Few metrics have per-endpoint labels, and those are off
+by default in large installations.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from dnslb.model.status import (
 )
 
 SYNC_MS_BOUNDS = tuple(20.0 * 2**k for k in range(10))
-"""Those of the Go program's histograms, in milliseconds."""
+"""The bucket bounds of the Go program's histograms, in milliseconds."""
 SECONDS_BOUNDS = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0)
 
 
@@ -42,34 +43,38 @@ def _sync_ms(name: str, text: str) -> Histogram:
 
 
 class Checks(NamedTuple):
-    """Of the built-in health checks. ``missed``: left out, since there was no time for them.
-    ``held``: connections that are open between checks now."""
+    """The counters of the built-in health checks."""
 
     started: int = 0
     missed: int = 0
+    """The number of checks that were skipped because the prober was overloaded."""
     held: int = 0
+    """The number of connections currently kept open between checks."""
 
 
 @dataclass
 class Counters:
-    """What the daemon counts itself, beside the controller's status. Totals only grow; labels are
-    few and never taken from what a client sent.
+    """The metrics that the daemon collects itself, in addition to those in the controller's status.
 
-    ``etcd_errors``, ``kubernetes_errors``: failed reads and writes there. ``faults``: unexpected
-    exceptions. ``stalled_s_max``: the longest stall of the event loop. ``refused``: clients that
-    were turned away, by (listener, reason). ``checks``: what the built-in ones have done.
-    ``endpoints``: how available each was.
+    Totals only increase. Label values are few, and are never taken from client input.
     """
 
     etcd_errors: int = 0
+    """The number of failed etcd reads and writes."""
     kubernetes_errors: int = 0
+    """The number of failed Kubernetes API reads and writes."""
     faults: int = 0
+    """The number of unexpected exceptions."""
     stalled_s_max: float = 0.0
+    """The duration of the longest event loop stall."""
     reloads: int = 0
     reloads_refused: int = 0
     checks: Callable[[], Checks] = Checks
+    """Returns the current counters of the built-in health checks."""
     refused: Counter[tuple[str, str]] = field(default_factory=Counter)
+    """The number of rejected clients, by listener and reason."""
     endpoints: EndpointTally = field(default_factory=EndpointTally)
+    """The availability of each endpoint."""
     dns_sync_ms: Histogram = field(
         default_factory=lambda: _sync_ms(
             "dnscontroller_dns_sync_time", "Time that a write to the provider takes, in ms."
@@ -102,11 +107,14 @@ class Counters:
     )
 
     def count_etcd_error(self) -> None:
-        """Counts a failed read or write at etcd."""
+        """Count a failed etcd read or write."""
         self.etcd_errors += 1
 
     def count_stall(self, stalled_s: float) -> None:
-        """Records how long the event loop stalled; the controller counts how often."""
+        """Record the duration of an event loop stall.
+
+        The controller counts the number of stalls.
+        """
         self.stalled_s_max = max(self.stalled_s_max, stalled_s)
 
 
@@ -114,12 +122,14 @@ LB_STATES: tuple[LoadBalancerState, ...] = ("healthy", "degraded", "down", "unkn
 CHANGE_STATES: tuple[ChangeState, ...] = ("pending", "held", "applying")
 DNS_ERRORS = ("read_failures", "write_failures")
 OTHER_ERRORS = ("commit_failures", "frozen")
-"""Names in `Status.counters`, where ``name:LABEL`` is the total of one label."""
+"""The error counters in `Status.counters`, where a key ``name:LABEL`` holds the total for one
+label.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class BuildInfo:
-    """What does not change while the program runs."""
+    """Facts about the process that do not change while it runs."""
 
     version: str
     election: str
@@ -130,7 +140,7 @@ class BuildInfo:
 
 @dataclass(frozen=True)
 class _Process:
-    """What the values are read from that a daemon and an agent have."""
+    """The inputs for the metrics that both a daemon and a standalone agent export."""
 
     counters: Counters
     started_wall: float
@@ -138,7 +148,7 @@ class _Process:
 
 @dataclass(frozen=True)
 class _Scrape(_Process):
-    """What the values of one scrape are read from."""
+    """The inputs for one scrape of a daemon's metrics."""
 
     status: Status
     cluster: ClusterView
@@ -159,7 +169,7 @@ class _Scrape(_Process):
 
     @cached_property
     def endpoints(self) -> Mapping[tuple[str, str, str], EndpointTotals] | None:
-        """None: they have no metrics."""
+        """The totals of each endpoint, or None if per-endpoint metrics are off."""
         tally = self.counters.endpoints
         return (
             dict(tally.totals(self.now.mono)) if tally.counts(self.status.loadbalancers) else None
@@ -175,13 +185,14 @@ S_contra = TypeVar("S_contra", bound=_Process, contravariant=True)
 
 @dataclass(frozen=True)
 class _Metric(Generic[S_contra]):
-    """``read``: the value, or the values by label (by a tuple of several); None: not shown."""
+    """The definition of a counter or gauge."""
 
     name: str
     kind: Kind
     labels: tuple[str, ...]
     help: str
     read: Callable[[S_contra], _Value]
+    """Returns the value, a mapping from label values to values, or None to omit the metric."""
 
     def family(self, scrape: S_contra) -> Family | None:
         value = self.read(scrape)
@@ -208,7 +219,7 @@ def _counter(
 def families(
     status: Status, cluster: ClusterView, counters: Counters, build: BuildInfo, now: Now
 ) -> Iterator[Family | Histogram]:
-    """All metrics of this moment, in the order of the table."""
+    """Yield the current values of all daemon metrics, in the order in which they are defined."""
     scrape = _Scrape(counters, build.started.wall, status, cluster, build, now)
     for metric in _METRICS:
         found = metric.family(scrape) if isinstance(metric, _Metric) else metric(scrape)
@@ -217,7 +228,7 @@ def families(
 
 
 def agent_families(counters: Counters, started_wall: float) -> Iterator[Family]:
-    """Those of a stand-alone agent."""
+    """Yield the current values of a standalone agent's metrics."""
     scrape = _Process(counters, started_wall)
     for metric in (*_PROCESS, *_CHECKS):
         if (found := metric.family(scrape)) is not None:
@@ -225,13 +236,13 @@ def agent_families(counters: Counters, started_wall: float) -> Iterator[Family]:
 
 
 def by_label(counters: Mapping[str, float], name: str) -> dict[str, float]:
-    """The controller's totals named ``name:LABEL``, by label."""
+    """Return the controller's counters named ``name:LABEL``, keyed by label."""
     prefix = f"{name}:"
     return {k.removeprefix(prefix): v for k, v in counters.items() if k.startswith(prefix)}
 
 
 def total(counters: Mapping[str, float], *names: str) -> float:
-    """The sum of the controller's totals of these names over all labels."""
+    """Return the sum of the named controller counters across all labels."""
     return sum(value for key, value in counters.items() if key.partition(":")[0] in names)
 
 
@@ -275,12 +286,12 @@ def _verdicts(s: _Scrape) -> dict[str, float] | None:
 
 
 def _effects(status: Status) -> Iterator[Attention]:
-    """What needs a person, without the rows that only sum it up."""
+    """Return the status's alerts, excluding the outage alerts that only summarize others."""
     return (row for row in status.attention if row.kind != OUTAGE)
 
 
 def _count(found: Iterator[str], words: Sequence[str]) -> dict[str, float]:
-    """How often each of ``words`` occurs, 0 included."""
+    """Count how often each of ``words`` occurs in ``found``, including zero counts."""
     counts = Counter(found)
     return {word: counts[word] for word in words}
 

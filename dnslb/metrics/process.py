@@ -1,4 +1,4 @@
-"""What Prometheus' own client libraries tell of their process; None for what cannot be read."""
+"""Reads the values of the standard Prometheus process metrics. Unavailable values are None."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import os
 import resource
 
 _UNLIMITED = float(2**64 - 1)
-"""As the library for Go shows it."""
+"""The value that Prometheus's Go client reports for an unlimited resource."""
 
 
 def cpu_s() -> float:
@@ -16,7 +16,7 @@ def cpu_s() -> float:
 
 def open_files() -> float | None:
     try:
-        return len(os.listdir("/proc/self/fd")) - 1  # without the one that this takes
+        return len(os.listdir("/proc/self/fd")) - 1  # exclude the listing's own descriptor
     except OSError:
         return None
 
@@ -26,7 +26,7 @@ def files_max() -> float:
 
 
 def memory_bytes(*, resident: bool) -> float | None:
-    """``resident``: that in RAM, not all that is mapped."""
+    """Return the process's resident memory if ``resident`` is set, otherwise its virtual memory."""
     try:
         with open("/proc/self/statm", "rb") as file:
             pages = file.read().split()

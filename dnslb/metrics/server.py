@@ -1,7 +1,8 @@
-"""The read-only HTTP port: ``/metrics``, ``/healthz``, ``/readyz``. No secrets, no commands.
+"""Serves ``/metrics``, ``/healthz`` and ``/readyz``, which are read-only and expose no secrets.
 
-``/healthz`` depends on the event loop alone, so that a provider's trouble never makes a supervisor
-kill the daemon. ``/readyz`` is about start and stop only.
+``/healthz`` only depends on the event loop, so that a provider outage never makes a supervisor kill
+the daemon. ``/readyz`` only fails during startup and shutdown, or after starting with a
+configuration error.
 """
 
 from __future__ import annotations
@@ -30,10 +31,10 @@ LIMITS = Limits(
     idle_s=120.0,
     grace_s=1.0,
 )
-"""For the server that gets these handlers."""
+"""The limits for the HTTP server that serves these routes."""
 
 NotReady = Callable[[], str | None]
-"""Why the daemon is not ready (it starts, it stops), in a sentence; None when it is."""
+"""Returns why the daemon is not ready (such as starting or stopping), or None when it is ready."""
 
 
 def make_handler(
@@ -45,10 +46,10 @@ def make_handler(
     clock: Clock,
     not_ready: NotReady,
 ) -> Handler:
-    """The handler for this port.
+    """Create the HTTP handler for a daemon's metrics port.
 
-    ``lease``: as it stands, with its end. A status tells whether one is held, and no end: that
-    moves several times a second.
+    ``lease`` returns the current lease with its expiry time. The status omits that time, because it
+    changes several times a second.
     """
 
     def read() -> Iterator[Family | Histogram]:
@@ -59,7 +60,9 @@ def make_handler(
 
 
 def make_agent_handler(counters: Counters, started_wall: float) -> Handler:
-    """The same for a stand-alone agent, which is ready once it listens."""
+    """Create the HTTP handler for the metrics port of a standalone agent, which is ready once it
+    listens.
+    """
     return _routes(lambda: agent_families(counters, started_wall), lambda: None)
 
 

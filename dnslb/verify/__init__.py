@@ -1,1 +1,1 @@
-"""Asks the authoritative servers what they answer: whether what was applied is published."""
+"""Queries the authoritative name servers to verify that they serve the records that dnslb wrote."""

@@ -1,6 +1,6 @@
-"""Looks at zones as resolvers do: to whom they are delegated, and whether their signatures hold.
+"""Checks each zone from a resolver's point of view: its delegation and its DNSSEC signature expiry.
 
-Nothing is asked outside of this machine unless a name server of the zone is there.
+No query leaves this machine unless the zone has a name server that is not on loopback.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ from dnslb.verify.servers import (
 
 FIRST_S, EVERY_S = 60.0, 3600.0
 ZONE_S = 5.0
-"""Between two zones."""
+"""The pause between the checks of two zones."""
 HOSTS_MAX = 3
-"""So many servers of the parent, or of those that a zone is delegated to, are asked."""
+"""The maximum number of name servers to try, in the parent zone or in the delegation."""
 ENDED_S = 300.0
-"""Signatures that ended a moment ago may only be over because a clock is not exact."""
+"""The grace period after a signature's expiry, to allow for clock skew."""
 DELEGATED, SIGNATURES = "delegated-elsewhere", "signatures-ended"
 
 Ask = Callable[[str, Question], Awaitable[Response | None]]
-"""Address and question → the answer; None if there is none."""
+"""Sends a query to an address; returns the response, or None if there is none."""
 Find = Callable[[str], Awaitable[tuple[Server, ...]]]
 
 
@@ -45,15 +45,19 @@ async def ask(address: str, asked: Question) -> Response | None:
 
 
 class Referral(NamedTuple):
-    """``hosts``: to whom the parent delegates the zone. ``is_signed``: resolvers that validate want
-    signatures."""
+    """A zone's delegation, as published in its parent zone."""
 
     hosts: frozenset[str]
+    """The name servers to which the parent delegates the zone."""
     is_signed: bool
+    """Whether the parent has a DS record, so that validating resolvers require signatures."""
 
 
 class Outside:
-    """``find``: zone → its name servers, as dnslb asks them; raises `NotKnown`."""
+    """Periodically alerts on zones that are delegated elsewhere or have expired DNSSEC signatures.
+
+    ``find`` returns the name servers that dnslb verifies for a zone, or raises `NotKnown`.
+    """
 
     def __init__(
         self,
@@ -76,7 +80,7 @@ class Outside:
         self._told: set[tuple[str, str]] = set()
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Check every zone periodically until cancelled."""
         due_mono: dict[str, float] = {}
         while True:
             await trio.sleep(FIRST_S)
@@ -90,7 +94,8 @@ class Outside:
                 if self._clock.now().mono < due_mono.get(zone, 0.0):
                     continue
                 await self._look(zone, records)
-                # What is told has to end soon after its cause.
+                # Recheck a zone with an alert sooner, so that the alert resolves soon after the
+                # fix.
                 is_told = any(zone == told for _, told in self._told)
                 due_mono[zone] = self._clock.now().mono + (FIRST_S if is_told else EVERY_S)
                 await trio.sleep(ZONE_S)
@@ -129,8 +134,11 @@ class Outside:
             self._alerts.clear(kind, zone)
 
     async def _referral(self, zone: str) -> Referral | None:
-        """What the closest parent that has name servers says; None if it does not delegate the
-        zone, or cannot be asked. Raises `NotKnown`."""
+        """Return the zone's delegation from the closest parent zone that has name servers.
+
+        Return None if that parent does not delegate the zone or does not respond. Raises
+        `NotKnown`.
+        """
         parent, hosts = zone, tuple[str, ...]()
         while not hosts and (parent := parent.partition(".")[2]):
             hosts = await self._name_servers(parent)
@@ -146,7 +154,9 @@ class Outside:
     async def _first_answer(
         self, hosts: Iterable[str], asked: Question
     ) -> tuple[str, Response | None]:
-        """Of the first of these hosts that answers."""
+        """Query the hosts in turn, and return the first one that responds together with its
+        response.
+        """
         for host in sorted(hosts)[:HOSTS_MAX]:
             for address in (await self._addresses(host))[:1]:
                 if (response := await self._ask(address, asked)) is not None:
@@ -159,8 +169,11 @@ class Outside:
         servers: Iterable[Server],
         records: Mapping[RRsetKey, tuple[str, ...]],
     ) -> str:
-        """Who answers other records, if none of the ``servers`` is among those that the zone is
-        delegated to, and the resolver of this machine does not lead to them either."""
+        """Describe a delegated name server that serves other records than ours, or return "".
+
+        There is no problem if the delegation includes one of ``servers``, or if this machine's
+        resolver returns our records.
+        """
         if any((server.name or "").lower() in referral.hosts for server in servers):
             return ""
         key = min(records)
@@ -176,14 +189,18 @@ class Outside:
         return f"{host}, which {answer} for {key}"
 
     async def _ended(self, zone: str, servers: Iterable[Server]) -> str:
-        """The first server whose signatures have ended, and since when. One without any may only
-        show this machine another view."""
+        """Describe the first server whose DNSSEC signatures have expired, or return "".
+
+        A server without signatures is ignored, because it may just be showing this machine a
+        different view.
+        """
         for server in servers:
             response = await self._ask(server.address, Question(zone, "SOA", dnssec=True))
             if response is None or not response.flags & AUTHORITATIVE:
                 continue
             ends = [
-                float(int.from_bytes(rdata[8:12], "big"))  # RFC 4034 3.1
+                # the signature's expiry time (RFC 4034 3.1)
+                float(int.from_bytes(rdata[8:12], "big"))
                 for rrs in _all_at(zone, response)
                 if rrs.rtype == RRSIG
                 for rdata in rrs.rdatas
@@ -194,7 +211,7 @@ class Outside:
 
 
 def _all_at(name: str, response: Response) -> Iterator[RRs]:
-    """All records at ``name``, also those of a delegation."""
+    """Return the response's records for ``name`` from both the answer and authority sections."""
     owner = name_wire(name)
     return (rrs for rrs in (*response.answer, *response.authority) if rrs.owner == owner)
 

@@ -1,7 +1,7 @@
-"""Asks one server one question, by UDP, or by TCP if the answer was truncated.
+"""Sends DNS queries to individual name servers over UDP, retrying over TCP if truncated.
 
-Only authoritative answers count: "there is no such record" is an answer; SERVFAIL, REFUSED and
-silence are not.
+Only authoritative responses count. "No such record" is a valid answer; SERVFAIL, REFUSED and
+timeouts are not.
 """
 
 from __future__ import annotations
@@ -44,15 +44,16 @@ _SHOWN_MAX = 4
 
 @dataclass(frozen=True, slots=True)
 class Records:
-    """Addresses in canonical form, in no order. None: the server says that there is no such record.
-    ``alias``: the target of a CNAME that is there instead."""
+    """An authoritative answer to an address query."""
 
     values: tuple[str, ...] = ()
+    """The addresses in canonical form, unordered; empty if the server has no such record."""
     ttl: int = 0
     alias: str | None = None
+    """The CNAME target, if the name is an alias instead."""
 
     def __str__(self) -> str:
-        """``answers 192.0.2.1, 192.0.2.2``."""
+        """Describe the answer, worded to follow the server's name in a message."""
         if self.alias is not None:
             return f"answers a CNAME to {self.alias}"
         if not self.values:
@@ -64,15 +65,16 @@ class Records:
 
 @dataclass(frozen=True, slots=True)
 class Silence:
-    """There was no valid answer. ``sentence`` continues after the server's name. ``unreachable``:
-    this machine has no route to such addresses. ``rcode``: that of a response that does not count;
-    "" if there was no response."""
+    """The result of a query that got no usable response."""
 
     sentence: str
+    """The reason, worded to follow the server's name in a message."""
     unreachable: bool = False
+    """Whether this machine has no route to the server's address."""
     rcode: str = field(default="", compare=False)
+    """The response code of an unusable response; "" if there was no response."""
     not_serving: bool = field(default=False, compare=False)
-    """The server responds to the query, but not with data of the zone that can be used."""
+    """Whether the server responded, but without usable data for the zone."""
 
     def __str__(self) -> str:
         return self.sentence
@@ -82,7 +84,7 @@ Answer = Records | Silence
 
 
 class Question(NamedTuple):
-    """``dnssec``: with the signatures of the zone."""
+    """A DNS question. ``dnssec`` requests the DNSSEC signatures as well."""
 
     name: str
     rtype: str
@@ -91,12 +93,12 @@ class Question(NamedTuple):
 
 
 def counts(response: Response) -> bool:
-    """Whether the server is authoritative for the zone of the question."""
+    """Return whether the response is an authoritative NOERROR or NXDOMAIN."""
     return _silence(response) is None
 
 
 def to_answer(asked: Question, response: Response) -> Answer:
-    """What ``response`` says of the addresses that were asked for."""
+    """Extract the queried addresses from a response, or the reason why it is unusable."""
     if (silence := _silence(response)) is not None:
         return silence
     if (alias := response.find(asked.name, CNAME)) is not None:
@@ -109,7 +111,7 @@ def to_answer(asked: Question, response: Response) -> Answer:
 
 
 def to_serial(asked: Question, response: Response) -> int | Silence:
-    """The serial in the SOA record of the zone that was asked for."""
+    """Extract the zone's serial from a response to an SOA query, or the reason why it is unusable."""
     if (silence := _silence(response)) is not None:
         return silence
     found = response.find(asked.name, SOA)
@@ -117,12 +119,12 @@ def to_serial(asked: Question, response: Response) -> int | Silence:
         return Silence(
             "answers without the SOA of this zone, so it does not serve it", not_serving=True
         )
-    # Five numbers stand at its end, the serial first.
+    # An SOA record ends with five 32-bit numbers, the first of which is the serial.
     return int.from_bytes(found.rdatas[0][-20:-16], "big")
 
 
 def to_targets(asked: Question, response: Response) -> tuple[str, ...]:
-    """The hosts that an NS RRset names."""
+    """Return the host names in a response to an NS query."""
     found = response.find(asked.name, NS)
     return () if found is None else tuple(map(name_text, found.rdatas))
 
@@ -137,9 +139,12 @@ def _silence(response: Response) -> Silence | None:
 
 
 REFUSED_S = 300.0
-"""How long a server that refused the key is asked without it."""
+"""How long a server that rejected the TSIG key is queried without it."""
 UNANSWERED_S = 10.0
-"""The same for one that did not answer: it may drop signed questions, or one packet was lost."""
+"""How long a server that ignored a signed query is queried without the key.
+
+It may drop signed queries, or a packet may simply have been lost.
+"""
 _SERVERS_MAX = 4096
 
 SocketAddress = tuple[str, int]
@@ -147,11 +152,13 @@ T = TypeVar("T")
 
 
 class KeyUse:
-    """Which servers are asked with the TSIG key, since the key may choose the view that answers.
+    """Decides which name servers are queried with the TSIG key, which may select the view that
+    responds.
 
-    The server that the key belongs to is always asked with it. Others are, too, since a secondary
-    may know the key and have the same views. If a server does not accept the key, it is asked
-    without. ``key``: called for each question, so that a new key is used at once.
+    Queries to the primary, which owns the key, are always signed. Queries to other servers are too,
+    because a secondary may have the same key and views; a server that does not accept the key is
+    temporarily queried without it. ``key`` is called for every query, so that a rotated key is used
+    immediately.
     """
 
     def __init__(self, key: Callable[[], Signer | None]) -> None:
@@ -164,7 +171,10 @@ class KeyUse:
         return self._key() is not None
 
     def key_for(self, place: SocketAddress, *, owner: bool) -> Signer | None:
-        """``owner``: the key belongs to this server."""
+        """Return the key to sign a query to this server with, if any.
+
+        ``owner`` marks the key's own server.
+        """
         key = self._key()
         if key is None or owner:
             return key
@@ -178,7 +188,7 @@ class KeyUse:
         self._put(self._without, place, (key, mono_s() + REFUSED_S))
 
     def unanswered(self, place: SocketAddress, key: Signer | None) -> None:
-        """``key``: what the question was signed with."""
+        """Record a query timeout. ``key`` is the key that the query was signed with, if any."""
         if key is None:
             self._without.pop(place, None)
         elif self._accepted.get(place) != key:
@@ -199,14 +209,17 @@ _NO_WAY = frozenset(
 
 
 class Server(NamedTuple):
-    """One address of a server; ``name``: of the host, where it has one. ``has_key``: the TSIG key
-    belongs to it. ``guessed``: nobody said that it has to answer this machine."""
+    """One address of a name server."""
 
     address: str
     port: int = 53
     name: str | None = None
+    """The server's host name, if known."""
     has_key: bool = False
+    """Whether this is the primary, which owns the TSIG key."""
     guessed: bool = False
+    """Whether the server was auto-detected, so that it is not required to respond to this machine.
+    """
 
     def __str__(self) -> str:
         where = self.address
@@ -216,13 +229,16 @@ class Server(NamedTuple):
 
 
 class Exchange:
-    """Shared by all tasks that ask. Limits the number of sockets, in all and for each server.
-    ``key``: questions are signed with it if servers accept that (`KeyUse`). It is called each
-    time."""
+    """The DNS client shared by all verification tasks. It limits open sockets, in total and per
+    server.
+
+    ``key`` is called for every query, and returns the TSIG key to sign with where the server
+    accepts it (see `KeyUse`).
+    """
 
     def __init__(self, key: Callable[[], Signer | None] = lambda: None) -> None:
         self._sockets = trio.CapacityLimiter(SOCKETS_MAX)
-        # The limiter of a server exists only while it is used.
+        # Weak references, so that a server's limiter only exists while it is in use.
         self._servers = WeakValueDictionary[tuple[str, int], trio.CapacityLimiter]()
         self._keys = KeyUse(key)
 
@@ -233,20 +249,26 @@ class Exchange:
     async def ask(
         self, server: Server, asked: Question, limit_s: float, *, signed: bool = True
     ) -> Answer:
-        """The server's answer within so many seconds. Every failure is `Silence`."""
+        """Query a server for addresses within ``limit_s`` seconds.
+
+        Any failure is returned as `Silence`.
+        """
         reply = await self.exchange(server, asked, limit_s, signed=signed)
         return reply if isinstance(reply, Silence) else to_answer(asked, reply)
 
     async def exchange(
         self, server: Server, asked: Question, limit_s: float, *, signed: bool = True
     ) -> Response | Silence:
-        """The whole response. ``signed`` False: the key is left out."""
+        """Send a query and return the full response or the failure.
+
+        ``signed=False`` omits the TSIG key.
+        """
         place = server.address, server.port
         key = self._keys.key_for(place, owner=server.has_key) if signed else None
         limiter = self._servers.get(place)
         if limiter is None:
             limiter = self._servers[place] = trio.CapacityLimiter(SERVER_SOCKETS_MAX)
-        # The limit of the server first, so that a slow server does not use up the limit for all.
+        # Take the per-server limit first, so that a slow server cannot exhaust the global one.
         async with limiter, self._sockets:
             try:
                 with trio.fail_after(limit_s):
@@ -263,7 +285,9 @@ class Exchange:
     async def _ask_with_key(
         self, server: Server, asked: Question, key: Signer, limit_s: float
     ) -> Response | Silence:
-        """Asks again without the key, if it is not this server's and does not lead to the zone."""
+        """Send a signed query, and retry unsigned if a server other than the primary gives no
+        usable response.
+        """
         place = server.address, server.port
         try:
             reply = await _exchange(server, asked, key, limit_s)
@@ -281,14 +305,15 @@ class Exchange:
 
 
 NO_TCP, NO_KEY = "TRUNCATED", "KEY REFUSED"
-"""In place of an rcode, where a server answers: but not by TCP, which this answer needs, or that it
-refuses our key."""
+"""Pseudo response codes: the response was truncated and TCP failed, or the server rejected our TSIG
+key.
+"""
 
 
 async def _exchange(
     server: Server, asked: Question, key: Signer | None, limit_s: float
 ) -> Response | Silence:
-    """Raises `NotSigned` and `PeerRefusal`."""
+    """Send a query over UDP, and over TCP if truncated. Raises `NotSigned` or `PeerRefusal`."""
     name, rtype, rclass, dnssec = asked
     message_id = secrets.randbits(16)
     wire = query(name, rtype, message_id, rclass, edns=True, dnssec=dnssec)
@@ -297,7 +322,7 @@ async def _exchange(
     if not reply.flags & TRUNCATED:
         return reply
     why = ""
-    # Before the time is over, so that it is known what took too long.
+    # Give up before the caller's deadline, so that the failure can be attributed to TCP.
     with trio.move_on_at(trio.current_effective_deadline() - 0.3 * limit_s):
         try:
             return await ask_by_tcp(server.address, server.port, request)

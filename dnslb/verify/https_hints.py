@@ -1,7 +1,7 @@
-"""Looks for dead addresses in HTTPS records (RFC 9460).
+"""Alerts on HTTPS records (RFC 9460) whose address hints point to unhealthy endpoints.
 
-Browsers ask for such a record, and may connect to the addresses in its hints before they know those
-of the name. dnslb keeps only A and AAAA records, so somebody else has to correct it.
+Browsers query these records and may connect to the hinted addresses before they have resolved the
+name. dnslb only manages A and AAAA records, so the operator has to fix the hints.
 """
 
 from __future__ import annotations
@@ -19,14 +19,17 @@ from dnslb.verify.servers import ASK_S_MAX, NotKnown
 
 EVERY_S = 10.0
 NAME_S = 0.1
-"""Between two names."""
+"""The pause between the queries for two names."""
 DEAD_HINT = "dead-hint"
 _HINTS = {4: 4, 6: 16}
-"""The keys of ``ipv4hint`` and ``ipv6hint``, and how many bytes an address has."""
+"""The address size in bytes for the parameter keys of ``ipv4hint`` and ``ipv6hint``."""
 
 
 class Hints:
-    """``find``: zone → its name servers, as dnslb asks them; raises `NotKnown`."""
+    """Periodically checks HTTPS records for hints at withdrawn, unhealthy addresses.
+
+    ``find`` returns the name servers that dnslb verifies for a zone, or raises `NotKnown`.
+    """
 
     def __init__(self, find: Find, exchange: Exchange, standing: Standing, alerts: Alerts) -> None:
         self._find = find
@@ -36,7 +39,7 @@ class Hints:
         self._told: set[str] = set()
 
     async def run(self) -> None:
-        """Runs until cancelled. Only names with dead addresses are asked for."""
+        """Check the names that have unhealthy addresses, until cancelled."""
         while True:
             await trio.sleep(EVERY_S)
             dead = self._standing.dead()
@@ -49,7 +52,9 @@ class Hints:
                 await trio.sleep(NAME_S)
 
     async def _ask(self, zone: str, name: str) -> set[str] | None:
-        """The addresses that the first server that answers hints at; None if none does."""
+        """Return the address hints served by the first name server that responds, or None if none
+        does.
+        """
         try:
             servers = await self._find(zone)
         except NotKnown:
@@ -79,8 +84,10 @@ class Hints:
 
 
 def hints_in(rdata: bytes) -> Iterator[str]:
-    """The addresses in an HTTPS record: priority, target, then keys with their values. None in one
-    that is cut off."""
+    """Yield the hinted addresses in an HTTPS record's data, tolerating truncated data.
+
+    The data consists of a priority, a target name, and then key-value parameters.
+    """
     try:
         at = name_end(rdata, 2)
     except IndexError:

@@ -1,7 +1,7 @@
-"""Asks again and again for what stands in DNS.
+"""Periodically verifies that the name servers still serve the published records.
 
-A server may lose a zone long after it answered all of it: a secondary whose transfers fail lets it
-expire, a primary does not load it after a restart, or somebody restores an old copy.
+A server can lose a zone long after it served it correctly: a secondary expires it when transfers
+fail, a primary fails to load it after a restart, or an old copy is restored.
 """
 
 from __future__ import annotations
@@ -21,18 +21,25 @@ from dnslb.verify.propagation import Tell, Watch
 from dnslb.verify.servers import ASK_S_MAX, NotKnown
 
 ROUND_S, QUICK_ROUND_S = 10.0, 3.0
-"""Each name is asked for once in this time, but at most two names a second, or twenty. Quick ones
-are for providers that do not notice themselves within seconds what others change."""
+"""The target time for querying every name once, limited to 2 names per second (20 in quick mode).
+
+Quick mode is for providers that cannot detect external changes within seconds themselves.
+"""
 NAME_S_MIN, QUICK_NAME_S_MIN = 0.5, 0.05
 PAUSE_S, PAUSE_S_MAX = 10.0, 300.0
-"""Between two readings of a zone whose servers go on giving other answers."""
+"""The initial and maximum interval between rereads of a zone whose servers keep returning other
+records.
+"""
 LOOK_S = 1.0
-"""Between two looks at whether what is in doubt is still to be answered."""
+"""The interval for checking whether the mismatched records are still the expected ones."""
 TTL_MAX = 2**31 - 1
 
 
 class Patrol:
-    """Only finds what is to be looked at: `Watch` asks again before it says anything."""
+    """Cycles through the published names and queries their name servers for mismatches.
+
+    It only finds suspects: `Watch` queries them again before anything is reported.
+    """
 
     def __init__(
         self,
@@ -53,7 +60,7 @@ class Patrol:
         self._doubts: dict[str, dict[RRsetKey, Expected]] = {}
 
     async def run(self) -> None:
-        """Runs until cancelled."""
+        """Query all published names in repeated rounds until cancelled."""
         while True:
             names = self._standing.names()
             if not names:
@@ -73,7 +80,9 @@ class Patrol:
                 self._review(zone, doubts)
 
     def _review(self, zone: str, doubts: Mapping[RRsetKey, Expected]) -> None:
-        """Forgets what is settled, or expected no longer."""
+        """Drop the suspected mismatches that have been resolved or whose expected records have
+        changed.
+        """
         open_ = self._watch.doubts_in(zone)
         self._doubts[zone] = still = {k: e for k, e in doubts.items() if k in open_}
         gone = {key for key, one in still.items() if self._expected(zone, key) != one.rrset}
@@ -97,7 +106,7 @@ class Patrol:
         try:
             servers = (await self._watch.find(zone)).servers
         except NotKnown:
-            return  # said when something was written
+            return  # this error is reported when a write is verified
         wrong: set[RRsetKey] = set()
 
         async def ask(server: Server, key: RRsetKey) -> None:
@@ -121,7 +130,9 @@ class Patrol:
     async def _is_right(
         self, zone: str, server: Server, key: RRsetKey, values: tuple[str, ...]
     ) -> bool:
-        """Also where the server does not have to answer this machine."""
+        """Return whether the server returns ``values``, or is excused as unreachable or not serving
+        the zone.
+        """
         answer = await self._exchange.ask(server, Question(*key), ASK_S_MAX)
         if isinstance(answer, Silence):
             return answer.unreachable or not self._watch.is_of_zone(zone, server)
@@ -129,8 +140,11 @@ class Patrol:
 
 
 class Observer:
-    """Implements `dnslb.ports.Verifier`: `Watch` asks for what was written, `Patrol` for what
-    stands, `Outside` looks at the zones as resolvers do, and `Hints` for addresses elsewhere."""
+    """Runs all DNS verification tasks of one provider. Implements `dnslb.ports.Verifier`.
+
+    `Watch` verifies recent writes, `Patrol` rechecks the published records, `Outside` checks
+    delegation and DNSSEC, and `Hints` checks the address hints in HTTPS records.
+    """
 
     def __init__(
         self, watch: Watch, exchange: Exchange, clock: Clock, *, is_quick: bool = False

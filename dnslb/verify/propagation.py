@@ -1,7 +1,7 @@
-"""Asks the servers of each zone until they answer what was applied.
+"""Polls each zone's name servers until they serve the records that were written.
 
-An RRset counts as seen when every server that can be asked has answered it. If no server can be
-asked, nothing counts as seen. Each result is reported once, and nothing waits for it.
+An RRset counts as propagated once every reachable server has returned it. If no server is
+reachable, nothing counts as propagated. Each result is reported once, and no write waits for it.
 """
 
 from __future__ import annotations
@@ -42,29 +42,45 @@ from dnslb.verify.servers import ASK_S_MAX, HERE, Found, NotKnown, ServerFinder,
 
 BATCH_MAX = 8
 BATCHES_MAX = 32
-"""Questions in one round. Between rounds, new records are added and results are reported."""
+"""The maximum number of query batches in one round.
+
+New records are added and results are reported between rounds.
+"""
 UNHURRIED_S = 0.05
-"""Pause between batches of records from the start of the lease, which may be a large zone."""
+"""The pause between batches when verifying the records found on acquiring the lease, of which there
+may be many.
+"""
 NAMES_TOLD_MAX = 3
 ANSWER_S = (0.5, 1.0, 2.0)
-"""How long an answer may take, by attempt. Lost packets are repeated soon."""
+"""The query timeout for each successive attempt.
+
+It starts short, so that lost packets are retried quickly.
+"""
 TOLD_AFTER_S = 1.0
-"""A lag is reported from this age on. NOTIFY and a transfer take less."""
+"""How long a server must lag before it is reported.
+
+A NOTIFY and zone transfer normally take less.
+"""
 SLOW_S = 10.0
-"""Between rounds at most, once everything that is missing is overdue."""
+"""The longest interval between polling rounds once all missing records are overdue."""
 ANSWERED_S = 30.0
-"""Between two words on what people get at names where a server lags, if nothing else is new."""
+"""The minimum interval between reports that only add to the list of addresses served by lagging
+servers.
+"""
 REPLACED_MAX = 16
-"""Records that were replaced before a server had them, and are remembered for each RRset."""
+"""The number of superseded versions remembered for each RRset that a server has not caught up on.
+"""
 GUESS_S = 30.0
-"""Between rounds, while a server that was only guessed gives no answer."""
+"""The polling interval for an auto-detected server that does not respond."""
 GUESS_TRIES = 3
-"""So many questions without an answer, and a server that was only guessed is none of the zone's."""
+"""The number of unanswered queries after which an auto-detected server is assumed not to serve the
+zone.
+"""
 _PACE = Backoff(first_s=0.02, max_s=2.0, factor=1.5, jitter=0.2)
 
 
 class Miss(NamedTuple):
-    """What a server answered instead of the expected records."""
+    """What a name server returned instead of the expected records."""
 
     sentence: str
     answer: Answer | None = None
@@ -75,14 +91,16 @@ class Miss(NamedTuple):
 
 
 class ServerWatch:
-    """One server of one zone, and the records that it has not answered yet.
+    """Polls one name server of a zone for the records that it does not serve yet.
 
-    It is asked in rounds, which grow only while it answers as expected. So a server that lags or is
-    silent gets one question a round, however much is missing there. A record that is missing goes
-    to the end of ``missing``, so that the others are asked for, too. Newer records do not make the
-    time shorter for which the server has been late. ``was_read``: the records at the start of the
-    lease were read from this server. ``serves``: which servers have ever answered for the zone; it
-    is shared by all watches of the zone.
+    The server is queried in rounds, which continue only while it returns the expected records. A
+    lagging or unresponsive server therefore gets one query per round, however many records it
+    lacks. A record that is still missing moves to the end of ``missing``, so that the others get
+    their turn. Newer versions of a record do not reset the time for which the server has lagged.
+
+    ``was_read`` means that the zone was read from this server when the lease was acquired.
+    ``serves`` records which servers have ever answered for the zone, and is shared by all of the
+    zone's watches.
     """
 
     def __init__(
@@ -117,8 +135,11 @@ class ServerWatch:
         gone: set[RRsetKey],
         doubts: Collection[RRsetKey] = (),
     ) -> None:
-        """``new`` comes first, since the server may have it already. ``doubts``: what may not be
-        answered any more, also where it was read."""
+        """Start polling for the records in ``new``, and stop for those in ``gone``.
+
+        New records are queried first, since the server may already have them. ``doubts`` are
+        suspected mismatches, which are queried even on the server that the zone was read from.
+        """
         if self._was_read:
             gone = gone | {k for k, one in new.items() if one.plan_id is None and k not in doubts}
             new = {key: expected for key, expected in new.items() if key not in gone}
@@ -144,8 +165,7 @@ class ServerWatch:
         self._replaced.pop(key, None)
 
     async def round(self) -> bool:
-        """Asks for missing records, as many as fit into one round. Returns whether all were
-        there."""
+        """Query one round of missing records; return whether every response was as expected."""
         size, missed = 1, False
         for _ in range(BATCHES_MAX):
             asked = list(islice(self.missing.values(), size))
@@ -162,7 +182,9 @@ class ServerWatch:
         return not missed
 
     def _apply_answer(self, expected: Expected, answer: Answer) -> bool:
-        """Whether the answer is as expected, or something else is expected by now."""
+        """Record a response; return whether it matched, or the expected records have changed since
+        the query.
+        """
         key = expected.key
         self.unreachable = None
         if isinstance(answer, Records):
@@ -183,14 +205,18 @@ class ServerWatch:
         return False
 
     def _note_progress(self, key: RRsetKey, answer: Records) -> None:
-        """A server that follows slowly has what was expected a while ago."""
+        """If the server returns a superseded version of the records, count it as caught up to that
+        version.
+        """
         replaced = self._replaced.get(key, [])
         for i, earlier in enumerate(replaced):
             if earlier.is_met_by(answer.values, answer.ttl):
                 self._replaced[key] = replaced[i + 1 :]
 
     def _is_no_server(self, silence: Silence) -> bool:
-        """Whether the server was only guessed, and does not serve the zone to this machine."""
+        """Return whether this is an auto-detected server that does not serve the zone to this
+        machine.
+        """
         if not self.server.guessed or self._serves.get(self.server):
             return False
         if silence.rcode in ("SERVFAIL", NO_TCP):
@@ -222,7 +248,7 @@ class ServerWatch:
         return answer
 
     async def _without_wildcard(self, answer: Records, name: str, rtype: str) -> Answer:
-        """If a name is gone, a wildcard above may answer for it. That counts as no record."""
+        """Treat the response for a deleted name as empty if it comes from a wildcard record."""
         while name != self._zone and "." in name:
             name = name.partition(".")[2]
             above = await self._question(f"*.{name}", rtype)
@@ -234,7 +260,8 @@ class ServerWatch:
         limit_s = ANSWER_S[min(self.attempt, len(ANSWER_S) - 1)]
         answer = await self._exchange.ask(self.server, Question(name, rtype), limit_s)
         if isinstance(answer, Silence) and answer.rcode == "SERVFAIL" and self.server.guessed:
-            # A resolver without a network fails for every name. This one never exists (RFC 6761).
+            # An offline resolver returns SERVFAIL for every name, even this one that never exists
+            # (RFC 6761).
             other = await self._exchange.ask(self.server, Question("invalid", "A"), limit_s)
             if isinstance(other, Silence) and other.rcode == answer.rcode:
                 return Silence(
@@ -243,15 +270,18 @@ class ServerWatch:
         return answer
 
     async def serial(self) -> int | None:
-        """The serial that it answers; None if there is no answer that counts."""
+        """Return the zone serial that this server serves, or None without an authoritative
+        response.
+        """
         asked = Question(self._zone, "SOA")
         response = await self._exchange.exchange(self.server, asked, ASK_S_MAX)
         serial = response if isinstance(response, Silence) else to_serial(asked, response)
         return None if isinstance(serial, Silence) else serial
 
     async def look_closer(self, zone: ZoneWatch, mono: float, timeout_s: float) -> None:
-        """Finds out, once a record is overdue, why the server has other ones: because it shows
-        another view, or by its serial."""
+        """Diagnose an overdue record: check whether the server shows another view, or else compare
+        serials.
+        """
         self._other_view, self._serials, self._is_older = False, None, False
         if not self.missing or not self._misses or not self._is_overdue(mono, timeout_s):
             return
@@ -269,12 +299,14 @@ class ServerWatch:
         return mono - self._oldest().applied_mono >= timeout_s
 
     def _oldest(self) -> Expected:
-        """What has been missing for the longest time, be it replaced by now."""
+        """Return the record version that has been missing the longest, even if it has been
+        superseded.
+        """
         replaced = (earlier[0] for earlier in self._replaced.values() if earlier)
         return min((*self.missing.values(), *replaced), key=attrgetter("applied_mono"))
 
     def pause_s(self, mono: float, timeout_s: float, jitter: float) -> float:
-        """The pause until the next round, after one in which something was missing."""
+        """Return the delay before the next round, given that records are still missing."""
         if self.unreachable is not None and self.server.guessed:
             return GUESS_S
         newest_mono = max(expected.applied_mono for expected in self.missing.values())
@@ -283,13 +315,18 @@ class ServerWatch:
         return _PACE.delay_s(max(self.attempt, 1), jitter)
 
     def answers(self) -> dict[RRsetKey, tuple[str, ...]]:
-        """The addresses that it answers at names where others are expected."""
+        """Return the addresses that this server serves for the RRsets where it differs from the
+        expected ones.
+        """
         misses = ((key, miss.answer) for key, miss in self._misses.items())
         return {key: answer.values for key, answer in misses if isinstance(answer, Records)}
 
     def _has_our_zone(self) -> bool:
-        """Whether what a guessed server answers is an older version of what is written, and not
-        another zone of the same name, which may be right for this machine."""
+        """Return whether an auto-detected server serves an older version of our zone.
+
+        The alternative is an unrelated zone of the same name, which may be correct for this
+        machine.
+        """
         if self._last_miss.silent or self._is_older:
             return True
         found = self.answers()
@@ -302,15 +339,20 @@ class ServerWatch:
     def to_lag(
         self, mono: float, timeout_s: float, reload_s: float, *, is_new_here: bool
     ) -> Lag | None:
-        """None if nothing has been missing for long. ``reload_s``: what a guessed server may take.
-        ``is_new_here``: whether another server of this machine has everything."""
+        """Return a report of this server's lag, or None if it is unreachable or not lagging
+        noticeably.
+
+        ``reload_s`` is the time allowed for an auto-detected server to load the zone.
+        ``is_new_here`` means that another server on this machine is up to date.
+        """
         if not self.missing or not self._misses or self.unreachable is not None:
             return None
         oldest = self._oldest()
         oldest_s = mono - oldest.applied_mono
         if oldest_s < TOLD_AFTER_S:
             return None
-        # Of the first one, so that the sentence stays; unless the server is another case by now.
+        # Describe the first key's mismatch, to keep the message stable, unless the server has since
+        # started or stopped responding.
         miss = self._misses[min(self._misses)]
         if miss.silent != self._last_miss.silent:
             miss = self._last_miss
@@ -331,19 +373,21 @@ class ServerWatch:
 
 
 SERVERS_S_MAX = 300.0
-"""After this time, the servers of a zone are looked up again."""
+"""How long a zone's list of name servers is cached."""
 _SEARCH = Backoff(first_s=1.0, max_s=60.0, factor=2.0, jitter=0.2)
 
 Tell = Callable[[Sighting], None]
 Jitter = Callable[[], float]
 FileSerials = Callable[[str], tuple[int, int] | None]
-"""Zone → the first serial that its zone file is known to have had, and the newest."""
+"""Returns the oldest known and the latest serial of a zone's file, or None if it has no file."""
 
 
 class Watch:
-    """A task for each zone from which records are expected, and in it one for each server.
-    ``timeout_s``: `-verify-timeout`. ``reload_s``: how long a guessed server may have an old zone,
-    since somebody else reloads it."""
+    """Verifies that written records reach all name servers, with one task per zone and server.
+
+    ``timeout_s`` is `--verify-timeout`. ``reload_s`` is how long an auto-detected server may serve
+    an old zone when something other than dnslb reloads it.
+    """
 
     def __init__(
         self,
@@ -371,24 +415,26 @@ class Watch:
         self._tell: Tell | None = None
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, Expected]) -> None:
-        """As `dnslb.ports.Verifier`."""
+        """Replace the records expected in a zone; see `dnslb.ports.Verifier.expect_nowait`."""
         if (watch := self._zone(zone, is_new=bool(expected))) is not None:
             watch.expect(expected)
             if not expected:
                 watch.tell_anew()
 
     def doubt_nowait(self, zone: str, doubts: Mapping[RRsetKey, Expected]) -> None:
-        """These may not be answered any more. Replaces those that were told before."""
+        """Replace the zone's suspected mismatches: published records that a server may no longer
+        serve.
+        """
         if (watch := self._zone(zone, is_new=bool(doubts))) is not None:
             watch.doubt(doubts)
 
     def doubts_in(self, zone: str) -> Collection[RRsetKey]:
-        """What is not settled yet of `doubt_nowait`."""
+        """Return the suspected mismatches from `doubt_nowait` that are still unresolved."""
         watch = self._zones.get(zone)
         return () if watch is None else watch.doubts.keys()
 
     def is_of_zone(self, zone: str, server: Server) -> bool:
-        """Whether the server has to answer for the zone, as far as is known."""
+        """Return whether the server is known to be required to serve the zone."""
         return not server.guessed or self._serves.get(zone, {}).get(server, False)
 
     def _zone(self, zone: str, *, is_new: bool) -> ZoneWatch | None:
@@ -409,7 +455,8 @@ class Watch:
 
     async def _run_zone(self, watch: ZoneWatch) -> None:
         await watch.run()
-        # No wait since it found that nothing is expected: what comes now needs a new watch.
+        # No task has run since the watch found nothing left to verify, so later records get a new
+        # watch.
         del self._zones[watch.zone]
 
     # ------------------------------------------------------------------- for the zones' watches
@@ -432,8 +479,10 @@ class Watch:
         return self._clock.now().mono
 
     async def find(self, zone: str) -> Found:
-        """The servers as found lately, or older ones if they cannot be found now. Raises
-        `NotKnown`."""
+        """Return the zone's name servers, from the cache if it is fresh or the lookup fails.
+
+        Raises `NotKnown` if the lookup fails and nothing is cached.
+        """
         known = self._found.get(zone)
         if known is not None and self.mono() < known[1] + SERVERS_S_MAX:
             return known[0]
@@ -448,7 +497,11 @@ class Watch:
 
 
 class ZoneWatch:
-    """The records that are expected in one zone, and its servers."""
+    """Tracks the expected records of one zone, and polls each of its name servers for them.
+
+    A record stops being watched once every reachable server has returned it. The task ends when no
+    records remain.
+    """
 
     def __init__(self, zone: str, watch: Watch) -> None:
         self.zone = zone
@@ -463,15 +516,16 @@ class ZoneWatch:
         self.views = watch.views
 
     def had_serial(self, serial: int) -> bool:
-        """Whether the zone file is known to have had it."""
+        """Return whether the serial is within the range that the zone file is known to have had."""
         if (serials := self._watch.file_serials(self.zone)) is None:
             return False
         first, newest = serials
         return not (is_newer(first, serial) or is_newer(serial, newest))
 
     async def newest_serial(self, late: ServerWatch) -> tuple[int, str] | None:
-        """That of what is written, and where it is, by the zone file or a server that is not
-        ``late``."""
+        """Return the zone's current serial and its source: the zone file, or a server other than
+        ``late``.
+        """
         if (serials := self._watch.file_serials(self.zone)) is not None:
             return serials[1], "the zone file"
         others = [one for one in self._servers.values() if not one.missing]
@@ -487,7 +541,7 @@ class ZoneWatch:
         return None
 
     def doubt(self, doubts: Mapping[RRsetKey, Expected]) -> None:
-        """Replaces the records that may not be answered any more."""
+        """Replace the suspected mismatches: published records that a server may no longer serve."""
         expected = {k: e for k, e in self._expected.items() if k not in self.doubts}
         self.doubts = {k: e for k, e in doubts.items() if k not in expected}
         self.expect(expected)
@@ -495,19 +549,25 @@ class ZoneWatch:
             self._tell_state(Sighting(self.zone))
 
     def tell_anew(self) -> None:
-        """What was told of the zone is forgotten there."""
+        """Forget the last report, which the controller has discarded, so that the next one is sent
+        in full.
+        """
         self._told = Sighting(self.zone)
 
     def expect(self, expected: Mapping[RRsetKey, Expected]) -> None:
-        """Replaces the expected records, but for those in doubt. Those that stay the same are still
-        watched."""
+        """Replace the expected records, keeping the suspected mismatches.
+
+        Unchanged records stay watched.
+        """
         self.doubts = {k: e for k, e in self.doubts.items() if k not in expected}
         expected = {**self.doubts, **expected}
         known = self._expected.get
-        # Most objects are the same as before, and there can be thousands.
+        # Compare by identity first: there can be thousands of records, and most are unchanged
+        # objects.
         new = {k: e for k, e in expected.items() if known(k) is not e and known(k) != e}
         gone = self._expected.keys() - expected.keys()
-        # Objects that are being asked for are kept: `ServerWatch` compares them by identity.
+        # Keep the existing objects of unchanged records, because `ServerWatch` compares them by
+        # identity.
         kept = {k: e for k, e in self._expected.items() if k in expected and k not in new}
         self._expected = {**new, **kept}
         for server in self._servers.values():
@@ -516,7 +576,7 @@ class ZoneWatch:
             self._over.set()
 
     async def run(self) -> None:
-        """Runs until nothing is expected."""
+        """Poll the zone's name servers until no records remain to be verified."""
         while self._expected:
             self._over = trio.Event()
             found = await self._find()
@@ -524,7 +584,9 @@ class ZoneWatch:
                 await self._ask(found)
 
     async def _find(self) -> Found | None:
-        """The servers to ask; None if nothing is expected any more."""
+        """Look up the zone's name servers, retrying on failure; return None once nothing is left to
+        verify.
+        """
         attempt = 0
         while self._expected:
             try:
@@ -537,10 +599,13 @@ class ZoneWatch:
         return None
 
     async def _ask(self, found: Found) -> None:
-        """Asks until nothing is expected, or until the servers have to be looked up again."""
+        """Poll the servers until all records are verified or the server list is due to be
+        refreshed.
+        """
         old, self._servers = self._servers, {}
         self._left_out = found.left_out
-        # Several addresses may be several machines, and only one of them was read.
+        # If the primary has several addresses, they may be different machines, and only one was
+        # read.
         has_one_key = sum(server.has_key for server in found.servers) == 1
         for server in found.servers:
             watch = old.get(server)
@@ -549,7 +614,7 @@ class ZoneWatch:
                 watch = self._watch.watch_server(self.zone, server, was_read=was_read)
                 watch.expect(self._expected, set(), self.doubts)
             self._servers[server] = watch
-        self._settle()  # the last one that lagged may be none of them any more
+        self._settle()  # the only lagging server may have been removed from the list
         if not self._expected:
             return
         async with trio.open_nursery() as nursery:
@@ -574,7 +639,7 @@ class ZoneWatch:
                 await server.news.wait()
 
     def _settle(self) -> None:
-        """Ends the watch of records that all servers have answered, and reports what is new."""
+        """Stop watching the records that all reachable servers have returned, and report any news."""
         mono = self._watch.mono()
         servers = [server for server in self._servers.values() if server.unreachable is None]
         seen: list[Seen] = []
@@ -589,7 +654,7 @@ class ZoneWatch:
         cut_off = [
             (f"{one.server} {one.unreachable}", one.unreachable.not_serving)
             for one in self._servers.values()
-            # One on this machine need not serve the zone if others do.
+            # The local server does not have to serve the zone if other servers do.
             if one.unreachable is not None and not (servers and one.server == HERE)
         ]
         unasked = (*self._left_out, *(why for why, _ in cut_off))
@@ -615,7 +680,7 @@ class ZoneWatch:
     def _answered(
         self, late: Collection[ServerWatch], servers: Collection[ServerWatch]
     ) -> tuple[tuple[RRsetKey, tuple[str, ...]], ...]:
-        """What people get at names where a server is ``late``."""
+        """Return the addresses that clients may get for each RRset on which a ``late`` server lags."""
         found: dict[RRsetKey, set[str]] = {}
         for one in late:
             for key, values in one.answers().items():
@@ -631,7 +696,8 @@ class ZoneWatch:
         mono, told = self._watch.mono(), self._told
         is_soon = told.answered and mono < self._told_mono + ANSWERED_S
         if is_soon and set(told.answered) < set(state.answered):
-            # More is learnt with each question, and each word makes the controller take a step.
+            # Throttle these updates: every query adds to the list, and every report costs a
+            # controller pass.
             state = replace(state, answered=told.answered)
         if seen or state != self._told:
             self._told, self._told_mono = state, mono

@@ -11,7 +11,9 @@ from dnslb.verify.servers import ASK_S_MAX, NotKnown, ServerFinder
 
 
 class ServedTexts:
-    """Shows which version of a zone each of its servers has, by a TXT record in it."""
+    """Queries a TXT record on each of a zone's name servers, to find out which zone version each
+    serves.
+    """
 
     def __init__(self, finder: ServerFinder, exchange: Exchange) -> None:
         self._finder = finder

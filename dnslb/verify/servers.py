@@ -1,7 +1,7 @@
-"""Finds the servers to ask about a zone: the configured ones, or those that the zone names.
+"""Finds the name servers to verify for a zone: the configured ones, or those in its NS records.
 
-Every address of every host counts as a server. If a host cannot be looked up, that does not mean
-that it has no address: then it is unknown who has to answer, and nothing is called published.
+Each address of each host counts as a separate server. A failed host lookup is not treated as "no
+address": the set of servers is then unknown, and no change is reported as published.
 """
 
 from __future__ import annotations
@@ -39,7 +39,8 @@ _EXAMPLES = tuple(
         ("192.0.2.0/24", "198.51.100.0/24", "203.0.113.0/24", "2001:db8::/32", "3fff::/20"),
     )
 )
-"""For documentation (RFC 5737, 3849 and 9637): nobody answers there, and nothing is sent there."""
+"""The address ranges reserved for documentation (RFC 5737, 3849 and 9637), which are never queried.
+"""
 _FOR_EXAMPLES = "an address for documentation, where nobody answers"
 _NOTHING_THERE = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
 
@@ -47,27 +48,31 @@ LookUp = Callable[[str], Awaitable[tuple[str, ...]]]
 
 
 class NotKnown(Exception):
-    """The servers cannot be found; ``str()`` is the reason."""
+    """A zone's name servers could not be determined. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """``left_out``: servers that have to be asked and cannot be, and why."""
+    """The name servers found for a zone."""
 
     servers: tuple[Server, ...]
     left_out: tuple[str, ...] = ()
+    """A description of each server that should be queried but cannot be, with the reason."""
 
 
 class ServerFinder:
-    """Gets the NS RRset from the primary or the provider if possible, since they know a zone that
-    is not delegated yet; else from the system's resolver.
+    """Determines which name servers to query for a zone.
 
-    ``named``: hosts and ports that replace those of the zone. ``primary``: it is asked first, and
-    knows the key of the `Exchange`; None if there is none. ``provider``: zone → its name servers,
-    as the provider has them; raises `ProviderError`. ``name_servers``, ``addresses``: the system's
-    resolver, which raises `NotKnown` if it fails. ``port``: the port of the zone's own servers.
-    ``guesses``: nobody knows who reads what is written, as with zone files. Then one on this
-    machine is asked, too.
+    It gets the NS records from the primary or the provider where possible, because they also know
+    zones that are not delegated yet, and otherwise from the system resolver.
+
+    - ``named``: configured hosts and ports, which replace the zone's own servers.
+    - ``primary``: returns the server that is queried first and owns the TSIG key, if any.
+    - ``provider``: returns a zone's name servers from the provider; raises `ProviderError`.
+    - ``name_servers``, ``addresses``: system resolver lookups; they raise `NotKnown`.
+    - ``port``: the port of the servers in the NS records.
+    - ``guesses``: it is unknown which servers load the zone, as with zone files, so a server on
+      this machine is tried as well.
     """
 
     def __init__(
@@ -92,12 +97,12 @@ class ServerFinder:
         self._guesses = guesses
 
     async def find(self, zone: str) -> Found:
-        """Raises `NotKnown`."""
+        """Return the zone's name servers. Raises `NotKnown` if they cannot be determined."""
         if self._named:
             try:
                 primary = await self.find_primary()
             except NotKnown:
-                primary = ()  # then those that were named are asked as if they were others
+                primary = ()  # then none of the configured servers is treated as the primary
             return await self._look_up(self._named, primary, asked=None)
         if self._guesses:
             return await self._guess(zone)
@@ -114,7 +119,10 @@ class ServerFinder:
         return await self._look_up([(host, self._port) for host in sorted(hosts)], primary, asked)
 
     async def _guess(self, zone: str) -> Found:
-        """Whoever cannot be found or asked does not matter, as long as somebody can be."""
+        """Auto-detect the servers of a zone file: its NS hosts and this machine.
+
+        Failed lookups are skipped.
+        """
         servers: dict[str, Server] = {}
         left_out: list[str] = []
         for host in sorted(await self._ask_provider(zone)):
@@ -140,8 +148,11 @@ class ServerFinder:
         return Found((*found, HERE), tuple(left_out))
 
     async def _is_dnsmasq(self, server: Server) -> bool:
-        """It forwards all questions, also those without recursion, and answers copies as if it had
-        authority. Others say that they do not serve the zone."""
+        """Return whether the server is dnsmasq.
+
+        dnsmasq forwards even non-recursive queries and returns the responses as authoritative.
+        Other resolvers reveal that they do not serve the zone.
+        """
         asked = Question("version.bind", "TXT", CHAOS)
         response = await self._exchange.exchange(server, asked, ASK_S_MAX)
         if isinstance(response, Silence):
@@ -149,7 +160,7 @@ class ServerFinder:
         return any(b"dnsmasq" in rdata for found in response.answer for rdata in found.rdatas)
 
     async def find_primary(self) -> tuple[Server, ...]:
-        """All addresses of the server that has the key, if there is one. Raises `NotKnown`."""
+        """Return all addresses of the primary name server, if there is one. Raises `NotKnown`."""
         place = self._primary()
         if place is None:
             return ()
@@ -162,7 +173,7 @@ class ServerFinder:
     async def _look_up(
         self, hosts: Iterable[tuple[str, int]], primary: tuple[Server, ...], asked: Server | None
     ) -> Found:
-        """``asked``: the primary, if it may know the addresses of the hosts."""
+        """Resolve the hosts to server addresses, trying the primary ``asked`` first if it is given."""
         has_key = {(server.address, server.port) for server in primary}
         servers: dict[tuple[str, int], Server] = {}
         left_out: list[str] = []
@@ -204,14 +215,14 @@ class ServerFinder:
         try:
             return await self._provider(zone)
         except ProviderError:
-            return ()  # it is said elsewhere that it fails; the resolver knows them, too
+            return ()  # the error is reported elsewhere, and the resolver can find the servers too
 
     async def _ask(self, server: Server, name: str, rtype: str) -> Records | Silence:
         return await self._exchange.ask(server, Question(name, rtype), ASK_S_MAX)
 
 
 def _is_example(address: str) -> bool:
-    """Whether it is for documentation, and not used on this machine all the same."""
+    """Return whether the address is reserved for documentation and not assigned to this machine."""
     ip = ipaddress.ip_address(address)
     return any(ip in network for network in _EXAMPLES) and not is_own(address)
 
@@ -225,8 +236,10 @@ def _is_address(host: str) -> bool:
 
 
 async def resolve_name_servers(zone: str) -> tuple[str, ...]:
-    """The hosts of the NS RRset, by the system's resolver; none when there is no such zone."""
-    # Its import takes a twentieth of the time of all, and it is rarely needed.
+    """Look up a zone's NS hosts with the system resolver; the result is empty if there is no such
+    zone.
+    """
+    # Imported lazily: it accounts for 5% of the total import time and is rarely needed.
     from dnslb.net.dns.resolver import SystemResolver  # noqa: PLC0415
 
     try:
@@ -239,7 +252,7 @@ async def resolve_name_servers(zone: str) -> tuple[str, ...]:
 
 
 async def resolve_addresses(host: str) -> tuple[str, ...]:
-    """All addresses, by the system's resolver; none when it says that there are none."""
+    """Look up a host's addresses with the system resolver; the result is empty if it has none."""
     try:
         with trio.fail_after(LOOKUP_S_MAX):
             found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_DGRAM)
@@ -252,21 +265,25 @@ async def resolve_addresses(host: str) -> tuple[str, ...]:
             return ()
         raise NotKnown(f"the address of {host} could not be looked up: {e.strerror}") from e
     except UnicodeError:
-        return ()  # no name that an address could be found for
+        return ()  # not a valid host name
     return tuple(dict.fromkeys(str(place[0]) for *_, place in found))
 
 
 class ServedSerials:
-    """Which serial of a zone its servers answer: whether they have loaded a new version. ``finder``
-    says who the servers of a zone are."""
+    """Queries a zone's serial on each of its name servers, to see whether they loaded a new
+    version.
+    """
 
     def __init__(self, finder: ServerFinder, exchange: Exchange) -> None:
         self._finder = finder
         self._exchange = exchange
 
     async def ask(self, zone: str) -> tuple[ServerSerial, ...]:
-        """What each server answers, all asked at once; at most two seconds after their names
-        are known. Raises `NotKnown` when nobody can be asked."""
+        """Query all of the zone's name servers concurrently for its serial, with a two-second
+        timeout.
+
+        Raises `NotKnown` if the servers cannot be determined.
+        """
         found = await self._finder.find(zone)
         answers: dict[Server, ServerSerial] = {}
 
@@ -289,10 +306,11 @@ class ServedSerials:
 
 
 class Views:
-    """Finds out whether a server that answers something else only shows this machine another view.
+    """Detects whether a server's unexpected response is explained by split-horizon views.
 
-    Views (`match-clients` in named.conf) give different answers to different clients. The key
-    chooses the view that is written. A server that does not accept the key chooses by our address.
+    Views (`match-clients` in named.conf) give different responses to different clients. The TSIG
+    key selects the view that dnslb writes; a server that does not accept the key selects one by our
+    source address.
     """
 
     def __init__(self, finder: ServerFinder, exchange: Exchange) -> None:
@@ -300,10 +318,12 @@ class Views:
         self._exchange = exchange
 
     async def explain(self, server: Server, expected: Expected, answer: Records) -> bool:
-        """Whether the server that has the key gives the same ``answer`` as ``server`` when it is
-        asked without the key, and the expected one when it is asked with it. Then both may have the
-        same views; or ``server`` lags, and its old records are the same as those of the other
-        view."""
+        """Return whether a different view can explain the unexpected ``answer`` from ``server``.
+
+        It can if the primary returns the expected records to a signed query, and ``answer`` to an
+        unsigned one. This is not proof: ``server`` may also be lagging, with old records that equal
+        those of the other view.
+        """
         if server.has_key or not self._exchange.has_key:
             return False
         try:
@@ -319,7 +339,7 @@ class Views:
         return False
 
     async def _is_answered(self, server: Server, expected: Expected, answer: Records) -> bool:
-        """Whether ``server`` gives ``answer`` when it is asked without the key."""
+        """Return whether ``server`` returns ``answer`` to an unsigned query."""
         asked = Question(*expected.key)
         other = await self._exchange.ask(server, asked, ASK_S_MAX, signed=False)
         if isinstance(other, Silence):

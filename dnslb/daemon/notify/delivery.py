@@ -1,5 +1,7 @@
-"""Delivers messages about incidents: to a command, or by HTTP as Standard Webhooks has it
-(https://www.standardwebhooks.com)."""
+"""Delivers incident notifications by running a command or calling a webhook.
+
+Webhooks follow Standard Webhooks (https://www.standardwebhooks.com).
+"""
 
 from __future__ import annotations
 
@@ -31,22 +33,26 @@ from dnslb.net.tls import TlsFiles, client_context
 COMMAND_S_MAX = 30.0
 ANSWER_S_MAX = 10.0
 RETRY_AFTER_S_MAX = 300.0
-"""A receiver that is mistaken about `Retry-After` must not hold up alarms for long."""
+"""The cap on `Retry-After`, so that a wrong value cannot delay notifications for long."""
 PROBLEMS_MAX = 20
-"""Listed in a message; the others are counted."""
+"""The maximum number of alerts listed in one notification; the rest are only counted."""
 _ANSWER_SHOWN_MAX = 200
 
 
 class Refused(NamedTuple):
-    """``why``: follows the name of the receiver in a sentence. ``retry_after_s``: for so long it
-    wants to be left alone."""
+    """A failed attempt to deliver a notification or heartbeat."""
 
     why: str
+    """The reason, worded to follow the receiver's name in a sentence."""
     retry_after_s: float = 0.0
+    """How long the receiver asked us to wait before retrying."""
 
 
 class WebReceiver:
-    """``url``: a secret, as a rule. Loading certificates takes some 20 ms."""
+    """An HTTP client for one webhook or heartbeat URL, which is usually a secret.
+
+    Creating one takes about 20 ms, to load the CA certificates.
+    """
 
     def __init__(self, url: str) -> None:
         self._url = url
@@ -55,8 +61,9 @@ class WebReceiver:
     async def ask(
         self, method: str, wall: float, *, headers: Mapping[str, str] = {}, content: bytes = b""
     ) -> Refused | None:
-        """None: it has answered with a status from 200 to 299. Each request has a connection of its
-        own, which is closed with it."""
+        """Send one request on a new connection; return None for a 2xx response, or else the
+        failure.
+        """
         try:
             answer = await self._answer(method, headers, content)
         except TooSlow:
@@ -73,7 +80,7 @@ class WebReceiver:
         return Refused(f"answered {answer.status} {said}".rstrip(), retry_after_s)
 
     async def _answer(self, method: str, headers: Mapping[str, str], content: bytes) -> HttpAnswer:
-        """Of the body, only the beginning is of interest, and it may be missing."""
+        """Send the request, and return the response with at most the beginning of its body."""
         client = HttpClient(self._context, proxy=proxy_for(self._url))
         try:
             request = client.request(method, self._url, headers=headers, content=content)
@@ -94,7 +101,7 @@ class WebReceiver:
 
 
 def _retry_after_s(text: str, wall: float) -> float:
-    """Seconds or an instant (RFC 9110 10.2.3); 0 for anything else."""
+    """Parse a Retry-After header (seconds or a date, RFC 9110 10.2.3); return 0 if it is invalid."""
     if text.isascii() and text.isdigit():
         return min(float(text), RETRY_AFTER_S_MAX)
     try:
@@ -104,7 +111,10 @@ def _retry_after_s(text: str, wall: float) -> float:
 
 
 class Delivery:
-    """Loading what it needs takes 0.2 s."""
+    """Sends notifications to the configured command or webhook.
+
+    Loading its dependencies takes 0.2 s.
+    """
 
     def __init__(self, config: NotifyConfig, instance_id: str) -> None:
         self._config = config
@@ -112,7 +122,9 @@ class Delivery:
         self._web = None if config.webhook is None else WebReceiver(config.webhook.reveal())
 
     async def deliver(self, message: Message, wall: float) -> Refused | None:
-        """None if the receiver has taken it; else ``why`` is a whole sentence."""
+        """Send a notification; return None on success, or a failure whose ``why`` names the
+        receiver.
+        """
         content = to_content(message, self._instance_id, wall)
         body = encode(content)
         if self._web is None:
@@ -130,7 +142,7 @@ class Delivery:
         return refused._replace(why=f"{self._config.receiver} {refused.why}")
 
     def _renew(self) -> None:
-        """The next attempt uses what the files of the secrets have by now. Blocks."""
+        """Reread the webhook's secret files for the next attempt. This call blocks."""
         old = self._config
         assert old.webhook is not None
         given = tuple((name, value.source) for name, value in old.webhook_headers)
@@ -150,7 +162,7 @@ class Delivery:
         except (InvalidValue, ValueError):
             is_whole = False
         if not is_whole:
-            return  # Somebody is writing them: the old ones stay until the next refusal.
+            return  # The files are being rewritten; keep the old values until the next failure.
         for one in config.secrets:
             hide(one.reveal())
         self._config = config
@@ -158,7 +170,7 @@ class Delivery:
 
 
 def to_content(message: Message, instance_id: str, wall: float) -> dict[str, object]:
-    """What receivers get. Its keys are a promise."""
+    """Build the JSON payload of a notification. Its keys are a stable public interface."""
     incident, rows = message.incident, message.rows[:PROBLEMS_MAX]
     return {
         "id": incident.id,
@@ -208,7 +220,9 @@ async def _run(
 
 
 def signature(key: bytes, message_id: str, at: int, body: bytes) -> dict[str, str]:
-    """The headers by which a receiver knows who sent ``body``, and when."""
+    """Return the Standard Webhooks headers that let a receiver verify the sender and time of
+    ``body``.
+    """
     signed = hmac.digest(key, f"{message_id}.{at}.".encode() + body, hashlib.sha256)
     return {
         "webhook-id": message_id,

@@ -1,8 +1,8 @@
-"""Calls a URL once a minute, so that somebody else notices when dnslb does not work any more.
+"""Requests a heartbeat URL once a minute, as a dead man's switch for dnslb itself.
 
-Only the instance that may write calls, and only after a step of the controller. The service that
-is called (Healthchecks.io, Uptime Kuma, Cronitor and others) alarms when the calls end. Runs in the
-background; nothing may wait for it.
+Only the leader sends heartbeats, and only after the controller has completed a pass. The monitoring
+service (Healthchecks.io, Uptime Kuma, Cronitor or similar) alerts when they stop. This runs in the
+background and must never delay other work.
 """
 
 from __future__ import annotations
@@ -30,17 +30,20 @@ LOOK_S = 1.0
 DEFECT_S = 60.0
 FAILED = "heartbeat-failed"
 _AGAIN = Backoff(first_s=10.0, max_s=EVERY_S)
-"""Healthchecks.io drops more than five calls a minute."""
+"""The backoff after a failed heartbeat. Healthchecks.io drops more than five requests a minute."""
 
 log = logging.getLogger("dnslb.daemon.heartbeat")  # JSON logs show this name
 
 Call = Callable[[float], Awaitable["Refused | None"]]
-"""Calls the URL; gets the time of the wall clock."""
+"""Sends one heartbeat request, given the wall-clock time."""
 
 
 class Heartbeat:
-    """``may_write``: whether this instance may write now. ``wake`` asks the controller for a step,
-    which publishes a new ``status``. ``make_call``: None for that of `delivery`."""
+    """A background task that sends heartbeats while this instance may write to DNS.
+
+    ``wake`` requests a controller pass, which publishes a new ``status``. ``make_call`` creates the
+    function that sends the request; the default uses `delivery`.
+    """
 
     def __init__(
         self,
@@ -62,7 +65,9 @@ class Heartbeat:
         self.reconfigure(config)
 
     def reconfigure(self, config: NotifyConfig | None) -> None:
-        """Calls at once, since a person may have corrected the URL."""
+        """Apply new settings and send a heartbeat immediately, since the URL may have been
+        corrected.
+        """
         self._url = None if config is None else config.heartbeat
         self._receiver = "" if config is None else config.heartbeat_receiver
         self._call: Call | None = None
@@ -70,15 +75,15 @@ class Heartbeat:
         self._due_mono = float("-inf")
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Send heartbeats until cancelled."""
         while True:
             await trio.sleep(LOOK_S)
             try:
                 await self._look()
             except Exception as error:
-                # DNS has to be looked after, whatever is wrong here.
+                # A bug in the heartbeat must not stop DNS failover.
                 log.exception("the heartbeat failed: this is a defect")
-                # Its text could have a secret, which only the log can hide.
+                # The exception's text may contain a secret, which only the log can mask.
                 name = type(error).__name__
                 self._alert(f"this is a defect of dnslb ({name})", "report it, with the log")
                 await trio.sleep(DEFECT_S)
@@ -120,7 +125,7 @@ class Heartbeat:
 
 
 async def _make_call(url: Secret) -> Call:
-    """It loads much, for which the event loop must not stand still."""
+    """Create the heartbeat sender in a thread, because its imports would block the event loop."""
 
     def make() -> Call:
         from dnslb.daemon.notify.delivery import WebReceiver  # noqa: PLC0415 - lazy: most need none

@@ -1,7 +1,8 @@
-"""Groups what `dnslbctl status` shows into incidents, and decides when people are told. Pure.
+"""Groups alerts into incidents and decides when to send notifications. No I/O.
 
-What begins together is one incident, whatever names and agents it concerns. People are told of it
-once, again only if it gets worse, and when it is over.
+Alerts that start together form one incident, whichever load balancers and agents they concern. A
+notification is sent when an incident starts, when it gets worse, and when it resolves. Here, a
+"problem" is a critical or warning alert.
 """
 
 from __future__ import annotations
@@ -17,29 +18,34 @@ from dnslb.model.instant import Now
 from dnslb.model.status import MORE, OUTAGE, SEVERITIES, Attention, Severity, Status, worst
 
 CALM_S = 10.0
-"""After the newest critical problem: what follows sooner belongs to the same incident."""
+"""How long to wait after the latest critical alert, so that further ones join the same incident."""
 BURST_S_MAX = 30.0
-"""After the first critical problem, people are told even if there is no calm."""
+"""The longest delay from the first critical alert to its notification, even if more keep firing."""
 WARNING_S = 60.0
-"""Most warnings, as of a restart, end by themselves within this time."""
+"""How long a warning must last to be notified. Most, such as those of a restart, resolve sooner."""
 PAUSE_S = 60.0
-"""Between two new incidents of the same severity."""
+"""The minimum interval between two new incidents of the same severity."""
 GONE_S = 60.0
-"""A problem that returns within this time has not ended."""
+"""How long an alert must stay absent before it counts as resolved."""
 START_S = 120.0
-"""After a start or a change of leader it takes this long until all problems are known again."""
+"""The time allowed after startup or a leader change for all alerts to be detected again."""
 RESOLVED_TRIES_MAX = 30
-"""Attempts to tell that an incident is over: two hours, since they are five minutes apart."""
+"""The maximum number of attempts to deliver a resolved notification: about two hours, at five
+minutes apart.
+"""
 WARNING: Severity = "warning"
 
 Key = tuple[str, str]
-"""Kind and subject of a problem."""
+"""The identity of an alert: its kind and subject."""
 
 
 def problems_in(status: Status) -> dict[Key, Attention]:
-    """The critical and warning rows. Those of held changes are found by the RRset: their ids change
-    with each address. Who leads next finds the same problems, but may group them otherwise, so each
-    effect of an outage is a problem, told in the words of the row that tells of all."""
+    """Return the status's critical and warning alerts, keyed by a stable identity.
+
+    Held changes are keyed by RRset, because their ids change with every address. The next leader
+    finds the same alerts but may group them into different outages, so each effect of an outage has
+    its own entry, which carries the text of the outage's summary alert.
+    """
     causes = causes_in(status.attention)
     rows = [row for row in status.attention if row.severity != "info" and row.kind != OUTAGE]
     held = {}
@@ -55,32 +61,40 @@ def problems_in(status: Status) -> dict[Key, Attention]:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """``rows``: the problems that last, worst first; none when all are over."""
+    """A notification that an incident is firing or has resolved."""
 
     incident: Incident
     state: Literal["firing", "resolved"]
     rows: tuple[Attention, ...] = ()
+    """The incident's firing alerts, most severe first; empty once it has resolved."""
 
     @property
     def id(self) -> str:
-        """The same when it is sent again, another one when the incident has changed."""
+        """The notification's id, which stays the same on a retry and changes when the incident
+        changes.
+        """
         text = f"{self.state} {sorted(self.incident.problems)}"
         return f"{self.incident.id}-{_digest(text)}"
 
 
 class _Seen(NamedTuple):
-    """A problem that people do not know of, on the monotonic clock."""
+    """When an alert that has not been notified yet was first and last seen, on the monotonic clock."""
 
     first: float
     last: float
 
 
 class IncidentLog:
-    """``told``: the incidents that people know of. It changes when a message was delivered, and
-    when a problem of an incident ends or is found to belong to one. To be stored after each
-    change."""
+    """Tracks which incidents have been notified, and produces the next notification.
+
+    A new alert waits briefly, so that related alerts are notified together as one incident. Once
+    delivered, the incident moves to ``told``. An alert leaves its incident after it has been absent
+    for `GONE_S`, and an incident without alerts is notified as resolved.
+    """
 
     def __init__(self, told: Iterable[Incident], now: Now) -> None:
+        # The incidents that have been notified. The caller must store them after each change: a
+        # delivery, or an alert joining or leaving an incident.
         self.told = tuple(told)
         self._ends_count_from = now.mono + START_S - GONE_S
         self._rows: Mapping[Key, Attention] = {}
@@ -91,7 +105,7 @@ class IncidentLog:
         self._begun_at: dict[Severity, float] = {}
 
     def update(self, rows: Mapping[Key, Attention], now: Now) -> None:
-        """``rows``: all problems that there are now."""
+        """Update the incidents from ``rows``, the complete set of currently firing alerts."""
         self._rows = rows
         self._add_warnings()
         known = self._known()
@@ -114,7 +128,10 @@ class IncidentLog:
             self.told = tuple(self._without(ended, incident) for incident in self.told)
 
     def next_message(self, now: Now) -> Message | None:
-        """What people are to be told now. Call `delivered` or `failed` with it."""
+        """Return the notification that is due now, if any.
+
+        Report its result with `delivered` or `failed`.
+        """
         if (message := self._next_firing(now)) is not None:
             return message
         over = [incident for incident in self.told if not incident.problems]
@@ -123,7 +140,8 @@ class IncidentLog:
             over.append(missed)
         if not over:
             return None
-        # One that the receiver refuses does not hold up the others.
+        # Pick the one with the fewest attempts, so that a rejected notification does not block the
+        # rest.
         return Message(min(over, key=lambda one: self._attempts.get(one.id, 0)), "resolved")
 
     def delivered(self, message: Message, now: Now) -> None:
@@ -136,7 +154,11 @@ class IncidentLog:
                 self._begun_at[incident.severity] = now.mono
 
     def failed(self, message: Message) -> None:
-        """Problems are told as long as they last, their end only so many times."""
+        """Record a failed delivery.
+
+        A firing incident is retried for as long as it lasts; a resolved one at most
+        `RESOLVED_TRIES_MAX` times.
+        """
         incident = message.incident
         if message.state == "firing":
             if not self._is_known(incident):
@@ -164,8 +186,10 @@ class IncidentLog:
         return key in self._rows or (key[0], MORE) in self._rows
 
     def _without(self, ended: Collection[Key], incident: Incident) -> Incident:
-        """If an ended problem returns later, it is news again. Where all problems of a kind are
-        listed again, those that last replace the entry that stood for all of them."""
+        """Return the incident without its ``ended`` alerts, which count as new if they fire again.
+
+        When a kind's summary entry (`MORE`) ends, that kind's remaining alerts replace it.
+        """
         known, lasting = self._known(), []
         for kind, subject, severity in incident.problems:
             if (kind, subject) not in ended:
@@ -176,7 +200,9 @@ class IncidentLog:
         return replace(incident, problems=tuple(lasting))
 
     def _add_warnings(self) -> None:
-        """Adds new warnings to an incident that tells that their subject is in a critical state."""
+        """Attach new warnings to a notified incident that already has a critical alert on the same
+        subject.
+        """
         known = self._known()
         news = [
             key
@@ -197,7 +223,9 @@ class IncidentLog:
     # -------------------------------------------------------------------------------- what is new
 
     def _next_firing(self, now: Now) -> Message | None:
-        """Tells of all that is new, or else of a known incident that got worse."""
+        """Return a due notification for all new alerts, or else for a known incident that got
+        worse.
+        """
         known = self._known()
         present = [key for key in self._new if key in self._rows]
         news = [key for key in present if _find(known, key) is None]
@@ -229,7 +257,9 @@ class IncidentLog:
         return now.mono - max(since) >= CALM_S or now.mono - min(since) >= BURST_S_MAX
 
     def _firing(self, before: Incident | None, keys: Sequence[Key], now: Now) -> Message:
-        """``before``: the incident to which these problems belong, if there is one already."""
+        """Build a firing notification for the alerts in ``keys``, extending the incident ``before``
+        if given.
+        """
         problems = {problem[:2]: problem[2] for problem in before.problems} if before else {}
         for key in (*problems, *keys):
             if key in self._rows:
@@ -237,7 +267,7 @@ class IncidentLog:
                 problems[key] = worst((severity, problems.get(key, severity)))
         lasting = (self._rows[key] for key in problems if key in self._rows)
         ranked = sorted(lasting, key=lambda row: (SEVERITIES.index(row.severity), row.since_wall))
-        # Effects of one cause are all told in its words.
+        # The effects of one cause all carry that cause's alert, so list it only once.
         told: dict[Key, Attention] = {}
         for row in ranked:
             told.setdefault((row.kind, row.subject), row)
@@ -256,13 +286,17 @@ class IncidentLog:
 
 
 def _find(known: Mapping[Key, Severity], key: Key) -> Severity | None:
-    """The severity with which people know of a problem, by its name or as one of many."""
+    """Return the severity at which an alert was notified, individually or through its kind's
+    summary.
+    """
     return known.get(key, known.get((key[0], MORE)))
 
 
 def _shortened(problems: Mapping[Key, Severity]) -> tuple[tuple[str, str, Severity], ...]:
-    """Where not all problems of a kind are listed, one entry stands for all of them, so that what
-    is stored stays short, however many come and go."""
+    """Collapse the alerts of each kind that has a summary entry (`MORE`) into that entry.
+
+    This keeps the stored incident small, however many alerts fire and resolve.
+    """
     short: dict[Key, Severity] = {}
     for (kind, subject), severity in problems.items():
         key = (kind, MORE if (kind, MORE) in problems else subject)

@@ -1,8 +1,8 @@
-"""Tells people what needs them, by what ``[notify]`` names.
+"""Sends alert notifications to the command or webhook configured in ``[notify]``.
 
-The lease holder tells what `dnslbctl status` shows there. What only one instance knows, such as
-that it finds no leader, that instance tells itself. Runs in the background; nothing may wait for
-it.
+The leader notifies about the alerts in its status. Alerts that only one instance knows of, such as
+having no leader, are notified by that instance. This runs in the background and must never delay
+other work.
 """
 
 from __future__ import annotations
@@ -37,17 +37,22 @@ _AGAIN = Backoff(first_s=2.0, max_s=300.0)
 log = logging.getLogger("dnslb.daemon.notifier")  # JSON logs show this name
 
 Deliver = Callable[[Message, float], Awaitable["Refused | None"]]
-"""`dnslb.daemon.notify.delivery.Delivery.deliver`."""
+"""Sends one notification; see `dnslb.daemon.notify.delivery.Delivery.deliver`."""
 
 
 class Store(Protocol):
+    """The part of a state store that persists notified incidents."""
+
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState: ...
 
 
 class Notifier:
-    """``known``: the incidents in the stored state, which all instances share. ``leads``: whether
-    this instance holds the lease. ``own_store``: for what each instance tells itself.
-    ``make_delivery``: None for that of `dnslb.daemon.notify.delivery`."""
+    """A background task that groups alerts into incidents and delivers their notifications.
+
+    ``leads`` returns whether this instance holds the lease. ``own_store`` persists the incidents
+    that are local to this instance. ``make_delivery`` creates the sender; the default uses
+    `dnslb.daemon.notify.delivery`.
+    """
 
     def __init__(
         self,
@@ -62,6 +67,7 @@ class Notifier:
         note: Note,
         make_delivery: Callable[[NotifyConfig, str], Awaitable[Deliver]] | None = None,
     ) -> None:
+        # The notified incidents in the stored state that all instances share.
         self.known: tuple[Incident, ...] = ()
         self._config = _telling(config.notify)
         self._instance_id = config.instance_id
@@ -89,7 +95,7 @@ class Notifier:
             self._alerts.clear(FAILED)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Send due notifications until cancelled."""
         own: _Book | None = None
         while True:
             await trio.sleep(LOOK_S)
@@ -99,9 +105,9 @@ class Notifier:
                     own = _Book(IncidentLog(told, self._clock.now()), self._own_store)
                 await self._look(own)
             except Exception as error:
-                # DNS has to be looked after, whatever is wrong here.
+                # A bug in notifications must not stop DNS failover.
                 log.exception("telling people failed: this is a defect")
-                # Its text could have a secret, which only the log can hide.
+                # The exception's text may contain a secret, which only the log can mask.
                 name = type(error).__name__
                 self._alert(f"this is a defect of dnslb ({name})", "report it, with the log")
                 await trio.sleep(DEFECT_S)
@@ -142,8 +148,11 @@ class Notifier:
             return ()
 
     async def _tell_next(self, logs: Sequence[IncidentLog], deliver: Deliver) -> None:
-        """One message, new problems first. One that the receiver does not take holds up no other
-        for long."""
+        """Deliver one due notification, firing incidents before resolved ones.
+
+        After a failure the other incident log goes first, so that a rejected notification does not
+        block it.
+        """
         now = self._clock.now()
         waiting = [(one, message) for one in logs if (message := one.next_message(now))]
         if not waiting:
@@ -171,7 +180,7 @@ class Notifier:
 
 
 class _Book:
-    """An incident log, and where it is stored."""
+    """An incident log together with the store that persists it."""
 
     def __init__(self, incidents: IncidentLog, store: Store) -> None:
         self.incidents = incidents
@@ -185,17 +194,18 @@ class _Book:
         try:
             await self._store.propose((RecordIncidents(self._saved),))
         except StoreError as error:
-            # Members of an older release cannot store them.
+            # This fails while the cluster has members of an older release that cannot store
+            # incidents.
             log.info("after a restart people may be told again what they know: %s", error)
 
 
 def _telling(config: NotifyConfig | None) -> NotifyConfig | None:
-    """None if nobody is told of problems."""
+    """Return ``config`` if it configures a notification command or webhook, otherwise None."""
     return config if config is not None and config.tells else None
 
 
 async def _make_delivery(config: NotifyConfig, instance_id: str) -> Deliver:
-    """It loads much, for which the event loop must not stand still."""
+    """Create the notification sender in a thread, because its imports would block the event loop."""
 
     def make() -> Deliver:
         from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - lazy: most tell nobody

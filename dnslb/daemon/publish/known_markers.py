@@ -1,17 +1,18 @@
-"""A fence that lets a cluster take a zone only if the marker is known to be its own.
+"""Stops a Raft cluster from taking a zone whose ownership marker belongs to another incarnation of
+it.
 
-A cluster that was founded by mistake, from the emptied directory of a member, has a newer epoch
-than the real one, and could take every zone from it. So when a marker is seen for the first time,
-it has to be absent, of our own epoch, or of another owner. Else a person has to confirm it
-(`safety.md` 5.3).
+A cluster bootstrapped by accident, from a member's emptied directory, has a newer epoch than the
+real one and could take every zone from it. So a marker that is seen for the first time must be
+absent, have our own epoch, or have a different owner. Otherwise the operator must confirm the
+takeover (`safety.md` 5.3).
 
-A copy of the directory of a cluster of one (a cloned machine, a restored backup) has the same
-epoch, and is a majority by itself. The two would take the zone from each other for ever. So an
-instance that finds a marker of a term in which only itself can have led leaves the zone
-(`safety.md` 5.2).
+A copy of a single-member cluster's directory (a cloned machine, a restored backup) has the same
+epoch and is a quorum on its own. The two copies would take the zone from each other forever. So an
+instance stops writing a zone when another process has set its marker in a term that only this
+instance can have led (`safety.md` 5.2).
 
-With `-raft-new-epoch`, if the marker is not older than ours (the clock of its writer was ahead of
-ours when this cluster was founded), the cluster gets an epoch above it first.
+With `--raft-new-epoch`, if the marker is not older than ours (its writer's clock was ahead of ours
+when this cluster was bootstrapped), the cluster first raises its epoch above the marker's.
 """
 
 from __future__ import annotations
@@ -28,23 +29,29 @@ from dnslb.ports import Fence, Provider
 
 
 class MarkerMemory(Protocol):
-    """What the cluster remembers of markers."""
+    """The cluster's replicated record of the zones whose ownership markers it has taken."""
 
     def knows_marker(self, zone: str) -> bool: ...
 
     async def note_marker(self, zone: str) -> None:
-        """Raises `StoreError`."""
+        """Record that the cluster has taken the zone's ownership marker. Raises `StoreError`."""
 
     async def outbid(self, zone: str, epoch: int) -> None:
-        """Remembers the marker of the zone, and raises the epoch of the cluster above this one with
-        the next term, which begins at once. Raises `StoreError`."""
+        """Record the zone's marker, and immediately start a new term with an epoch above ``epoch``.
+
+        Raises `StoreError`.
+        """
 
 
 class KnownMarkers:
-    """Implements `dnslb.ports.Fence`, in front of the provider's. ``new_epoch``: zones of another
-    epoch may be taken over (-raft-new-epoch), but each only once while this process runs, so that
-    two clusters with that flag do not take a zone from each other for ever. ``alone_since``: the
-    term after which only this process can have led; None if others vote."""
+    """A `dnslb.ports.Fence` that checks a marker's epoch and writer before the provider's fence
+    takes it.
+
+    With ``new_epoch`` (--raft-new-epoch), zones of another epoch may be taken over, but each only
+    once per process, so that two clusters with that flag do not take a zone from each other
+    forever. ``alone_since`` returns the term after which only this process can have been leader, or
+    None if there are other voters.
+    """
 
     def __init__(
         self,
@@ -125,14 +132,20 @@ def _check_copy(zone: str, held: FencingToken | None, token: FencingToken, since
 
 
 SURVEY_S_MAX = 2.0
-"""The instance already holds the Lease meanwhile, and cannot use it before."""
+"""The time limit for reading the markers' epochs.
+
+It is short because the instance already holds the Lease, and cannot use it until then.
+"""
 AT_ONCE_MAX = 8
 
 
 async def newest_epoch(publication: Publication | None, owner_id: str, names: Iterable[str]) -> int:
-    """The newest epoch in the markers of ``owner_id``, in the zones that serve these names; 0
-    without any. Markers that cannot be read in time are left out: the fence refuses their zones
-    later if the new epoch is too old."""
+    """Return the highest epoch among ``owner_id``'s markers in the zones of ``names``, or 0 if
+    none.
+
+    Markers that cannot be read in time are skipped; if the new epoch turns out too low, the fence
+    refuses their zones later.
+    """
     if publication is None or publication.fence is None:
         return 0
     survey = _Survey(publication.provider, publication.fence, owner_id)
@@ -145,6 +158,8 @@ async def newest_epoch(publication: Publication | None, owner_id: str, names: It
 
 
 class _Survey:
+    """Reads the ownership marker of each zone once, and keeps the highest epoch of one owner."""
+
     def __init__(self, provider: Provider, fence: Fence, owner_id: str) -> None:
         self._provider = provider
         self._fence = fence
@@ -162,7 +177,7 @@ class _Survey:
                 self._zones.add(zone)
                 token = await self._fence.read(zone)
             except ProviderError:
-                # The zone's worker meets it, too, and says so.
+                # The zone's worker will hit the same error and report it.
                 continue
             if token is not None and token.owner_id == self._owner_id:
                 self.newest = max(self.newest, token.epoch)

@@ -1,6 +1,9 @@
-"""What stands in front of a provider that has a table. Providers know plain names only, so this
-changes the names of requests and answers (`dnslb.model.names`). It also ends all requests before
-the provider is closed, since a reload can remove it."""
+"""Adapters for providers configured in ``[provider.NAME]`` tables.
+
+The controller qualifies names with their provider (`dnslb.model.names`), but providers only know
+plain DNS names, so these adapters translate the names in requests and responses. They also drain
+requests before a provider is closed, since a reload can remove it.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ Rename = Callable[[str], str]
 
 
 class _Requests:
-    """Those that one provider is working on."""
+    """Counts a provider's in-flight requests, so that they can be drained before it is closed."""
 
     def __init__(self, provider: str) -> None:
         self._provider = provider
@@ -44,8 +47,11 @@ class _Requests:
 
     @contextmanager
     def one(self, *, is_new: bool = True) -> Iterator[None]:
-        """A new one raises `ProviderTemporary` once the provider has left. Otherwise it goes on
-        with one that has just ended."""
+        """Count one request as in flight for the duration of the ``with`` block.
+
+        Raises `ProviderTemporary` if the provider has been removed, unless ``is_new`` is False,
+        which marks the continuation of a request that has just finished.
+        """
         if self._has_left and is_new:
             raise ProviderTemporary(f"provider {self._provider} has left the configuration")
         self._running += 1
@@ -64,7 +70,9 @@ class _Requests:
 
 
 def with_views(publication: Publication, provider: str) -> Publication:
-    """For the provider with this name."""
+    """Wrap a provider so that it accepts names qualified with ``provider`` and can drain its
+    requests.
+    """
     requests = _Requests(provider)
     fence, review, rehearse = publication.fence, publication.review, publication.rehearse
 
@@ -94,7 +102,7 @@ def with_views(publication: Publication, provider: str) -> Publication:
 
 
 def _back(asked: str) -> Rename:
-    """Names in the answer to a question about ``asked`` are of the same provider."""
+    """Return a function that qualifies a plain name with the same provider as the name ``asked``."""
     provider = provider_in(asked)
     return (lambda name: at_provider(name, provider)) if provider else str
 
@@ -118,7 +126,7 @@ def _plan(plan: Plan, rename: Rename) -> Plan:
 
 
 class _Provider:
-    """Implements `dnslb.ports.Provider`."""
+    """A `dnslb.ports.Provider` that translates between provider-qualified and plain names."""
 
     def __init__(self, provider: Provider, requests: _Requests) -> None:
         self._provider = provider
@@ -168,7 +176,7 @@ class _Provider:
 
 
 class _Write:
-    """Implements `dnslb.ports.PreparedWrite`."""
+    """A `dnslb.ports.PreparedWrite` that restores the provider-qualified names in its receipt."""
 
     def __init__(self, write: PreparedWrite, back: Rename, request: ExitStack) -> None:
         self._write = write
@@ -185,7 +193,7 @@ class _Write:
 
 
 class _Fence:
-    """Implements `dnslb.ports.Fence`."""
+    """A `dnslb.ports.Fence` that translates between provider-qualified and plain names."""
 
     def __init__(self, fence: Fence, requests: _Requests) -> None:
         self._fence = fence
@@ -208,12 +216,16 @@ class _Fence:
 
 
 class SeparateZones:
-    """Implements `dnslb.ports.Fence`, for one of several providers. By mistake, two of them may
-    lead to the same zone, such as two addresses of a server whose views depend on the key. They
-    would undo each other's changes for ever. So a provider that meets our own marker in its first
-    look leaves the zone alone. ``looks``: one at a time for each plain name, over all providers.
-    ``is_shared``: whether several of them keep a zone. ``is_separate``: what the first looks at
-    this place found, by plain name; it is kept when a reload removes the provider."""
+    """A `dnslb.ports.Fence` that detects two providers writing to the same copy of a zone.
+
+    Two providers can be misconfigured to reach the same zone, for example through two addresses of
+    a server that selects its view by key. They would undo each other's changes forever. So a
+    provider that finds our own marker on its first read of a zone does not write that zone.
+
+    ``looks`` has one lock per plain zone name, shared by all providers. ``is_shared`` returns
+    whether several providers host a zone. ``is_separate`` caches the results of the first reads at
+    this server, by plain zone name; it survives a reload that removes the provider.
+    """
 
     def __init__(
         self,
@@ -254,7 +266,9 @@ class SeparateZones:
 
 
 class VerifierOfViews:
-    """Implements `dnslb.ports.Verifier`, for ``provider``."""
+    """A `dnslb.ports.Verifier` that translates between names qualified with ``provider`` and plain
+    names.
+    """
 
     def __init__(self, verifier: Verifier, provider: str) -> None:
         self._verifier = verifier

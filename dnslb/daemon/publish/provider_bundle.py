@@ -1,4 +1,4 @@
-"""A DNS provider with everything that belongs to it, as `registry` makes it."""
+"""Bundles a DNS provider with its optional hooks, as built by `dnslb.daemon.factory`."""
 
 from __future__ import annotations
 
@@ -26,41 +26,49 @@ async def _nothing_to_close() -> None:
 
 @dataclass(frozen=True, slots=True)
 class Publication:
-    """Where DNS is written, with all that belongs to it.
-
-    ``fence``: None if no marker is kept. ``rehearse``: (zone, names) → a sentence that says whether
-    writes of these would be allowed, without writing; raises `ProviderError` if not.
-    ``clock_skew_s``: how far the provider's clock was ahead at its last answer, if known.
-    ``name_servers``: zone → the host names of its name servers; None if the provider does not know
-    them. ``addresses``: host → its addresses; None if it is in no zone of the provider.
-    ``serials``: zone → the first serial that its file is known to have had, and the newest; None
-    where there is no file. ``primary``: the name server that is written to, if it is one. ``key``:
-    the TSIG key that it knows. ``run``: background work, until it is cancelled. ``watch``: notices
-    what others change in the zones, until it is cancelled; None if that would cost too much.
-    ``is_watched``: that takes seconds and not minutes. ``review``: a plan that was written → what
-    the name servers refuse of it. ``reload``: uses what a running provider can change of a new
-    configuration; it also tries again what was refused before. ``aclose``: called when nothing
-    reads or writes any more. ``finds_at_once``: so many names may be asked for at the same time.
-    ``end_requests``: refuses new ones, and waits for those that run.
-    """
+    """A DNS provider together with its fence and the optional hooks that it supports."""
 
     provider: Provider
     fence: Fence | None = None
+    """Manages the zones' ownership markers; None if the provider keeps none."""
     rehearse: Rehearse | None = None
+    """Checks, without writing, whether names in a zone could be written.
+
+    Returns a description of the result, or raises `ProviderError` if they could not.
+    """
     caveat: Callable[[str], Awaitable[Caveat | None]] | None = None
-    """Returns what only a write can show about a zone. Raises `ProviderError` if an earlier write
-    has shown that a failover would not work."""
+    """Returns a caveat about a zone that only a real write can settle.
+
+    Raises `ProviderError` if an earlier write has shown that a failover would not work.
+    """
     clock_skew_s: Callable[[], float | None] = lambda: None
+    """Returns how far the provider's clock was ahead of ours in its last response, if known."""
     name_servers: NameServers | None = None
+    """Returns the host names of a zone's name servers; None if the provider does not know them."""
     addresses: Callable[[str], Awaitable[tuple[str, ...] | None]] | None = None
+    """Returns a host's addresses, or None if the host is in none of the provider's zones."""
     serials: Callable[[str], tuple[int, int] | None] = lambda zone: None
+    """Returns the oldest known and the latest serial of a zone's file, or None if it has no file.
+    """
     primary: Callable[[], tuple[str, int] | None] = lambda: None
+    """Returns the host and port of the name server that receives the writes, if there is one."""
     key: Callable[[], Signer | None] = lambda: None
+    """Returns the TSIG key that the primary name server accepts."""
     run: Callable[[Alerts], Awaitable[None]] | None = None
+    """The provider's background task, which runs until cancelled."""
     watch: Callable[[ZoneNews], Awaitable[None]] | None = None
+    """A task that detects external changes to the zones; None if that would be too expensive."""
     is_watched: bool = False
+    """Whether ``watch`` detects external changes within seconds rather than minutes."""
     review: Callable[[Plan], Awaitable[TakeBack | None]] | None = None
+    """Given a plan that was written, returns the part that the name servers rejected, to be rolled
+    back.
+    """
     reload: Callable[[Config], None] = lambda config: None
+    """Applies the settings that can change at runtime, and retries whatever was refused before."""
     aclose: Callable[[], Awaitable[None]] = _nothing_to_close
+    """Closes the provider, after all reads and writes have finished."""
     finds_at_once: int = 8
+    """The maximum number of concurrent zone lookups."""
     end_requests: Callable[[], Awaitable[None]] = _nothing_to_close
+    """Rejects new requests and waits for those in flight."""

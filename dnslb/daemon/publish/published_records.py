@@ -1,4 +1,4 @@
-"""What stands in DNS by the newest status, for those who ask name servers about it."""
+"""Gives the verifier the records that are in DNS according to the latest status."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ from dnslb.ports import Watched
 
 
 class StandingRecords:
-    """Implements `dnslb.ports.Standing`. ``leads``: whether this instance writes. ``provider``: its
-    name, where there are several."""
+    """A view of the published records in the latest status. Implements `dnslb.ports.Standing`.
+
+    ``leads`` returns whether this instance is the leader. ``provider`` is the provider's name if
+    there are several.
+    """
 
     def __init__(
         self,
@@ -38,7 +41,7 @@ class StandingRecords:
         zone = None if view is None else status.zones.get(view.zone or "")
         if view is None or zone is None or not self._leads() or zone.provider != self._provider:
             return None
-        # While writes fail, they change nothing, and people still get something.
+        # Failing writes change nothing, so the records that clients still get can be verified.
         is_changing = zone.in_flight and not zone.error
         if view.unserved or is_changing or not zone.is_answered or view.name in zone.proxied:
             return None
@@ -59,5 +62,6 @@ class StandingRecords:
     def doubt(self, zone: str) -> None:
         zones = self._status.value.zones
         known = zones.get(known_as(zone, self._provider, zones))
-        if known is not None and not known.error:  # else it is read again as soon as possible
+        # a failing zone is reread as soon as possible anyway
+        if known is not None and not known.error:
             self._tell(ZonesTouched((known.name,)))

@@ -1,6 +1,7 @@
-"""Writes plans by way of the provider: the write gate, a worker for each zone, draining writes.
+"""Executes zone reads and writes at the provider: the write gate, per-zone workers and write
+draining.
 
-The controller decides what to read and write, when to try again, and what a failure means.
+The controller decides what to read and write, when to retry, and what a failure means.
 """
 
 from __future__ import annotations
@@ -54,19 +55,18 @@ from dnslb.ports import Alerts, Fence, PreparedWrite, Provider, Watched
 log = logging.getLogger("dnslb.daemon.zone_worker")  # JSON logs show this name
 
 MARGIN_S = 0.1
-"""Time that may pass between the check of the lease and the first byte on the wire: two turns of a
-loaded event loop."""
+"""The time allowed between checking the lease and sending the first byte: two iterations of a
+heavily loaded event loop.
+"""
 
 
 class WriteGate:
-    """The last check before `send`.
+    """The final check that a write is allowed, made immediately before it is sent.
 
-    A write begins only under the lease of its own plan's term and token, with a margin left. It is
-    cancelled when that lease ends or is given up (`safety.md` 1.8). So the gate learns of a lost
-    lease in the same turn of the event loop as the elector, without a queue.
-
-    ``closed``: why nothing may be written under any lease (a dry run, stopping), or None.
-    ``pauses``: those in force, by scope. ``provider_of``: zone → the name of its provider.
+    A write may only start under the lease whose term and token it was planned with, and only while
+    a safety margin of that lease remains. It is cancelled when the lease expires or is released
+    (`safety.md` 1.8). The elector therefore updates the gate directly, in the same event loop
+    iteration, rather than through a queue.
     """
 
     def __init__(
@@ -79,8 +79,11 @@ class WriteGate:
         self._rest = trio.Event()
         self._rest.set()
         self._barred: FencingToken | None = None
+        # Why all writes are blocked regardless of the lease (dry run, shutdown), or None.
         self.closed = closed
+        # The active pauses, by scope.
         self.pauses: Mapping[str, Pause] = {}
+        # Returns the name of the provider that hosts a zone.
         self.provider_of: Callable[[str], str] = lambda zone: ""
 
     @property
@@ -89,11 +92,13 @@ class WriteGate:
 
     @property
     def under_way(self) -> int:
-        """Writes that have passed the gate and have not ended."""
+        """The number of writes that have passed the gate and are still in progress."""
         return len(self._under_way)
 
     def set_lease(self, lease: Lease | None) -> None:
-        """The lease was gained, prolonged or lost. Writes under another lease end now."""
+        """Record that the lease was acquired, renewed or lost, and cancel writes made under any
+        other lease.
+        """
         self._lease = lease
         for scope, passage in self._under_way.items():
             if lease is None or lease.token != passage.token:
@@ -102,9 +107,9 @@ class WriteGate:
                 scope.deadline = min(passage.limit_mono, self._lease_end_mono(lease))
 
     def refuses(self, plan: Plan, token: FencingToken | None = None) -> str | None:
-        """Why this plan may not be sent now, in one sentence; None when it may.
+        """Return why this plan must not be sent now, or None if it may be.
 
-        ``token``: the one it was prepared with; None while it is not prepared.
+        ``token`` is the fencing token that the write was prepared with; None before it is prepared.
         """
         lease = self._lease
         if lease is not None and lease.term != plan.term:
@@ -112,8 +117,11 @@ class WriteGate:
         return self.refuses_token(token) or self._paused(plan)
 
     def refuses_token(self, token: FencingToken | None) -> str | None:
-        """Why nothing may be sent now under ``token`` (None: under the present lease), not even the
-        marker; None if it may."""
+        """Return why no write, not even of a marker, may be sent under ``token``, or None if one
+        may.
+
+        A ``token`` of None stands for the current lease.
+        """
         if self.closed is not None:
             return self.closed
         lease = self._lease
@@ -137,8 +145,11 @@ class WriteGate:
         return None
 
     def pass_through(self, token: FencingToken, limit_s: float) -> Passage:
-        """The scope for `send`: ends after ``limit_s`` seconds, with the lease less the margin,
-        or when the lease is lost. Enter it right after `refuses` said None, and send at once."""
+        """Return the cancel scope in which to send a write.
+
+        It is cancelled after ``limit_s`` seconds, a safety margin before the lease expires, or when
+        the lease is lost. Enter it right after `refuses` has returned None, and send immediately.
+        """
         lease = self._lease
         assert lease is not None
         limit_mono = self._clock.now().mono + limit_s
@@ -160,24 +171,27 @@ class WriteGate:
         return now.mono + (lease.good_until_boot - self._margin_s - now.boot)
 
     def bar(self, token: FencingToken | None) -> None:
-        """Lets no new write pass under ``token``; None ends that. Writes that have passed go on."""
+        """Block new writes under ``token``, or unblock them if it is None.
+
+        Writes in progress continue.
+        """
         self._barred = token
 
     async def wait_rest(self) -> None:
-        """Returns when no write is past the gate."""
+        """Wait until no write is in progress."""
         await trio.lowlevel.checkpoint()
         while self._under_way:
             await self._rest.wait()
 
     def cancel_all(self) -> None:
-        """Cancels the running writes. Each zone is then complete, old or new."""
+        """Cancel all writes in progress. Each zone is left in either its old or its new state."""
         for scope in self._under_way:
             scope.cancel()
 
 
 @dataclass(frozen=True, slots=True)
 class Passage:
-    """One write past the gate; a context manager that ends it like a cancel scope."""
+    """A context manager that registers one write with the gate and cancels it like a cancel scope."""
 
     gate: WriteGate
     scope: trio.CancelScope
@@ -203,11 +217,15 @@ PREPARE_S_MAX = 60.0
 SEND_S_MAX = 30.0
 FENCE_S_MAX = 300.0
 TURN_S_MAX = 3600.0
-"""How much longer reading and preparing may take if the provider limits calls: with a thousand
-zones, most of that time is spent waiting for a turn."""
+"""The extra time allowed for reads and write preparation at a rate-limited provider.
+
+With a thousand zones, most of that time is spent queueing.
+"""
 ZONES_AT_ONCE = 64
-"""So many zones are read, marked or written at once. The others wait, and that time does not
-count as theirs: there can be thousands."""
+"""The maximum number of zones with the same kind of job in progress.
+
+There can be thousands of zones, so time spent queueing does not count towards their timeouts.
+"""
 CLOSE_S_MAX = 1.0
 _RECALLED = "not sent: nothing is to be changed any more"
 
@@ -228,18 +246,21 @@ _KINDS: tuple[tuple[type[ProviderError], FailureKind], ...] = (
 
 
 async def _confirmed(plan: Plan) -> str | None:
-    """For an instance that alone can hold the lease."""
+    """Confirm every plan: the default when no other instance can take the lease."""
     return None
 
 
 async def _accepted(plan: Plan) -> TakeBack | None:
-    """For a provider that refuses at once what it does not accept."""
+    """Request no rollback: the default for providers that reject bad writes immediately."""
     return None
 
 
 class Turns:
-    """Reading, marking, withdrawing and other writing do not wait for each other. ``at_once``
-    infinite: the provider itself says whose turn it is."""
+    """Separate concurrency limits for reads, marker operations, withdrawals and other writes.
+
+    One kind of job therefore never waits for another. ``at_once`` is infinite for providers that
+    schedule their own calls.
+    """
 
     def __init__(self, at_once: float = ZONES_AT_ONCE) -> None:
         self._of_readings = trio.CapacityLimiter(at_once)
@@ -256,24 +277,26 @@ class Turns:
 
 @dataclass(frozen=True, slots=True)
 class WorkerContext:
-    """What all workers share. ``jitter``: random numbers for back-offs, made here so that the
-    controller stays deterministic. ``fence``: None unless capabilities say ``marked``. ``confirm``:
-    asks, once a plan is made, whether the lease is still ours; returns a sentence if not.
-    ``review``: after a write, what of it has to be taken back."""
+    """The dependencies shared by all zone workers of one provider."""
 
     provider: Provider
     gate: WriteGate
     clock: Clock
     tell: Tell
     jitter: Jitter = random.random
+    """The source of random backoff jitter, drawn here so that the controller stays deterministic.
+    """
     fence: Fence | None = None
+    """Manages ownership markers; None unless the provider's capabilities include ``marked``."""
     confirm: Confirm = _confirmed
+    """Checks that we still held the lease after a plan was made, and returns the reason if not."""
     review: Review = _accepted
+    """Returns the part of a written plan that must be rolled back, if any."""
     finds_at_once: int = 8
     turns: Turns = field(default_factory=Turns)
 
     def patience_s(self, limit_s: float) -> float:
-        """``limit_s``, and the time that may pass until it is this zone's turn."""
+        """Return the timeout ``limit_s``, extended by the queueing time at a rate-limited provider."""
         return limit_s + (0 if self.provider.capabilities.calls_per_s is None else TURN_S_MAX)
 
     def failure(self, error: ProviderError) -> Failure:
@@ -286,10 +309,11 @@ class WorkerContext:
 
 
 class ZoneWorker:
-    """Reads, writes and marks one zone, one thing at a time; at most one plan waits, the newest.
+    """Runs the reads, writes and marker operations of one zone, one at a time.
 
-    Every request is answered exactly once. Nothing waits between the lease gate and the first byte
-    sent (`safety.md` 1.8). What was sent in part is never reported as done.
+    At most one plan is queued: a newer plan replaces it. Every request produces exactly one result
+    event. Nothing waits between the write gate's check and the first byte sent (`safety.md` 1.8). A
+    partly sent plan is never reported as successful.
     """
 
     def __init__(self, zone: str, context: WorkerContext) -> None:
@@ -302,20 +326,24 @@ class ZoneWorker:
         self._queueing: trio.CancelScope | None = None
 
     def read_nowait(self, wanted: ReadZone | ReadMarker) -> None:
-        """Reads after what was asked for before."""
+        """Queue a read of the zone or of its ownership marker, after the jobs already queued."""
         self._jobs.append(wanted)
         self._wanted.set()
 
     def take_fence_nowait(self, token: FencingToken, names: tuple[str, ...] = ()) -> None:
-        """Puts ``token`` into the marker after what was asked for before, and lists ``names``."""
+        """Queue a job that writes ``token`` and the list of ``names`` into the zone's ownership
+        marker.
+        """
         self._names = names
         self._jobs.append(token)
         self._wanted.set()
 
     def apply_nowait(self, plan: Plan) -> None:
-        """Writes ``plan`` next; a plan that still waits is answered as replaced. It goes before a
-        reading that waits for other zones: a failover must not wait for thousands of them, and each
-        write is compared with the zone anyway."""
+        """Queue a plan for writing; a plan that is still queued is reported as superseded.
+
+        The plan overtakes a read that is waiting behind other zones: a failover must not wait for
+        thousands of them, and each write is checked against the zone's contents anyway.
+        """
         self._clear_slot("replaced by a newer plan")
         if self._queueing is not None and self._jobs and isinstance(self._jobs[0], ReadZone):
             self._jobs.appendleft(plan)
@@ -325,7 +353,7 @@ class ZoneWorker:
         self._wanted.set()
 
     def recall_nowait(self) -> None:
-        """No plan is wanted any more: neither one that waits nor one that is being prepared."""
+        """Cancel the zone's unsent plan, whether it is queued or already being prepared."""
         self._clear_slot(_RECALLED)
         self._recalled = True
 
@@ -337,15 +365,17 @@ class ZoneWorker:
                 break
 
     def _drop_outdated(self, written: Plan) -> None:
-        """A waiting plan that expects the records from before ``written`` would only cause a
-        conflict and use up calls; the controller makes a new one."""
+        """Drop a queued plan that expects the records from before ``written``.
+
+        It would only cause a conflict and waste provider calls; the controller makes a new one.
+        """
         after = {change.key: change.after for change in written.changes}
         waiting = (change for job in self._jobs if isinstance(job, Plan) for change in job.changes)
         if any(change.before != after.get(change.key, change.before) for change in waiting):
             self._clear_slot("planned before the write that has just ended")
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Run the zone's queued jobs until cancelled."""
         while True:
             while not self._jobs:
                 self._wanted = trio.Event()
@@ -357,7 +387,7 @@ class ZoneWorker:
             if not is_first:
                 continue
             try:
-                # Meanwhile it may have been taken back, or something else has come first.
+                # While we waited, the job may have been cancelled or overtaken by another.
                 if self._jobs and turns is self._context.turns.of(self._jobs[0]):
                     await self._do(self._jobs.popleft())
             finally:
@@ -386,8 +416,11 @@ class ZoneWorker:
     # ---------------------------------------------------------------------------- the marker
 
     async def _take_fence(self, token: FencingToken) -> FenceTaken:
-        """Not split into preparing and sending: the write names the marker that it replaces, so one
-        that comes too late changes nothing."""
+        """Write our token into the zone's ownership marker.
+
+        This needs no separate prepare step: the write is conditional on the marker that it
+        replaces, so a late write changes nothing.
+        """
         context, zone = self._context, self._zone
         assert context.fence is not None
         if (refusal := context.gate.refuses_token(token)) is not None:
@@ -434,7 +467,7 @@ class ZoneWorker:
     # ------------------------------------------------------------------------------- writing
 
     async def _write(self, plan: Plan) -> Receipt | Failure:
-        """All of the plan, in as many writes as the provider needs; stops at the first failure."""
+        """Write the plan in as many batches as the provider needs, stopping at the first failure."""
         done: list[Receipt] = []
         for planned in _parts(plan, self._context.provider.capabilities.batch_max):
             basis = done[-1].basis if done else None
@@ -448,7 +481,9 @@ class ZoneWorker:
         return _whole(done)
 
     async def _review(self, plan: Plan, receipt: Receipt) -> Receipt | Failure:
-        """What name servers refuse is taken back by another write, through the same gate."""
+        """Roll back any part of a written plan that the name servers rejected, through the same
+        write gate.
+        """
         found = await self._context.review(plan)
         if found is None:
             return receipt
@@ -460,7 +495,8 @@ class ZoneWorker:
 
     async def _write_part(self, plan: Plan) -> Receipt | Failure:
         context = self._context
-        # Checked here, too, so that a write that cannot be sent uses up no calls.
+        # Check the gate before preparing too, so that a write that cannot be sent wastes no
+        # provider calls.
         refusal = self._refuses(plan) or await context.confirm(plan) or self._refuses(plan)
         if refusal is not None:
             return Failure("gated", refusal, jitter=context.jitter())
@@ -512,8 +548,11 @@ def _parts(plan: Plan, batch_max: int) -> list[Plan]:
 
 
 def _in_part(failure: Failure, writes: int) -> Failure:
-    """A part was written that the controller does not know of yet. "gated" would mean that nothing
-    was, so it becomes a kind that makes the controller read again."""
+    """Adjust the failure of a plan whose earlier batches were already written.
+
+    The kind "gated" would mean that nothing was written, so it becomes "unknown", which makes the
+    controller reread the zone.
+    """
     kind: FailureKind = "unknown" if failure.kind == "gated" else failure.kind
     sentence = f"written in part ({writes} of several writes), then: {failure.sentence}"
     return replace(failure, kind=kind, sentence=sentence)
@@ -531,8 +570,10 @@ FIND_S_MAX = 30.0
 
 
 class ZoneFinder:
-    """Asks the provider which zone serves a name, a few names at a time. Every name is answered
-    exactly once, and a failure is never "no zone"."""
+    """Looks up which of the provider's zones contains each name, a few names at a time.
+
+    Every name produces exactly one result event, and a failure is never reported as "no zone".
+    """
 
     def __init__(self, context: WorkerContext) -> None:
         self._context = context
@@ -544,7 +585,7 @@ class ZoneFinder:
         self._wanted.set()
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Look up queued names until cancelled."""
         async with trio.open_nursery() as nursery:
             for _ in range(self._context.finds_at_once):
                 nursery.start_soon(self._work)
@@ -557,7 +598,7 @@ class ZoneFinder:
                 await self._wanted.wait()
             name = self._names.popleft()
             self._context.tell(ZoneFound(name, await self._find(name)))
-            # A provider that has the answer in memory does not wait, and there can be thousands.
+            # Yield explicitly: a cached lookup never does, and there can be thousands of names.
             await trio.lowlevel.checkpoint()
 
     async def _find(self, name: str) -> str | Failure | None:
@@ -565,7 +606,8 @@ class ZoneFinder:
             try:
                 return await self._context.provider.find_zone(name)
             except ProviderError as error:
-                # There can be thousands of names, each with its own question.
+                # Do not apply the provider's shorter retry interval: there can be thousands of
+                # names, each retried separately.
                 return replace(self._context.failure(error), refused_s_max=None)
         sentence = f"finding the zone of {name} took longer than {FIND_S_MAX:g} s"
         return Failure("temporary", sentence, jitter=self._context.jitter())
@@ -575,9 +617,11 @@ SERVER_SILENT = "server-silent"
 
 
 class StatusZoneNews:
-    """Implements `dnslb.ports.ZoneNews`: tells the controller what a provider noticed in its zones.
-    ``may_read``: whether this instance reads zones now. ``provider``: its name, where there are
-    several."""
+    """Passes a provider's zone change and outage notices to the controller and the alerts.
+
+    Implements `dnslb.ports.ZoneNews`. ``may_read`` returns whether this instance currently reads
+    zones. ``provider`` is the provider's name if there are several.
+    """
 
     def __init__(
         self,
@@ -609,7 +653,8 @@ class StatusZoneNews:
 
     def silent(self, error: ProviderError | None) -> None:
         if error is None:
-            # A member that reads no zone shows the same alert in the leader's words.
+            # Only clear an alert raised here: a follower shows the leader's alert under the same
+            # key.
             if self._tells:
                 self._alerts.clear(SERVER_SILENT)
                 self._end_back_off()
@@ -623,7 +668,11 @@ class StatusZoneNews:
         self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, sentence, step, facts)
 
     def _end_back_off(self) -> None:
-        """What died meanwhile leaves DNS at once, and no old error stands in the status."""
+        """Retry the failing zones now that the server is back.
+
+        Endpoints that failed in the meantime are then withdrawn immediately, and stale errors leave
+        the status.
+        """
         zones = self._status.value.zones
         failing = [name for name, zone in zones.items() if zone.failures]
         mine = [name for name in failing if zones[name].provider == self._provider]
@@ -637,8 +686,11 @@ STORE_S_MAX = 0.7
 
 
 async def finish_writes(gate: WriteGate) -> bool:
-    """Waits for the running writes, and cancels those that take too long. Returns whether none was
-    cancelled. The gate must already refuse new writes."""
+    """Wait for the writes in progress, cancelling any that take too long; return whether all
+    finished.
+
+    The gate must already be refusing new writes.
+    """
     with trio.move_on_after(WRITE_S_MAX):
         await gate.wait_rest()
     if gate.under_way == 0:
@@ -651,11 +703,11 @@ async def finish_writes(gate: WriteGate) -> bool:
 
 
 class WriteDrain:
-    """Drains writes before a stop or a transfer of the leadership. When `rest` returns, no write is
-    past the gate, and none begins any more under that token (`safety.md` 1.5, 5.7).
+    """Drains DNS writes before a shutdown or leadership transfer.
 
-    Implements `dnslb.election.interfaces.Workers`. ``wait_quiet``: until what the last write
-    changed has been stored.
+    When `rest` returns, no write is in progress and none can start under that token (`safety.md`
+    1.5, 5.7). ``wait_quiet`` waits until the result of the last write has been stored. Implements
+    `dnslb.election.interfaces.Workers`.
     """
 
     def __init__(self, gate: WriteGate, wait_quiet: Callable[[], Awaitable[None]]) -> None:
