@@ -87,7 +87,7 @@ class ActiveAlerts:
         return replace(status, attention=self._merged)
 
     def without_own(self, rows: Iterable[Attention]) -> list[Attention]:
-        """Return the alerts that also apply to other instances, dropping those local to this one."""
+        """Return the alerts that also apply to other instances, dropping the local ones."""
         return [r for r in rows if r.kind in _OF_ALL or (r.kind, r.subject) not in self._rows]
 
     def _merge(self, status: Status) -> tuple[Attention, ...]:

@@ -218,7 +218,7 @@ class Discovery:
         return rows, [f"{name} {lookup.problem}"] if lookup.problem else []
 
     def _lookup(self, place: str, name: str) -> Lookup[str]:
-        """Create the address lookup for a host name, seeded with the addresses currently in effect."""
+        """Create the address lookup for a host name, seeded with the addresses in effect."""
         known = list(self._index().hosts.get(name.removesuffix("."), ()))
         ask = partial(self._resolver().find_addresses, name)
         return Lookup(ask, known, self._clock, partial(self._is_dead, place))

@@ -250,7 +250,7 @@ class Mailbox:
         return next(iter(self._waiting.values()), None)
 
     async def wait_pressing(self, patient: UnionType = ZoneAnswer) -> None:
-        """Wait until an urgent event is queued, meaning one that is not of a type in ``patient``."""
+        """Wait until an urgent event is queued: one whose type is not in ``patient``."""
         await trio.lowlevel.checkpoint()
         self._patient = patient
         if all(isinstance(event, patient) for event in self._waiting.values()):
@@ -457,7 +457,7 @@ class Reconciler:
                 turn_ends_mono = mono_s() + TURN_S
 
     def _rest_s(self, took_s: float) -> float:
-        """Return how long to batch non-urgent events after a controller pass that took ``took_s``."""
+        """Return how long to batch non-urgent events after a pass that took ``took_s``."""
         if self._leads:
             return min(_REST_SHARE * took_s, _REST_S_MAX)
         return 0.0 if len(self._mailbox) else FOLLOWER_REST_S

@@ -380,7 +380,7 @@ is configured.
 
 
 def make_verifier(config: Config, publication: Publication, clock: Clock) -> Verifier | None:
-    """Create the verifier that queries the provider's name servers, or None if verification is off."""
+    """Create the verifier for the provider's name servers, or None if verification is off."""
     if config.unverified(publication.provider.capabilities) is not None:
         return None
     from dnslb.verify.periodic import Observer  # noqa: PLC0415 - lazy: start-up
@@ -443,7 +443,7 @@ class CheckCounts(Protocol):
 
 
 class LocalSource(Source, Protocol):
-    """A health source whose checks run in this process, so a long stall invalidates their results."""
+    """A health source whose checks run in this process, so a long stall invalidates them."""
 
     def void_in_flight(self) -> None: ...
 

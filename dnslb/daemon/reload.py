@@ -94,7 +94,7 @@ def _shown(value: object) -> str:
 
 
 def described(instance: Instance) -> str:
-    """Return the instance's one-line status for its supervisor, as shown by ``systemctl status``."""
+    """Return the instance's one-line status for its supervisor (``systemctl status``)."""
     if not instance.ready.is_set():
         return "starting"
     if instance.operations.stopping:
@@ -103,7 +103,7 @@ def described(instance: Instance) -> str:
 
 
 def sentence(status: Status) -> str:
-    """Summarize a status in one line: leadership, load balancer health and the most severe alert."""
+    """Summarize a status in one line: leadership, load balancer health and the worst alert."""
     writes = "may not write" if status.lease is None else "may write"
     lbs = status.loadbalancers.values()
     healthy = sum(lb.state == "healthy" for lb in lbs)

@@ -111,7 +111,7 @@ def to_answer(asked: Question, response: Response) -> Answer:
 
 
 def to_serial(asked: Question, response: Response) -> int | Silence:
-    """Extract the zone's serial from a response to an SOA query, or the reason why it is unusable."""
+    """Extract the zone's serial from an SOA response, or the reason why it is unusable."""
     if (silence := _silence(response)) is not None:
         return silence
     found = response.find(asked.name, SOA)

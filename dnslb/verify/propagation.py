@@ -639,7 +639,7 @@ class ZoneWatch:
                 await server.news.wait()
 
     def _settle(self) -> None:
-        """Stop watching the records that all reachable servers have returned, and report any news."""
+        """Stop watching the records that all reachable servers have returned, and report changes."""
         mono = self._watch.mono()
         servers = [server for server in self._servers.values() if server.unreachable is None]
         seen: list[Seen] = []
@@ -680,7 +680,7 @@ class ZoneWatch:
     def _answered(
         self, late: Collection[ServerWatch], servers: Collection[ServerWatch]
     ) -> tuple[tuple[RRsetKey, tuple[str, ...]], ...]:
-        """Return the addresses that clients may get for each RRset on which a ``late`` server lags."""
+        """Return the addresses that clients may get for each RRset where a ``late`` server lags."""
         found: dict[RRsetKey, set[str]] = {}
         for one in late:
             for key, values in one.answers().items():

@@ -173,7 +173,7 @@ class ServerFinder:
     async def _look_up(
         self, hosts: Iterable[tuple[str, int]], primary: tuple[Server, ...], asked: Server | None
     ) -> Found:
-        """Resolve the hosts to server addresses, trying the primary ``asked`` first if it is given."""
+        """Resolve the hosts to server addresses, trying the primary ``asked`` first if given."""
         has_key = {(server.address, server.port) for server in primary}
         servers: dict[tuple[str, int], Server] = {}
         left_out: list[str] = []

@@ -180,7 +180,7 @@ def _why_not(status: Status, name: str) -> str | None:
 
 
 def is_unsure(status: Status, view: LoadBalancerView) -> bool:
-    """Return whether a write with an unknown outcome may still change the load balancer's records."""
+    """Return whether a write with an unknown outcome may still change this name's records."""
     zone = status.zones.get(view.zone or "")
     return zone is not None and view.name in zone.unsure
 

@@ -101,7 +101,7 @@ class WebReceiver:
 
 
 def _retry_after_s(text: str, wall: float) -> float:
-    """Parse a Retry-After header (seconds or a date, RFC 9110 10.2.3); return 0 if it is invalid."""
+    """Parse a Retry-After header (seconds or a date, RFC 9110 10.2.3); return 0 if invalid."""
     if text.isascii() and text.isdigit():
         return min(float(text), RETRY_AFTER_S_MAX)
     try:

@@ -78,7 +78,7 @@ class Message:
 
 
 class _Seen(NamedTuple):
-    """When an alert that has not been notified yet was first and last seen, on the monotonic clock."""
+    """When an alert that has not been notified yet was first and last seen (monotonic)."""
 
     first: float
     last: float

@@ -205,7 +205,7 @@ def _telling(config: NotifyConfig | None) -> NotifyConfig | None:
 
 
 async def _make_delivery(config: NotifyConfig, instance_id: str) -> Deliver:
-    """Create the notification sender in a thread, because its imports would block the event loop."""
+    """Create the notification sender in a thread, since its imports would block the event loop."""
 
     def make() -> Deliver:
         from dnslb.daemon.notify.delivery import Delivery  # noqa: PLC0415 - lazy: most tell nobody

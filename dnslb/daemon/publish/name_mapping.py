@@ -102,7 +102,7 @@ def with_views(publication: Publication, provider: str) -> Publication:
 
 
 def _back(asked: str) -> Rename:
-    """Return a function that qualifies a plain name with the same provider as the name ``asked``."""
+    """Return a function that qualifies a plain name with the same provider as ``asked``."""
     provider = provider_in(asked)
     return (lambda name: at_provider(name, provider)) if provider else str
 

@@ -191,7 +191,7 @@ class WriteGate:
 
 @dataclass(frozen=True, slots=True)
 class Passage:
-    """A context manager that registers one write with the gate and cancels it like a cancel scope."""
+    """A context manager that registers one write with the gate and acts as its cancel scope."""
 
     gate: WriteGate
     scope: trio.CancelScope
@@ -296,7 +296,7 @@ class WorkerContext:
     turns: Turns = field(default_factory=Turns)
 
     def patience_s(self, limit_s: float) -> float:
-        """Return the timeout ``limit_s``, extended by the queueing time at a rate-limited provider."""
+        """Return the timeout ``limit_s`` plus the queueing time at a rate-limited provider."""
         return limit_s + (0 if self.provider.capabilities.calls_per_s is None else TURN_S_MAX)
 
     def failure(self, error: ProviderError) -> Failure:
@@ -467,7 +467,7 @@ class ZoneWorker:
     # ------------------------------------------------------------------------------- writing
 
     async def _write(self, plan: Plan) -> Receipt | Failure:
-        """Write the plan in as many batches as the provider needs, stopping at the first failure."""
+        """Write the plan in as many batches as the provider needs; stop at the first failure."""
         done: list[Receipt] = []
         for planned in _parts(plan, self._context.provider.capabilities.batch_max):
             basis = done[-1].basis if done else None
