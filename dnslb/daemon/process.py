@@ -1,7 +1,8 @@
-"""The daemon as a process: signals, the supervisor, exit codes.
+"""Runs the daemon as a process: handles signals, notifies systemd and sets the exit code.
 
-SIGHUP reloads. SIGTERM and SIGINT stop it within five seconds, a second one at once. The exit code
-is 0, unless something hangs. An error at the start is one sentence, and exit code 1.
+SIGHUP reloads the configuration. SIGTERM or SIGINT stops the daemon within five seconds, and a
+second such signal exits immediately. A normal shutdown exits with 0, unless something hangs. A
+startup error is logged as one line and exits with 1.
 """
 
 from __future__ import annotations
@@ -38,8 +39,11 @@ Load = Callable[[], Config]
 
 
 def run_process(config: Config, load: Load) -> int:
-    """Runs until a signal stops it, and returns the exit code. ``load`` reads the configuration
-    again. The caller has set up the log, and shown the warnings of the configuration."""
+    """Run the daemon until a signal stops it, and return the exit code.
+
+    ``load`` rereads the configuration. The caller has already set up logging and logged the
+    configuration's warnings.
+    """
     if not config.loadbalancers and not config.by_provider:
         log.warning("there is nothing to publish: neither -lb nor -provider was given")
     raise_descriptor_limit()
@@ -61,14 +65,17 @@ def run_process(config: Config, load: Load) -> int:
 
 
 def _told(error: BaseException, config: Config) -> str:
-    """With all settings that a second instance on this machine needs: it would hear of them one by
-    one."""
+    """Return the log message for a fatal error.
+
+    If a port or directory is in use, list every setting that a second instance on this machine must
+    change, so that the operator does not discover them one failed start at a time.
+    """
     if not (isinstance(error, LocalError) and error.in_use):
         return str(error)
     place = Config.state_dir if config.raft is None else RaftConfig.address
     others = (Config.control_socket, RaftConfig.bind, HealthdConfig.listen)
     given = [flag.name for flag in others if config.by_flag.get(flag.name) != flag.default]
-    if config.port_given and config.port:  # else it takes another one by itself
+    if config.port_given and config.port:  # otherwise a free port is chosen automatically
         given.append(Config.port.name)
     *names, last = [f"-{name}" for name in (Config.instance_id.name, place.name, *given)]
     return (
@@ -83,7 +90,7 @@ async def _main(config: Config, load: Load) -> None:
     reloader = Reloader(instance, load, notifier)
     instance.reload = reloader.perform
     async with trio.open_nursery() as nursery:
-        # Before anything else, so that a signal during the start is not lost.
+        # Install signal handlers first, so that a signal during startup is not lost.
         await nursery.start(_heed_signals, instance, reloader, notifier)
         nursery.start_soon(reloader.run)
         nursery.start_soon(notifier.run, partial(described, instance))
@@ -95,8 +102,8 @@ async def _main(config: Config, load: Load) -> None:
 
 async def _tell_ready(instance: Instance, notifier: Notifier) -> None:
     await instance.ready.wait()
-    # What the start has made stays. Were it looked at in every full collection, the event loop
-    # would stand still for 30 ms each time with a large configuration.
+    # Objects created during startup are long-lived. Scanning them in every full garbage collection
+    # would block the event loop for 30 ms with a large configuration.
     gc.collect()
     gc.freeze()
     config = instance.config
@@ -138,8 +145,12 @@ async def _heed_signals(
 
 
 def _end_in_any_case() -> None:
-    """A file system that hangs can block a thread, or even the event loop, and cancelling does not
-    end that. So the signal handlers also wake a thread that ends the process."""
+    """Start a watchdog thread that exits the process if shutdown takes too long after a stop
+    signal.
+
+    A hung file system can block a thread, or even the event loop, in a way that cancellation cannot
+    interrupt.
+    """
     asked = _StopAsked()
     threading.Thread(target=asked.wait_and_end, name="dnslb end", daemon=True).start()
     for number in STOP_SIGNALS:
@@ -147,14 +158,20 @@ def _end_in_any_case() -> None:
 
 
 class _StopAsked:
-    """Uses a pipe, since a signal handler must not take a lock that the main thread may hold."""
+    """Forces the process to exit `EXIT_S_MAX` seconds after a stop signal.
+
+    The signal is passed to the watchdog thread through a pipe, because a signal handler must not
+    take a lock that the main thread may hold.
+    """
 
     def __init__(self) -> None:
         self._read, self._write = os.pipe2(os.O_CLOEXEC)
         os.set_blocking(self._write, False)
 
     def tell_before(self, number: signal.Signals) -> None:
-        """Before trio's own handler, which the event loop has to look after."""
+        """Wrap trio's handler for a signal so that the watchdog starts even if the event loop is
+        blocked.
+        """
         deliver = signal.getsignal(number)
         assert callable(deliver)
 
@@ -169,7 +186,7 @@ class _StopAsked:
         os.read(self._read, 1)
         time.sleep(EXIT_S_MAX)
         with contextlib.suppress(TimeoutError):
-            # Where the log goes may be what hangs.
+            # Limit the time for the last log line, since the log's destination may be what hangs.
             Attempt(_last_words).result(LAST_WORDS_S_MAX)
         os._exit(1)
 

@@ -639,7 +639,7 @@ class ZoneWatch:
                 await server.news.wait()
 
     def _settle(self) -> None:
-        """Stop watching the records that all reachable servers have returned, and report changes."""
+        """Stop watching records that all reachable servers have returned, and report changes."""
         mono = self._watch.mono()
         servers = [server for server in self._servers.values() if server.unreachable is None]
         seen: list[Seen] = []
