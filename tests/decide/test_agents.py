@@ -28,7 +28,7 @@ def test_an_old_stored_report_does_not_replace_a_younger_live_one() -> None:
     assert world.dns(WWW) == (B,)
 
 
-def test_a_clock_that_was_ahead_and_is_right_again_counts_at_once() -> None:
+def test_agent_votes_again_as_soon_as_its_clock_skew_is_corrected() -> None:
     world = started()
     for agent in ("a1", "a2"):
         world.vote(agent, {A: "down"}, sent_wall=world.now.wall + 3600)
@@ -40,7 +40,7 @@ def test_a_clock_that_was_ahead_and_is_right_again_counts_at_once() -> None:
     assert world.dns(WWW) == (B,)
 
 
-def test_one_late_report_says_nothing_of_a_clock() -> None:
+def test_single_delayed_report_is_not_treated_as_clock_skew() -> None:
     """Fifteen seconds on the way: as old as it is, and it counts as long as that allows."""
     world = started()
     for agent in ("a1", "a2"):
@@ -54,7 +54,7 @@ def test_one_late_report_says_nothing_of_a_clock() -> None:
     assert [agent.fresh for agent in world.status.agents][:2] == [False, False]
 
 
-def test_a_stored_report_of_the_same_second_follows_what_was_before_it() -> None:
+def test_stored_report_from_the_same_second_replaces_the_previous_report() -> None:
     """A change between the loss of a watch and its return, too soon for its Time to show it."""
     world = started()
     sent_wall = float(int(world.now.wall))
@@ -71,7 +71,7 @@ def test_a_stored_report_of_the_same_second_follows_what_was_before_it() -> None
     assert world.dns(WWW) == (B,)
 
 
-def test_a_report_that_was_too_old_when_it_came_is_not_called_silence() -> None:
+def test_report_that_is_stale_on_arrival_is_shown_as_stale_not_as_missing() -> None:
     """As behind a healthd whose clock was set back: reports come, and none of them counts."""
     world = started()
     world.vote("a1", {}, sent_wall=world.now.wall)
@@ -81,7 +81,7 @@ def test_a_report_that_was_too_old_when_it_came_is_not_called_silence() -> None:
     assert a1.sentence == ("a1 has no vote: its latest report was 300 s old on arrival")
 
 
-def test_a_found_report_that_is_dated_ahead_is_not_called_silence() -> None:
+def test_future_dated_stored_report_is_shown_as_future_dated_not_as_missing() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote("a1", {}, stored=True, sent_wall=world.now.wall + 120)
     sentences = [agent.sentence for agent in world.status.agents if agent.name == "a1"]
@@ -116,7 +116,7 @@ def test_an_agent_that_alone_sees_most_endpoints_down_is_suspect() -> None:
     )
 
 
-def test_an_agent_that_is_cut_off_has_no_vote_until_it_is_heard_again() -> None:
+def test_disconnected_agent_has_no_vote_until_it_reports_again() -> None:
     world = started()
     world.vote("a1", {}, cut_off=True)
     world.vote("a2", {}, cut_off=True)
@@ -130,7 +130,7 @@ def test_an_agent_that_is_cut_off_has_no_vote_until_it_is_heard_again() -> None:
     assert world.dns(WWW) == (B,)
 
 
-def test_an_agent_that_reports_but_reaches_no_endpoint_is_named() -> None:
+def test_agent_with_only_inconclusive_checks_raises_a_warning() -> None:
     anchor = Monitor("tcp", "192.0.2.53", 53)
     lb = balancer(WWW, A, B, endpoint("none://192.0.2.9:80"))
     world = World(settings(lb, anchors=(anchor,))).start()
@@ -147,7 +147,7 @@ def test_an_agent_that_reports_but_reaches_no_endpoint_is_named() -> None:
     assert not world.kinds()
 
 
-def test_the_reason_that_people_read_is_the_present_one() -> None:
+def test_displayed_failure_reason_follows_the_latest_report() -> None:
     """A server that was stopped comes back, and answers with an error."""
     world = World(settings(balancer(WWW, A, B), agents=("a1",))).start()
     world.vote_all("up")
@@ -163,7 +163,7 @@ def test_the_reason_that_people_read_is_the_present_one() -> None:
     assert world.status.loadbalancers[WWW] is shown, "nothing is worth a line in the journal"
 
 
-def test_a_start_is_no_alarm_until_all_agents_have_had_time_to_report() -> None:
+def test_missing_agents_raise_no_warning_during_the_startup_grace_period() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.wait(5, keep_fresh=False)
     assert {row.severity for row in world.status.attention} == {"info"}

@@ -31,7 +31,7 @@ def cut_off(world: World, *agents: str) -> None:
         world.vote(agent, "down")
 
 
-def test_the_network_of_one_agent_of_three_changes_nothing(world) -> None:
+def test_network_loss_at_one_of_three_agents_leaves_dns_unchanged(world) -> None:
     cut_off(world, "a1")
     world.wait(60)
     assert world.dns("www.example.org") == ENDPOINTS
@@ -44,7 +44,7 @@ def test_the_network_of_one_agent_of_three_changes_nothing(world) -> None:
     assert world.dns("www.example.org") == ENDPOINTS[1:]
 
 
-def test_those_of_two_hold_everything(world) -> None:
+def test_network_loss_at_two_of_three_agents_loses_quorum_and_freezes_dns(world) -> None:
     cut_off(world, "a1", "a2")
     world.wait(60)
     assert world.dns("www.example.org") == ENDPOINTS
@@ -54,7 +54,7 @@ def test_those_of_two_hold_everything(world) -> None:
     assert world.kinds() == []
 
 
-def test_anchors_that_are_dead_are_named_as_a_cause(world) -> None:
+def test_alerts_advise_checking_the_anchors_when_no_agent_reaches_one(world) -> None:
     for agent in ("a1", "a2", "a3"):
         world.vote(agent, dict.fromkeys(ANCHORS, "down"))
     world.wait(5)
@@ -66,19 +66,19 @@ def test_anchors_that_are_dead_are_named_as_a_cause(world) -> None:
             assert row.sentence.startswith("0 of 3 agents reach an anchor (quorum 2)")
 
 
-def test_one_anchor_that_is_seen_is_enough(world) -> None:
+def test_agent_that_reaches_one_anchor_keeps_its_vote(world) -> None:
     for agent in ("a1", "a2"):
         world.vote(agent, {ANCHORS[0]: "down", "192.0.2.1": "down"})
     world.wait(5)
     assert world.dns("www.example.org") == ENDPOINTS[1:]
 
 
-def test_an_endpoint_that_no_agent_sees_leaves_at_once(world) -> None:
+def test_failed_endpoint_is_withdrawn_immediately_while_anchors_are_reachable(world) -> None:
     world.vote_all({"192.0.2.1": "down"})
     assert world.dns("www.example.org") == ENDPOINTS[1:]
 
 
-def test_the_only_agent_is_in_doubt_while_no_anchor_answers() -> None:
+def test_single_agent_withdraws_nothing_while_no_anchor_responds() -> None:
     world = World(with_anchors(*ANCHORS, agents=("a1",))).start()
     world.vote_all("up")
     world.wait(30)
@@ -97,7 +97,7 @@ def test_the_only_agent_is_in_doubt_while_no_anchor_answers() -> None:
     assert world.dns("www.example.org") == ENDPOINTS[1:]
 
 
-def test_endpoints_may_be_missed_before_the_anchors_and_seen_after_them(world) -> None:
+def test_endpoints_failing_before_and_recovering_after_anchors_are_not_withdrawn(world) -> None:
     """Each is checked at its own time."""
     for missing in (ENDPOINTS[:1], ENDPOINTS, ANCHORS):
         for agent in ("a1", "a2"):
@@ -112,12 +112,12 @@ def test_endpoints_may_be_missed_before_the_anchors_and_seen_after_them(world) -
     assert len(world.applied) == 1  # nothing has left since the beginning
 
 
-def test_anchors_are_no_endpoints(world) -> None:
+def test_anchors_are_not_counted_as_endpoints(world) -> None:
     assert [agent.healthy for agent in world.status.agents] == [3, 3, 3]
     assert [view.total for view in world.status.loadbalancers.values()] == [3]
 
 
-def test_new_anchors_cost_nobody_the_vote_before_they_are_checked() -> None:
+def test_agents_keep_their_vote_while_new_anchors_are_unchecked() -> None:
     world = World(with_anchors()).start()
     world.vote_all("up")
     world.wait(30)

@@ -44,7 +44,7 @@ ONE_OF_TWO = {
         ),
     ],
 )
-def test_what_people_see(rows: str, told: str) -> None:
+def test_alerts_explained_by_a_root_cause_are_grouped_under_it(rows: str, told: str) -> None:
     made = [
         row("info", kind, subject)
         for kind, _, subject in (text.partition(" ") for text in rows.split(", "))
@@ -62,7 +62,7 @@ def test_rejected_credentials_explain_the_zones_with_the_same_error() -> None:
     assert [one.part_of for one in found] == [None, "autodns", None]
 
 
-def test_a_dns_server_that_is_silent_explains_its_zones_and_no_others() -> None:
+def test_unreachable_name_server_alert_groups_only_its_own_zones() -> None:
     silent = row(kind="server-silent", subject="the DNS server (x)")
     zones = [row(kind="zone-error", subject=name) for name in ("a.org", "b.org")]
     late = row(kind="not-published", subject="a.org at ns2.example.org")
@@ -70,7 +70,7 @@ def test_a_dns_server_that_is_silent_explains_its_zones_and_no_others() -> None:
     assert [one.part_of for one in found] == [None, silent.subject, None, silent.subject]
 
 
-def test_a_provider_of_which_several_zones_fail_is_one_row() -> None:
+def test_several_failing_zones_of_one_provider_raise_one_alert() -> None:
     lbs = [balancer(f"www.{zone}", "192.0.2.1") for zone in ("a.org", "b.org", "c.org")]
     world = World(settings(*lbs), zones=("a.org", "b.org", "c.org")).start()
     world.vote_all("up")

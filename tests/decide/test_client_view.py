@@ -48,7 +48,7 @@ def test_agent_that_failed_long_before_the_majority_does_not_start_the_clock() -
     assert failovers_s(world) == [pytest.approx(0, abs=0.1)]
 
 
-def test_drain_is_no_failover() -> None:
+def test_drain_is_not_counted_as_a_failover() -> None:
     world = healthy()
     world.command("drain", B)
     assert (world.dns(WWW), failovers_s(world)) == ((A,), [])
@@ -88,7 +88,7 @@ def test_follower_reports_the_long_ttl_that_the_leader_stored() -> None:
     assert follower.kinds() == ["long-ttl"]
 
 
-def test_failed_address_of_an_unread_zone_is_not_called_absent() -> None:
+def test_outage_alert_reports_dns_state_as_unknown_if_the_zone_is_unreadable() -> None:
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, A, B)
     world.refuse_reads("connection refused")

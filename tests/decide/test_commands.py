@@ -15,7 +15,7 @@ A, B = "192.0.2.1", "192.0.2.2"
 SHARED = "http://10.0.0.1:8080/ready"
 
 
-def test_one_of_two_addresses_behind_one_monitor_is_drained_alone() -> None:
+def test_drain_affects_only_one_of_two_addresses_that_share_a_health_check() -> None:
     """An override is of an endpoint, not of whatever else its monitor speaks for."""
     world = World(settings(balancer(WWW, endpoint(SHARED, A), endpoint(SHARED, B)))).start()
     world.vote_all("up")
@@ -31,7 +31,7 @@ def test_one_of_two_addresses_behind_one_monitor_is_drained_alone() -> None:
     assert world.dns(WWW) == (A, B)
 
 
-def test_a_refused_drain_names_where_it_is_possible() -> None:
+def test_refused_drain_lists_the_load_balancers_where_it_would_succeed() -> None:
     names = ["www.example.org", "api.example.org"]
     lbs = [balancer(name, f"tcp://{A}:80", f"tcp://{B}:80") for name in names]
     world = World(settings(balancer("mail.example.org", f"tcp://{B}:25"), *lbs)).start()
@@ -45,7 +45,7 @@ def test_a_refused_drain_names_where_it_is_possible() -> None:
     assert world.dns(names[0]) == (A,)
 
 
-def test_a_second_drain_prolongs_the_first() -> None:
+def test_second_drain_extends_the_expiry_of_the_first() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)
@@ -60,7 +60,7 @@ def test_a_second_drain_prolongs_the_first() -> None:
         assert world.dns(WWW) == addresses
 
 
-def test_what_an_operator_took_out_does_not_count_as_dead() -> None:
+def test_drained_endpoint_is_not_counted_as_down() -> None:
     """Alerts tell by this number that a name lost endpoints."""
     world = World(settings(balancer(WWW, A, B, "192.0.2.3"))).start()
     world.vote_all("up")
@@ -71,7 +71,7 @@ def test_what_an_operator_took_out_does_not_count_as_dead() -> None:
     assert (view.living, view.dead, view.total) == (1, 1, 3)
 
 
-def test_a_dropped_change_is_still_shown_and_waits_for_nobody() -> None:
+def test_rejected_change_stays_listed_and_is_marked_as_dropped() -> None:
     world = World(settings(balancer(WWW, A)))
     world.publish(WWW, "198.51.100.1")
     world.start().vote_all("up")
@@ -84,7 +84,9 @@ def test_a_dropped_change_is_still_shown_and_waits_for_nobody() -> None:
 
 @pytest.mark.parametrize("url", [f"tcp://{A}:80", f"{SHARED}?a=b"])
 @pytest.mark.parametrize("leaves", ["endpoint", "load balancer"])
-def test_an_override_of_what_left_the_configuration_can_be_cleared(url: str, leaves: str) -> None:
+def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
+    url: str, leaves: str
+) -> None:
     """Its row would stand for ever, with a next step that is refused."""
     both = balancer(WWW, endpoint(url, A), endpoint(f"tcp://{B}:80"))
     other = balancer("api.example.org", "192.0.2.9")
@@ -114,7 +116,7 @@ def test_an_override_of_what_left_the_configuration_can_be_cleared(url: str, lea
         "https://[2001:DB8::1]:443=2001:db8:0::1",
     ],
 )
-def test_an_endpoint_is_known_in_every_spelling(called: str) -> None:
+def test_commands_accept_every_spelling_of_an_endpoint(called: str) -> None:
     world = World(settings(balancer(WWW, endpoint("https://[2001:db8::1]:443"), A))).start()
     world.vote_all("up")
     world.wait(5)
@@ -123,7 +125,7 @@ def test_an_endpoint_is_known_in_every_spelling(called: str) -> None:
     assert world.command("clear", called).ok
 
 
-def test_what_is_done_already_is_no_mistake_and_a_wrong_name_is_one() -> None:
+def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     """A deployment can be repeated."""
     first = replace(endpoint(f"tcp://{A}:80"), site="fra")
     www, old = balancer(WWW, first, B), balancer("old.example.org", B)
@@ -158,7 +160,7 @@ def test_what_is_done_already_is_no_mistake_and_a_wrong_name_is_one() -> None:
     assert not world.command("release", "odl.example.org").ok
 
 
-def test_only_what_is_named_is_compared_and_what_is_unknown_is_refused() -> None:
+def test_sync_reads_only_the_named_zones_and_rejects_unknown_names() -> None:
     world = World(settings(balancer(WWW, A), balancer("www.example.net", A)))
     world.zones = ("example.org", "example.net")
     world.start()

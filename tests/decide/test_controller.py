@@ -26,7 +26,7 @@ def rivalled(world: World) -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"providers": ()}])
-def test_an_override_ends_in_time(options: dict[str, object]) -> None:
+def test_override_expires_on_time(options: dict[str, object]) -> None:
     """With and without a provider: verdicts are shown, and steered, without one too."""
     world = World(settings(balancer(WWW, A, B), **options)).start()
     world.vote_all("up")
@@ -37,7 +37,7 @@ def test_an_override_ends_in_time(options: dict[str, object]) -> None:
     assert not world.status.operator.overrides
 
 
-def test_deadlines_move_on_without_the_lease() -> None:
+def test_deadlines_keep_advancing_without_the_lease() -> None:
     """What the lease holder alone may end is no reason for others to hurry."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
@@ -49,7 +49,7 @@ def test_deadlines_move_on_without_the_lease() -> None:
     world.wait(600)
 
 
-def test_deadlines_move_on_while_a_zone_cannot_be_read() -> None:
+def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)
@@ -60,7 +60,7 @@ def test_deadlines_move_on_while_a_zone_cannot_be_read() -> None:
     world.wait(600)
 
 
-def test_an_endless_override_is_listed_on_time() -> None:
+def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
     world = World(settings(balancer(WWW, A, B), download_interval_s=86400.0)).start()
     world.vote_all("up")
     world.wait(5)
@@ -77,7 +77,7 @@ def test_an_endless_override_is_listed_on_time() -> None:
     assert "endless-drain" in world.kinds()
 
 
-def test_an_override_is_told_of_before_it_ends() -> None:
+def test_drain_raises_a_warning_before_it_expires() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)
@@ -97,7 +97,7 @@ def test_an_override_is_told_of_before_it_ends() -> None:
 
 
 @pytest.mark.parametrize("where", ["read", "write"])
-def test_who_loses_the_fence_writes_no_more(where: str) -> None:
+def test_fenced_out_instance_stops_writing(where: str) -> None:
     """Also while the elector has not given the lease up, and however often it is prolonged."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
@@ -117,7 +117,7 @@ def test_who_loses_the_fence_writes_no_more(where: str) -> None:
     assert world.dns(WWW) == (B,)
 
 
-def test_a_zone_that_serves_no_name_any_more_is_forgotten() -> None:
+def test_zone_without_managed_names_is_forgotten_with_its_alerts_and_held_changes() -> None:
     """With its error, its held changes and its reads: nobody could ever end them."""
     old, new = balancer("www.old.org", A, B, max_withdraw=0.0), balancer(WWW, B)
     world = World(settings(old, new), zones=("example.org", "old.org")).start()
@@ -138,7 +138,7 @@ def test_a_zone_that_serves_no_name_any_more_is_forgotten() -> None:
     assert not world.held()
 
 
-def test_who_does_not_lead_shows_no_open_changes() -> None:
+def test_follower_lists_no_held_changes() -> None:
     """What is held is asked of the lease holder; here it would only grow old."""
     world = World(settings(balancer(WWW, A, B, max_withdraw=0.0))).start()
     world.vote_all("up")
@@ -153,7 +153,7 @@ def test_who_does_not_lead_shows_no_open_changes() -> None:
     assert world.held() == held
 
 
-def test_a_round_told_just_before_a_stall_is_void() -> None:
+def test_check_round_reported_just_before_a_stall_is_discarded() -> None:
     """Were it in the same instant: what was under way then proves nothing."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
@@ -192,7 +192,7 @@ def stalls(world: World) -> list[tuple[str, str]]:
     return [entry for entry in world.log if entry[0] == "stall"]
 
 
-def test_a_changed_list_of_the_living_is_counted_once() -> None:
+def test_change_of_the_healthy_set_increments_its_counter_once() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(60)
@@ -204,7 +204,7 @@ def test_a_changed_list_of_the_living_is_counted_once() -> None:
     assert world.status.counters["living_changes"] == before + 1
 
 
-def test_a_report_takes_the_way_that_the_architecture_page_describes() -> None:
+def test_report_passes_only_through_modules_listed_in_the_architecture_doc() -> None:
     """Who wants to understand a decision reads these files, and no others."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")

@@ -67,14 +67,14 @@ def test_long_ttl_that_the_provider_imposes_is_reported_as_such(keeps_ttl: bool)
     assert "the provider allows no lower TTL" in alert.sentence
 
 
-def test_raised_ttl_is_ours_if_the_answer_to_the_write_was_lost() -> None:
+def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
     world = MinimumTtl(configured(drift="hold"))
     world.lose_answers(landed=True)
     running(world)
     assert (len(world.applied), world.kinds()) == (1, [])
 
 
-def test_raised_ttl_is_ours_if_the_leader_stopped_during_the_write() -> None:
+def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> None:
     world = running(MinimumTtl(configured(drift="hold"), slow=True))
     world._write(world.waiting.pop())
     world = restarted(world, world.settings)
@@ -103,7 +103,7 @@ def test_configuring_the_stored_ttl_writes_nothing() -> None:
     assert len(world.applied) == 1
 
 
-def test_somebody_elses_ttl_is_still_drift() -> None:
+def test_externally_changed_ttl_is_still_drift() -> None:
     world = running(MinimumTtl(configured(drift="report")))
     world.publish(WWW, A, B, C, ttl=3600)
     world.wait(400)
@@ -118,7 +118,7 @@ def undo(world: World, *values: str, seconds: int) -> None:
         world.wait(5)
 
 
-def test_same_edit_again_and_again_backs_off_and_alerts_until_it_ends() -> None:
+def test_repeated_external_edit_backs_off_repairs_and_alerts_until_it_stops() -> None:
     world = running(World(configured()))
     undo(world, A, B, C, seconds=600)
     assert len(world.applied) < 10

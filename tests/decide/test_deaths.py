@@ -58,7 +58,7 @@ def told(world: World) -> list[str]:
         ),
     ],
 )
-def test_what_died_and_what_became_of_it(
+def test_outage_alert_states_what_failed_and_the_effect_on_dns(
     policy: dict[str, object], dead: int, what: str, became: str
 ) -> None:
     world = living(balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)], **policy))
@@ -80,7 +80,7 @@ def test_what_died_and_what_became_of_it(
         (0.51, ["info", "warning"]),
     ],
 )
-def test_a_setting_says_how_many_deaths_are_a_warning(
+def test_warn_below_sets_when_an_outage_becomes_a_warning(
     warn_below: float, severities: list[str]
 ) -> None:
     world = living(balancer(WWW, *[f"192.0.2.{i}" for i in range(1, 5)]))
@@ -92,7 +92,7 @@ def test_a_setting_says_how_many_deaths_are_a_warning(
     assert [*seen, outages(world)[0].severity] == severities
 
 
-def test_a_family_of_addresses_that_is_lost_is_named() -> None:
+def test_outage_alert_names_an_address_family_with_no_healthy_address() -> None:
     world = living(balancer(WWW, "192.0.2.1", "2001:db8::1", "2001:db8::2"))
     die(world, "2001:db8::1", "2001:db8::2")
     (sentence,) = told(world)
@@ -103,7 +103,7 @@ def test_a_family_of_addresses_that_is_lost_is_named() -> None:
     assert outages(world)[0].severity == "warning"
 
 
-def test_what_stands_in_for_a_dead_name_is_named() -> None:
+def test_outage_alert_names_the_published_fallback_address() -> None:
     options = {"when_all_down": "fallback", "fallback": ("203.0.113.9",)}
     world = living(balancer(WWW, "192.0.2.1", "192.0.2.2", **options))
     die(world, "192.0.2.1", "192.0.2.2")
@@ -114,7 +114,7 @@ def test_what_stands_in_for_a_dead_name_is_named() -> None:
     )
 
 
-def test_half_of_everything_is_one_row_with_one_command() -> None:
+def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     world = farm()
     die(world, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])
     (outage,) = outages(world)
@@ -132,7 +132,7 @@ def test_half_of_everything_is_one_row_with_one_command() -> None:
     assert outages(world)[0].severity == "info"
 
 
-def test_names_of_which_nothing_lives_are_named() -> None:
+def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     world = farm()
     die(world, *[f"192.0.{i}.{j}" for i in range(3) for j in range(4)])
     (sentence,) = told(world)
@@ -143,7 +143,7 @@ def test_names_of_which_nothing_lives_are_named() -> None:
     )
 
 
-def test_the_only_name_that_is_down_stands_near_the_front() -> None:
+def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     world = farm()
     die(world, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
     (sentence,) = told(world)
@@ -152,7 +152,7 @@ def test_the_only_name_that_is_down_stands_near_the_front() -> None:
     )
 
 
-def test_it_keeps_its_subject_while_it_grows_and_shrinks() -> None:
+def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
     world = farm()
     for i in range(5):
         die(world, f"192.0.{i}.1")
@@ -166,7 +166,7 @@ def test_it_keeps_its_subject_while_it_grows_and_shrinks() -> None:
     assert later[:4] == row[:4]
 
 
-def test_what_dies_later_is_another_outage() -> None:
+def test_failure_after_the_grouping_window_is_a_separate_outage() -> None:
     world = farm()
     die(world, "192.0.0.1")
     world.wait(TOGETHER_S + 1)
@@ -180,7 +180,7 @@ def test_what_dies_later_is_another_outage() -> None:
     }
 
 
-def test_deaths_that_go_on_and_on_are_not_one_outage() -> None:
+def test_continuous_failures_start_a_new_outage_after_the_maximum_duration() -> None:
     world = farm()
     for i in range(20):
         die(world, f"192.0.{i // 2}.{i % 2}")
@@ -188,7 +188,7 @@ def test_deaths_that_go_on_and_on_are_not_one_outage() -> None:
     assert len(outages(world)) == 2
 
 
-def test_agents_that_fall_silent_for_a_while_bring_no_news() -> None:
+def test_outages_are_unchanged_after_agents_briefly_stop_reporting() -> None:
     world = farm()
     die(world, "192.0.1.1")
     world.wait(100)
@@ -202,7 +202,7 @@ def test_agents_that_fall_silent_for_a_while_bring_no_news() -> None:
     ]
 
 
-def test_what_was_dead_before_the_start_did_not_die_at_once() -> None:
+def test_endpoints_down_at_startup_are_not_reported_as_failing_together() -> None:
     world = World(settings(balancer(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3"))).start()
     world.vote_all({"192.0.2.1": "up", "192.0.2.2": "down", "192.0.2.3": "down"})
     world.wait(10)
@@ -213,7 +213,7 @@ def test_what_was_dead_before_the_start_did_not_die_at_once() -> None:
     )
 
 
-def test_one_server_of_many_names_and_a_site() -> None:
+def test_outage_alert_names_the_shared_server_or_site() -> None:
     def named(name: str) -> LoadBalancer:
         lb = balancer(name, "192.0.2.1", "192.0.2.2", "192.0.2.3")
         sites = ("fra", "fra", "ber")
@@ -232,7 +232,7 @@ def test_one_server_of_many_names_and_a_site() -> None:
     assert {row.kind for row in world.status.attention if row.part_of} == {"degraded", "site-down"}
 
 
-def test_an_address_can_begin_two_outages() -> None:
+def test_two_outages_started_by_one_address_have_distinct_subjects() -> None:
     """In one name it lives again, in the other it does not."""
     world = living(
         balancer(WWW, "http://192.0.2.1:80/", "192.0.2.2"), balancer(API, "192.0.2.1", "192.0.2.2")

@@ -31,7 +31,7 @@ def wanted(*candidates: Candidate, **policy: object) -> Desired:
     return decide(Policy(**policy), candidates, published)  # type: ignore[arg-type]
 
 
-def test_an_unknown_better_priority_does_not_displace_a_living_one() -> None:
+def test_preferred_priority_in_unknown_state_does_not_displace_a_healthy_one() -> None:
     """Its withdrawal was held; then its agents fell silent: that is no reason to withdraw."""
     unknown, living = candidate(A, "unknown"), candidate(B, "living", priority=1)
     decided = wanted(unknown, living)
@@ -39,36 +39,36 @@ def test_an_unknown_better_priority_does_not_displace_a_living_one() -> None:
     assert "priority 0 is unknown" in decided.sentence
 
 
-def test_an_unknown_better_priority_is_not_given_up() -> None:
+def test_preferred_priority_in_unknown_state_stays_published() -> None:
     assert wanted(candidate(A, "unknown"), candidate(B, "living", "out", priority=1)).addresses == (
         A,
     )
 
 
-def test_a_living_better_priority_is_published_alone() -> None:
+def test_healthy_preferred_priority_is_published_alone() -> None:
     living, worse = candidate(A, "living", "out"), candidate(B, "living", priority=1)
     assert wanted(living, worse).addresses == (A,)
 
 
-def test_force_down_works_while_the_agents_are_silent() -> None:
+def test_force_down_and_drain_work_while_no_agent_reports() -> None:
     """The very hour in which operators steer by hand."""
     assert wanted(candidate(A, "dead", "forced"), candidate(B, "unknown")).addresses == (B,)
     assert wanted(candidate(A, "dead", "drained"), candidate(B, "unknown")).addresses == (B,)
 
 
-def test_force_down_of_the_last_published_address_leaves_it() -> None:
+def test_force_down_does_not_withdraw_the_last_published_address() -> None:
     """Nothing else is in DNS, and nobody knows of anything else that lives."""
     forced, other = candidate(A, "dead", "forced"), candidate(B, "unknown", "out")
     assert wanted(forced, other).addresses == (A,)
 
 
-def test_an_address_that_nobody_can_check_is_named() -> None:
+def test_explanation_names_a_published_address_of_unknown_health() -> None:
     """It stays in DNS, so "1 of 2 addresses healthy" would not explain the answer."""
     decided = wanted(candidate(A, "living"), candidate(B, "unknown"))
     assert decided.sentence == f"1 of 2 addresses healthy; {B} is unknown and stays in DNS"
 
 
-def test_no_sentence_says_that_all_stays_while_an_address_leaves() -> None:
+def test_explanation_never_claims_dns_is_unchanged_when_an_address_is_withdrawn() -> None:
     states, said = ("living", "dead", "unknown"), ((), ("out",), ("drained",), ("forced",))
     of_each = [
         [candidate(a, state, *more, priority=priority) for state, more in product(states, said)]
@@ -85,7 +85,7 @@ def test_no_sentence_says_that_all_stays_while_an_address_leaves() -> None:
 SIX, SEVEN = "2001:db8::6", "2001:db8::7"
 
 
-def test_a_share_is_kept_of_each_family() -> None:
+def test_min_published_percentage_applies_per_address_family() -> None:
     """The last that lived stay; a number would be satisfied by the other family."""
     four = [
         candidate(A, "living"),
@@ -101,7 +101,7 @@ def test_a_share_is_kept_of_each_family() -> None:
     assert wanted(*four, *six, min_published=0.0).addresses == (A,)
 
 
-def test_a_share_counts_neither_what_a_person_took_out_nor_other_priorities() -> None:
+def test_min_published_percentage_ignores_drained_and_standby_addresses() -> None:
     living, dead = candidate(A, "living"), candidate(B, "dead", lived=1.0)
     drained = candidate(C, "dead", "drained")
     spare = candidate("192.0.2.4", "living", "out", priority=1)

@@ -103,7 +103,9 @@ Change = Callable[[World, Votes], World]
 @each_kind
 @each_change
 @pytest.mark.parametrize("stored_by", ["this release", "0.3.0"])
-def test_rejection_survives(held: Held, change: Change, stored_by: str) -> None:
+def test_rejection_survives_restart_and_leader_change(
+    held: Held, change: Change, stored_by: str
+) -> None:
     world, votes = rejected(held)
     if stored_by == "0.3.0":
         operator = world.state.operator
@@ -149,7 +151,9 @@ def test_rejected_configuration_stays_rejected_while_another_member_leads() -> N
 
 @each_kind
 @each_change
-def test_approval_given_during_a_pause_survives(held: Held, change: Change) -> None:
+def test_approval_given_during_a_pause_survives_restart_and_leader_change(
+    held: Held, change: Change
+) -> None:
     world, votes = held()
     before = world.dns(WWW)
     assert world.command("pause").ok

@@ -34,7 +34,9 @@ def booted(before: World, *, after_s: float, ahead_s: float = 0.0) -> World:
 
 
 @pytest.mark.parametrize("ahead_s", [2 * HOUR_S, 10 * YEAR_S])
-def test_rule_5_6_no_order_ends_by_a_clock_that_is_ahead_after_a_boot(ahead_s: float) -> None:
+def test_rule_5_6_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
+    ahead_s: float,
+) -> None:
     before = started()
     assert before.command("drain", A, expires_wall=before.now.wall + HOUR_S).ok
     world = booted(before, after_s=60, ahead_s=ahead_s)
@@ -46,7 +48,7 @@ def test_rule_5_6_no_order_ends_by_a_clock_that_is_ahead_after_a_boot(ahead_s: f
     assert world.dns(WWW) == (A, B)
 
 
-def test_a_pause_ends_by_the_same_rule() -> None:
+def test_pause_does_not_expire_early_if_the_clock_is_ahead_after_boot() -> None:
     before = started()
     assert before.command("pause", expires_wall=before.now.wall + HOUR_S).ok
     world = booted(before, after_s=60, ahead_s=2 * HOUR_S)
@@ -59,7 +61,7 @@ def test_a_pause_ends_by_the_same_rule() -> None:
     assert world.dns(WWW) == (B,)
 
 
-def test_what_ended_while_the_machine_was_off_ends_a_minute_after_the_start() -> None:
+def test_override_that_expired_during_downtime_is_lifted_a_minute_after_startup() -> None:
     before = started()
     assert before.command("drain", A, expires_wall=before.now.wall + HOUR_S).ok
     world = booted(before, after_s=2 * HOUR_S)
@@ -69,7 +71,7 @@ def test_what_ended_while_the_machine_was_off_ends_a_minute_after_the_start() ->
     assert world.dns(WWW) == (A, B)
 
 
-def test_an_order_outlasts_a_clock_that_is_behind_until_it_is_set() -> None:
+def test_override_stays_active_until_a_clock_that_is_behind_is_corrected() -> None:
     """Without a battery it is 1970 after a boot. What ended meanwhile ends a minute later."""
     before = started()
     assert before.command("drain", A, expires_wall=before.now.wall + HOUR_S).ok
@@ -83,7 +85,7 @@ def test_an_order_outlasts_a_clock_that_is_behind_until_it_is_set() -> None:
     assert world.dns(WWW) == (A, B)
 
 
-def test_an_order_lasts_as_long_as_it_was_given_for_if_the_clock_was_behind_then() -> None:
+def test_override_created_while_the_clock_was_behind_keeps_its_duration() -> None:
     before = started()
     world = booted(before, after_s=60, ahead_s=-8 * HOUR_S)
     world.wait(10)
@@ -96,7 +98,7 @@ def test_an_order_lasts_as_long_as_it_was_given_for_if_the_clock_was_behind_then
     assert world.dns(WWW) == (A, B)
 
 
-def test_a_clock_that_runs_ahead_for_a_while_ends_no_order() -> None:
+def test_temporary_forward_clock_jump_expires_no_override() -> None:
     world = started()
     assert world.command("drain", A, expires_wall=world.now.wall + HOUR_S).ok
     world.wait(600)
@@ -109,7 +111,7 @@ def test_a_clock_that_runs_ahead_for_a_while_ends_no_order() -> None:
     assert [kind for kind, _ in world.log].count("clock") == 2
 
 
-def test_an_order_that_another_member_gave_is_over_for_all_at_the_same_time() -> None:
+def test_override_from_another_member_expires_on_time_despite_delay_or_skew() -> None:
     """It reaches a member that was down late, and one whose clock is wrong at a wrong time."""
     for skew_s, lasts_s in ((0.0, HOUR_S - 600), (-8 * HOUR_S, HOUR_S)):
         world = started()

@@ -36,7 +36,7 @@ def test_the_first_publication_needs_no_approval() -> None:
     assert live(A, B).dns(WWW) == (A, B)
 
 
-def test_what_came_back_is_held_until_it_is_approved() -> None:
+def test_recovered_endpoint_is_held_until_approved() -> None:
     world = live(A, B)
     die_and_return(world, A)
     assert world.dns(WWW) == (B,)
@@ -65,7 +65,7 @@ def test_an_address_that_never_left_dns_needs_no_approval() -> None:
 
 
 @pytest.mark.parametrize("subject", [A, WWW, f"tcp://{A}:80", "site:fra"])
-def test_returns_are_approved_by_endpoint_name_or_site(subject: str) -> None:
+def test_failback_can_be_approved_by_endpoint_name_or_site(subject: str) -> None:
     world = live(at("fra", A), at("ams", B))
     die_and_return(world, A)
     assert not world.command("approve", "site:ams").ok
@@ -84,7 +84,7 @@ def test_a_preferred_site_takes_over_again_only_on_approval() -> None:
     assert world.dns(WWW) == (A, B)
 
 
-def test_nobody_approves_what_only_stands_by() -> None:
+def test_recovered_standby_needs_no_approval() -> None:
     """Its return changes nothing in DNS, and a later take-over needs all that live."""
     world = live(at("fra", A), at("ams", B, 1), at("ams", C, 1))
     world.vote_all({A: "down"})
@@ -104,7 +104,7 @@ def test_nobody_approves_what_only_stands_by() -> None:
     assert world.dns(WWW) == (B, C)
 
 
-def test_it_returns_by_itself_where_nothing_else_lives() -> None:
+def test_recovered_endpoint_is_published_without_approval_if_no_other_is_healthy() -> None:
     world = live(A, B)
     die_and_return(world, A)
     world.vote_all({B: "down"})
@@ -116,7 +116,7 @@ def test_it_returns_by_itself_where_nothing_else_lives() -> None:
     assert len(world.held()) == 1
 
 
-def test_an_outage_of_the_whole_name_ends_without_a_person() -> None:
+def test_recovery_from_a_total_outage_needs_no_approval() -> None:
     world = live(A, B)
     world.vote_all({A: "down"})
     world.wait(5)
@@ -129,7 +129,7 @@ def test_an_outage_of_the_whole_name_ends_without_a_person() -> None:
     assert not world.held()
 
 
-def test_a_restart_and_another_leader_remember_it() -> None:
+def test_held_failback_survives_restart_and_leader_change() -> None:
     world = live(A, B)
     die_and_return(world, A)
     successor = World(world.settings, records=world.records, state=world.state, now=world.now)
@@ -141,7 +141,7 @@ def test_a_restart_and_another_leader_remember_it() -> None:
     assert successor.held() == world.held()
 
 
-def test_a_rejected_return_stays_out_and_waits_for_nobody() -> None:
+def test_rejected_failback_stays_withdrawn_and_raises_no_warning() -> None:
     world = live(A, B)
     die_and_return(world, A)
     assert world.command("drop", A).ok
@@ -150,7 +150,7 @@ def test_a_rejected_return_stays_out_and_waits_for_nobody() -> None:
     assert not [row for row in world.status.attention if row.severity != "info"]
 
 
-def test_without_the_setting_it_returns_at_once() -> None:
+def test_disabling_manual_failback_publishes_the_held_endpoint() -> None:
     world = live(A, B)
     die_and_return(world, A)
     world.settings = settings(balancer(WWW, A, B))

@@ -42,7 +42,7 @@ def publishing(*addresses: str, **policy: object) -> World:
     return world
 
 
-def test_new_addresses_are_published_after_good_checks_and_old_ones_stay_until_then() -> None:
+def test_old_addresses_stay_published_until_discovered_ones_pass_their_checks() -> None:
     world = publishing(A, B)
     find(world, A, C)
     assert world.status.monitors.monitors[1] == Monitor("tcp", C, 80)
@@ -53,7 +53,7 @@ def test_new_addresses_are_published_after_good_checks_and_old_ones_stay_until_t
     assert world.dns(WWW) == (A, C)
 
 
-def test_nothing_that_was_found_says_what_is_run() -> None:
+def test_discovered_data_cannot_choose_the_command_to_execute() -> None:
     """Safety rule 4.13."""
     evil = Target(A, 25, "exec", "/bin/evil {host}")
     command = Monitor.from_url(f"exec://{ANY_ADDRESS}:1/bin/check {{host}}", may_run=True)
@@ -66,7 +66,7 @@ def test_nothing_that_was_found_says_what_is_run() -> None:
         assert [one.label for one in lb.endpoints] == [url]
 
 
-def test_rule_3_11_dns_stays_as_it_is_until_something_is_found() -> None:
+def test_rule_3_11_dns_is_unchanged_until_an_endpoint_is_discovered() -> None:
     world = World(settings(following(when_all_down="fallback", fallback=(D,))))
     world.publish(WWW, A)
     world.start()
@@ -79,7 +79,7 @@ def test_rule_3_11_dns_stays_as_it_is_until_something_is_found() -> None:
     assert why_message(world.status, view, world.now)["sources"] == [PLACE]
 
 
-def test_rule_3_11_only_what_is_stored_is_in_force_and_dns_goes_on_meanwhile() -> None:
+def test_rule_3_11_unstored_discovery_result_is_unused_and_failover_continues() -> None:
     world = publishing(A, B)
     world.fail_commit.append("a member of an older release does not know this")
     find(world, A, B, C)
@@ -92,7 +92,7 @@ def test_rule_3_11_only_what_is_stored_is_in_force_and_dns_goes_on_meanwhile() -
     assert len(world.status.monitors) == 3
 
 
-def test_the_next_leader_goes_on_with_what_is_stored() -> None:
+def test_new_leader_continues_with_the_stored_discovered_endpoints() -> None:
     before = publishing(A, B)
     world = World(before.settings, records=before.records, state=before.state, now=before.now)
     world.start(lease=False)
@@ -106,7 +106,7 @@ def test_the_next_leader_goes_on_with_what_is_stored() -> None:
     assert not world.applied
 
 
-def test_a_name_takes_the_place_of_addresses_without_a_moment_of_the_emergency_page() -> None:
+def test_switch_from_static_addresses_to_discovery_never_publishes_the_standby() -> None:
     spare = endpoint(f"tcp://{D}:80", priority=1)
     world = World(settings(balancer(WWW, A, B, spare))).start()
     world.vote_all("up")
@@ -123,7 +123,7 @@ def test_a_name_takes_the_place_of_addresses_without_a_moment_of_the_emergency_p
     assert (world.dns(WWW), len(world.applied)) == ((A, B), plans)
 
 
-def test_what_stays_keeps_its_verdict_and_its_age() -> None:
+def test_rediscovered_endpoint_keeps_its_health_state_and_age() -> None:
     world = publishing(A, B)
     world.wait(50)
     world.log.clear()
@@ -141,7 +141,7 @@ def test_a_follower_uses_what_the_leader_stores() -> None:
     assert [monitor.host for monitor in follower.status.monitors.monitors] == [A]
 
 
-def test_rule_4_4_at_most_half_leave_at_once_with_a_short_list() -> None:
+def test_rule_4_4_short_discovery_result_withdraws_at_most_half_at_once() -> None:
     world = publishing(*(f"192.0.2.{i}" for i in range(1, 9)))
     find(world, A)
     world.wait(100)
@@ -166,7 +166,7 @@ def test_rule_4_4_a_list_that_shrinks_is_held_like_a_mass_failure() -> None:
     assert "held-withdrawal" in world.kinds()
 
 
-def test_rule_3_11_what_is_found_is_no_other_configuration() -> None:
+def test_rule_3_11_discovery_result_is_not_held_as_a_configuration_change() -> None:
     made = settings(following(A), digest="same")
     before = World(made).start()
     before.vote_all("up")
@@ -183,7 +183,7 @@ def test_rule_3_11_what_is_found_is_no_other_configuration() -> None:
     assert "held-configuration" not in world.kinds()
 
 
-def test_a_place_that_leaves_the_configuration_is_forgotten() -> None:
+def test_discovery_source_removed_from_the_config_is_forgotten() -> None:
     world = publishing(A, B)
     world.feed(SettingsChanged(settings(following(C, place="other.example"))))
     assert not world.state.checkpoint.found
@@ -191,13 +191,13 @@ def test_a_place_that_leaves_the_configuration_is_forgotten() -> None:
     assert not world.state.checkpoint.found, "an answer that comes late"
 
 
-def test_a_listed_endpoint_goes_before_the_same_one_that_was_found() -> None:
+def test_static_endpoint_takes_precedence_over_its_discovered_duplicate() -> None:
     world = World(settings(following(A, B))).start()
     find(world, B, C)
     assert [monitor.host for monitor in world.status.monitors.monitors] == [A, B, C]
 
 
-def test_rule_4_12_a_source_that_leaves_out_the_dead_approves_no_return() -> None:
+def test_rule_4_12_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
     world = publishing(A, B, failback="manual")
     world.vote_all({A: "down"})
     world.wait(5)
@@ -213,7 +213,7 @@ def test_rule_4_12_a_source_that_leaves_out_the_dead_approves_no_return() -> Non
     assert world.dns(WWW) == (A, B)
 
 
-def test_rule_4_12_what_a_source_had_is_forgotten_when_no_source_is_left() -> None:
+def test_rule_4_12_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
     world = publishing(A, B, failback="manual")
     world.vote_all({A: "down"})
     world.wait(5)
@@ -226,7 +226,7 @@ def test_rule_4_12_what_a_source_had_is_forgotten_when_no_source_is_left() -> No
     assert not world.state.checkpoint.guard.kept_out
 
 
-def test_a_fallback_may_be_a_host_and_what_stands_stays_until_it_is_found() -> None:
+def test_hostname_fallback_is_published_only_once_it_is_resolved() -> None:
     policy = Policy(when_all_down="fallback", fallback=(C,), fallback_names=("sorry.example",))
     unknown = replace(policy, fallback=())
     for one, before, after in ((policy, (C,), (C, D)), (unknown, (A, B), (D,))):

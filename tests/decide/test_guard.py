@@ -38,7 +38,7 @@ def judge(
 
 
 @pytest.mark.parametrize("base", [1, 3, 10, 100, 1000])
-def test_a_share_is_rounded_up_exactly(base: int) -> None:
+def test_percentage_limit_is_rounded_up_without_floating_point_error(base: int) -> None:
     """7 % of 100 are 7, whatever binary fractions say."""
     for percent in range(100):
         asked = [withdrawal("w", base, percent / 100)]
@@ -47,7 +47,7 @@ def test_a_share_is_rounded_up_exactly(base: int) -> None:
         assert base - len(kept.get(RRsetKey("w", "A"), ())) == exact, percent
 
 
-def test_who_keeps_a_living_endpoint_goes_first() -> None:
+def test_name_with_a_healthy_endpoint_gets_the_withdrawal_budget_first() -> None:
     asked = [withdrawal("a", 6, living=False), withdrawal("b", 6, living=True)]
     for order in (asked, asked[::-1]):
         guard = Guard()
@@ -56,7 +56,7 @@ def test_who_keeps_a_living_endpoint_goes_first() -> None:
         assert len(kept[RRsetKey("a", "A")]) == 6
 
 
-def test_distinct_addresses_count() -> None:
+def test_repeated_withdrawal_of_one_address_counts_once() -> None:
     """One address that leaves, returns and leaves again is one withdrawal."""
     guard = Guard()
     once = [withdrawal("w", 1, 0.1)]
@@ -67,7 +67,7 @@ def test_distinct_addresses_count() -> None:
     assert judge(guard, both, {"w": 10}, GuardSettings(1.0, 60.0), NOW.later(59))
 
 
-def test_a_window_ends_and_the_latch_does_not() -> None:
+def test_held_withdrawal_stays_held_after_the_window_expires() -> None:
     guard = Guard()
     key = RRsetKey("w", "A")
     asked = [withdrawal("w", 4, 0.5)]
@@ -79,7 +79,7 @@ def test_a_window_ends_and_the_latch_does_not() -> None:
     assert guard.episode(key) is None
 
 
-def test_memory_survives_with_its_age() -> None:
+def test_restored_guard_keeps_its_remaining_window_and_held_withdrawals() -> None:
     """A successor has the same window, for the rest of it, and the same latch."""
     key = RRsetKey("w", "A")
     first = Guard()
@@ -95,7 +95,7 @@ def test_memory_survives_with_its_age() -> None:
         assert len(more.addresses - kept[key]) == left
 
 
-def test_a_memory_of_a_few_withdrawals_is_small_and_judges_the_same() -> None:
+def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
     """It is stored with every decision, however many load balancers there are."""
     published = {f"w{number:03}": 4 for number in range(200)}
     limits = GuardSettings(0.02)
@@ -114,7 +114,7 @@ def test_a_memory_of_a_few_withdrawals_is_small_and_judges_the_same() -> None:
             guard, now = successor, now.later(5)
 
 
-def test_zones_that_are_not_read_yet_count_with_what_we_left_there() -> None:
+def test_unread_zones_count_toward_the_total_with_their_last_written_records() -> None:
     """After a restart the first zone that answers must not be judged as if it were all: with
     eight addresses in it no share would hold, and every zone after it would be free too."""
     zones = tuple(f"z{i}.org" for i in range(5))
@@ -165,7 +165,7 @@ def test_a_rolling_restart_is_not_held() -> None:
 
 
 @pytest.mark.parametrize("returns", [0.0, 0.1, 0.5])
-def test_a_storm_of_failing_checks_takes_no_more_than_half(returns: float) -> None:
+def test_storm_of_failing_checks_withdraws_at_most_half(returns: float) -> None:
     """Also if addresses return meanwhile, so that they do not count."""
     luck = random.Random(7)
     for _ in range(5):
@@ -215,7 +215,7 @@ def test_the_total_limit_holds_for_a_name_that_came_after_the_window_opened() ->
     assert len(world.dns(NAME)) == 10
 
 
-def test_a_server_that_leaves_two_providers_is_one_withdrawal() -> None:
+def test_server_withdrawn_at_two_providers_counts_as_one_withdrawal() -> None:
     """Ten servers, each with an address at two providers: five may leave, as with one provider."""
     limits, there = GuardSettings(0.5), ("w", "w@inside")
     guard = Guard()

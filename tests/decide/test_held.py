@@ -31,7 +31,7 @@ def assert_still(world: World, id_: str) -> None:
     assert "held-withdrawal" in world.kinds()
 
 
-def test_a_stall_hides_nothing_that_is_held() -> None:
+def test_held_change_stays_visible_during_a_stall() -> None:
     world = held_world()
     (held,) = world.held()
     world.now = world.now.later(3.0)
@@ -43,7 +43,7 @@ def test_a_stall_hides_nothing_that_is_held() -> None:
     assert_still(world, held)
 
 
-def test_an_approval_given_during_a_stall_lets_exactly_that_go() -> None:
+def test_approval_during_a_stall_withdraws_exactly_the_held_addresses() -> None:
     world = held_world()
     (held,) = world.held()
     world.feed(LoopStalled(3.0))
@@ -52,7 +52,7 @@ def test_an_approval_given_during_a_stall_lets_exactly_that_go() -> None:
     assert world.held() == []
 
 
-def test_what_dies_during_a_stall_is_not_held_before_the_agents_were_heard() -> None:
+def test_failure_during_a_stall_is_not_held_before_a_full_check_round() -> None:
     """A withdrawal that only waits for a full round needs nobody."""
     world = held_world()
     (held,) = world.held()
@@ -65,7 +65,7 @@ def test_what_dies_during_a_stall_is_not_held_before_the_agents_were_heard() -> 
 
 
 @pytest.mark.parametrize("agents", [("a1",), ("a1", "a2", "a3")])
-def test_silence_of_agents_hides_nothing_that_is_held(agents: tuple[str, ...]) -> None:
+def test_held_change_stays_visible_while_agents_do_not_report(agents: tuple[str, ...]) -> None:
     world = held_world()
     (held,) = world.held()
     for agent in agents:
@@ -76,7 +76,7 @@ def test_silence_of_agents_hides_nothing_that_is_held(agents: tuple[str, ...]) -
     assert_still(world, held)
 
 
-def test_a_reload_that_changes_every_check_hides_nothing_that_is_held() -> None:
+def test_held_change_stays_visible_after_a_reload_that_changes_every_check() -> None:
     """No agent knows the new checks yet, so no address has a verdict."""
     world = held_world()
     (held,) = world.held()
@@ -89,7 +89,7 @@ def test_a_reload_that_changes_every_check_hides_nothing_that_is_held() -> None:
     assert_still(world, held)
 
 
-def test_another_name_of_the_zone_hides_nothing_that_is_held() -> None:
+def test_held_change_stays_visible_when_another_name_in_the_zone_changes() -> None:
     world = held_world()
     (held,) = world.held()
     endpoints = [endpoint(f"http://{a}:80") for a in (A, B, C, D)]
@@ -101,7 +101,7 @@ def test_another_name_of_the_zone_hides_nothing_that_is_held() -> None:
     assert_still(world, held)
 
 
-def test_a_zone_that_cannot_be_read_hides_nothing_that_is_held() -> None:
+def test_held_change_stays_visible_while_the_zone_is_unreadable() -> None:
     world = held_world()
     (held,) = world.held()
     world.fail_read.extend([Failure("temporary", "the provider is ill")] * 3)
@@ -111,7 +111,7 @@ def test_a_zone_that_cannot_be_read_hides_nothing_that_is_held() -> None:
     assert_still(world, held)
 
 
-def test_a_pause_hides_nothing_that_is_held() -> None:
+def test_held_change_stays_visible_during_a_pause() -> None:
     world = held_world()
     (held,) = world.held()
     assert world.command("pause").ok
@@ -121,7 +121,7 @@ def test_a_pause_hides_nothing_that_is_held() -> None:
     assert_still(world, held)
 
 
-def test_life_that_returns_ends_what_is_held() -> None:
+def test_recovery_cancels_the_held_withdrawal() -> None:
     world = held_world()
     world.feed(LoopStalled(3.0))
     world.vote("a1", {A: "up", B: "up"})
@@ -129,7 +129,7 @@ def test_life_that_returns_ends_what_is_held() -> None:
     assert world.held() == []
 
 
-def test_a_first_contact_stays_visible_while_the_agents_are_silent() -> None:
+def test_held_unmanaged_record_stays_visible_while_agents_do_not_report() -> None:
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, "192.0.2.99")
     world.start()
@@ -146,7 +146,7 @@ def test_a_first_contact_stays_visible_while_the_agents_are_silent() -> None:
     assert world.dns(WWW) == (A, B)
 
 
-def test_a_first_contact_that_somebody_changed_is_another_one() -> None:
+def test_external_edit_of_an_unmanaged_record_invalidates_its_held_change() -> None:
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, "192.0.2.99")
     world.start()
@@ -160,7 +160,7 @@ def test_a_first_contact_that_somebody_changed_is_another_one() -> None:
     assert held not in world.held()
 
 
-def test_a_record_that_only_dns_has_is_named_before_it_is_deleted() -> None:
+def test_approval_prompt_names_the_unmanaged_record_that_it_would_delete() -> None:
     world = World(settings(balancer(WWW, A)))
     world.publish(WWW, A)
     world.publish(WWW, "2001:db8::9", rtype="AAAA")

@@ -27,7 +27,7 @@ def states(world: World) -> list[tuple[str, tuple[str, ...]]]:
 
 
 @pytest.mark.parametrize("landed", [True, False])
-def test_a_change_is_told_once_it_is_known_to_be_made(landed: bool) -> None:
+def test_change_is_reported_as_applied_only_after_a_read_confirms_it(landed: bool) -> None:
     world = published(unverified=None)
     world.lose_answers(landed)
     world.refuse_reads("nobody answers")
@@ -56,7 +56,7 @@ def test_a_change_is_told_once_it_is_known_to_be_made(landed: bool) -> None:
         ((C,), [("applied", (C,))]),
     ],
 )
-def test_of_two_writes_under_way_those_are_told_that_were_made(landed, told) -> None:
+def test_only_the_in_flight_writes_that_took_effect_are_reported_as_applied(landed, told) -> None:
     world = published()
     world.slow = True
     world.vote_all({A: "down"})
@@ -72,7 +72,7 @@ def test_of_two_writes_under_way_those_are_told_that_were_made(landed, told) -> 
     assert states(world) == told
 
 
-def test_what_a_person_approved_is_used_up_by_a_write_without_an_answer() -> None:
+def test_approval_is_consumed_by_a_write_whose_response_is_lost() -> None:
     """The same foreign edit, made again, needs another approval."""
     world = published(drift="hold")
     for _ in range(2):
@@ -85,7 +85,7 @@ def test_what_a_person_approved_is_used_up_by_a_write_without_an_answer() -> Non
         assert world.dns(WWW) == (A, B, C)
 
 
-def test_a_write_that_fails_after_the_lease_is_gone_is_not_pending_here() -> None:
+def test_write_that_fails_after_lease_loss_is_not_listed_as_pending() -> None:
     world = published()
     world.slow = True
     world.vote_all({A: "down"})

@@ -62,14 +62,14 @@ def passes_until(world: World, event: Event, is_done) -> int:
     return count
 
 
-def test_a_death_does_not_wait_for_new_names() -> None:
+def test_failover_does_not_wait_for_new_names() -> None:
     world = started()
     configure(world, [balancer(OLD, A, B), *others(count=1000)])
     # One report has the first votes on all new names, and the death.
     assert passes_until(world, report(world, A), lambda: world.dns(OLD) == (B,)) == 2
 
 
-def test_a_failure_is_judged_whole_though_new_names_wait_in_its_zone() -> None:
+def test_simultaneous_failures_are_evaluated_together_despite_queued_new_names() -> None:
     """Of two deaths one may leave: that of the name which keeps a living address."""
     lone = balancer("lone.example.org", "192.0.2.3", when_all_down="none", min_published=0)
     world = started(lone, guard=GuardSettings(max_withdraw_total=0.3, total_from=1))
@@ -78,7 +78,7 @@ def test_a_failure_is_judged_whole_though_new_names_wait_in_its_zone() -> None:
     assert (world.dns(OLD), world.dns(lone.name)) == ((B,), ("192.0.2.3",))
 
 
-def test_a_death_does_not_wait_for_the_search_for_a_refused_name() -> None:
+def test_failover_does_not_wait_while_a_rejected_name_is_isolated() -> None:
     world = started(kind=Picky)
     world.bad, world.slow = ("n7.old.example",), True
     configure(world, [balancer(OLD, A, B), *others("old.example")])
@@ -97,7 +97,7 @@ def test_a_death_does_not_wait_for_the_search_for_a_refused_name() -> None:
     assert world.status.zones["old.example"].refused == world.bad
 
 
-def test_a_reload_leaves_alone_what_is_the_same_and_healthy() -> None:
+def test_reload_does_not_reevaluate_unchanged_healthy_names() -> None:
     world = started(*others())
     before = world.status.loadbalancers
     configure(world, [balancer(OLD, A, "192.0.2.9"), *others()])
@@ -106,7 +106,7 @@ def test_a_reload_leaves_alone_what_is_the_same_and_healthy() -> None:
     assert [name for name in after if after[name] is not before[name]] == [OLD]
 
 
-def test_after_a_reload_endpoints_know_their_new_place_among_the_monitors() -> None:
+def test_reload_updates_the_monitor_index_of_every_endpoint() -> None:
     world = started(*others(count=3))
     configure(world, [balancer(OLD, A, B, "192.0.2.9"), *others(count=3)])
     for view in world.status.loadbalancers.values():
@@ -114,7 +114,7 @@ def test_after_a_reload_endpoints_know_their_new_place_among_the_monitors() -> N
             assert world.status.monitors.monitors[one.monitor_index] == one.endpoint.monitor
 
 
-def test_a_reading_that_shows_nothing_new_leaves_healthy_names_alone() -> None:
+def test_zone_read_does_not_reevaluate_unchanged_healthy_names() -> None:
     world = started(*others())
     before, read_wall = world.status.loadbalancers, world.status.zones["example.org"].last_read_wall
     world.records[RRsetKey(OLD, "A")] = (60, ("198.51.100.1",))
@@ -125,7 +125,7 @@ def test_a_reading_that_shows_nothing_new_leaves_healthy_names_alone() -> None:
     assert world.dns(OLD) == (A, B)
 
 
-def test_statuses_are_a_moment_apart_unless_a_person_waits() -> None:
+def test_status_updates_are_throttled_except_after_a_command() -> None:
     world = started(*others())
 
     def is_shown(event: Event) -> bool:

@@ -52,7 +52,7 @@ def report(world: World, vote: int = DOWN) -> ReportArrived:
     return ReportArrived(Report("a1", monitors, votes, now.mono, now.wall))
 
 
-def test_a_machine_that_stalls_again_and_again_withdraws_all_the_same() -> None:
+def test_withdrawals_complete_despite_repeated_stalls() -> None:
     """Were everything planned anew after each stall, nothing would ever go out."""
     world = world_of()
     for _ in range(60):
@@ -66,7 +66,7 @@ def test_a_machine_that_stalls_again_and_again_withdraws_all_the_same() -> None:
 
 
 @pytest.mark.parametrize("share", [0.1, 0.5])
-def test_what_leaves_together_is_judged_together_however_many_steps_that_takes(
+def test_withdrawal_limit_covers_a_mass_failure_that_spans_many_steps(
     share: float,
 ) -> None:
     world = world_of(share)
@@ -86,7 +86,7 @@ def test_nothing_is_withdrawn_after_a_stall_that_comes_between_two_steps() -> No
     assert left(world) == 0
 
 
-def test_nothing_is_withdrawn_that_lives_again_before_its_name_is_evaluated() -> None:
+def test_planned_withdrawal_is_cancelled_if_the_endpoint_recovers_first() -> None:
     """The writes are planned, and wait for the store. When that has answered, only a part of the
     names have been looked at again."""
     world = world_of()
@@ -100,7 +100,7 @@ def test_nothing_is_withdrawn_that_lives_again_before_its_name_is_evaluated() ->
     assert not [change for change in world.status.changes if change.state == "pending"]
 
 
-def test_many_writes_share_few_records_in_the_store() -> None:
+def test_many_writes_are_batched_into_few_state_store_records() -> None:
     """Each record carries the whole memory of the guard."""
     world = world_of()
     before = len(world.commits)
@@ -111,7 +111,7 @@ def test_many_writes_share_few_records_in_the_store() -> None:
     assert sum(any(o and o.intended for o in r.owned.values()) for r in records) == 2
 
 
-def test_answers_of_name_servers_do_not_keep_writes_back() -> None:
+def test_name_server_responses_do_not_delay_writes() -> None:
     """After a failure the servers of all zones are asked, and the address may live again soon."""
     world = world_of()
     sightings = ZonesAnswered(

@@ -20,7 +20,7 @@ def said(intents: list[Action]) -> list[KeepMonitorList]:
     return [intent for intent in intents if isinstance(intent, KeepMonitorList)]
 
 
-def test_it_is_kept_with_the_lease_alone() -> None:
+def test_monitor_list_is_maintained_only_while_holding_the_lease() -> None:
     world = World(keeping(ONE))
     assert said(world.feed(SettingsChanged(world.settings))) == []
     lease = world.lease()
@@ -32,7 +32,7 @@ def test_it_is_kept_with_the_lease_alone() -> None:
     assert said(world.feed(LeaseChanged(None))) == [KeepMonitorList(world.settings.monitors, None)]
 
 
-def test_a_reload_changes_what_is_kept() -> None:
+def test_reload_updates_the_stored_monitor_list() -> None:
     world = World(keeping(ONE)).start()
     newer = keeping(ONE, TWO)
     assert said(world.feed(SettingsChanged(newer))) == [
@@ -40,7 +40,7 @@ def test_a_reload_changes_what_is_kept() -> None:
     ]
 
 
-def test_without_a_store_for_it_nothing_is_said() -> None:
+def test_no_monitor_list_action_is_emitted_without_a_store() -> None:
     world = World(settings(ONE))
     assert said(world.feed(SettingsChanged(world.settings))) == []
     assert said(world.feed(LeaseChanged(world.lease()))) == []

@@ -23,7 +23,7 @@ def last(world: World) -> str:
     return texts[-1].removeprefix(f"{WWW} A: ")
 
 
-def test_a_forced_address_names_who_forced_it_and_who_no_longer_does() -> None:
+def test_change_reason_names_the_user_when_force_up_is_set_and_cleared() -> None:
     world = opened()
     world.vote_all({A: "down"})
     assert last(world) == f"withdraws {A}: 2 of 3 addresses healthy"
@@ -35,7 +35,7 @@ def test_a_forced_address_names_who_forced_it_and_who_no_longer_does() -> None:
     )
 
 
-def test_what_the_agents_do_after_an_order_ended_is_not_laid_to_it() -> None:
+def test_recovery_after_a_cleared_override_is_not_attributed_to_the_override() -> None:
     world = opened()
     assert world.command("drain", A).ok
     world.vote_all({A: "down"})
@@ -46,7 +46,7 @@ def test_what_the_agents_do_after_an_order_ended_is_not_laid_to_it() -> None:
     assert last(world) == f"adds {A}: 3 of 3 addresses healthy"
 
 
-def test_only_the_address_that_was_ordered_out_is_laid_to_the_order() -> None:
+def test_only_the_drained_address_is_attributed_to_the_override() -> None:
     world = opened()
     assert world.command("pause").ok
     world.vote_all({B: "down"})
@@ -55,7 +55,7 @@ def test_only_the_address_that_was_ordered_out_is_laid_to_the_order() -> None:
     assert last(world) == f"withdraws {A}, {B}: {A} drained by kim: test; 1 of 3 addresses healthy"
 
 
-def test_a_long_reason_is_cut_and_orders_are_counted() -> None:
+def test_long_reason_is_truncated_and_extra_overrides_are_counted() -> None:
     order = phrases.ordered(Override(WWW, A, "drain", "x" * 200, "kim", 0.0))
     assert len(order) == 120
     assert order.startswith("drained by kim: xxx")

@@ -46,7 +46,7 @@ def restarted(old: World, *, down_s: float = 1.0, **options: object) -> World:
 
 
 @pytest.mark.parametrize("addresses", [(A, B, C), (A, B, SIX), (SIX, SEVEN), (A, SIX)])
-def test_the_whole_set_is_back_when_the_last_one_is_dead(addresses: tuple[str, ...]) -> None:
+def test_all_addresses_are_republished_when_the_last_one_fails(addresses: tuple[str, ...]) -> None:
     world = living_world(*addresses)
     die_in_turn(world, *addresses)
     assert published(world) == addresses
@@ -58,7 +58,7 @@ def test_the_whole_set_is_back_when_the_last_one_is_dead(addresses: tuple[str, .
     assert published(world) == addresses
 
 
-def test_rule_4_9_what_left_more_than_ten_minutes_before_stays_out() -> None:
+def test_rule_4_9_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
     world = living_world(A, B, C)
     die_in_turn(world, A, gap_s=595)
     die_in_turn(world, B, gap_s=15)
@@ -67,7 +67,7 @@ def test_rule_4_9_what_left_more_than_ten_minutes_before_stays_out() -> None:
 
 
 @pytest.mark.parametrize("order", ["drain", "force-down"])
-def test_rule_4_9_what_a_person_took_out_stays_out(order: CommandKind) -> None:
+def test_rule_4_9_address_withdrawn_by_an_override_is_not_republished(order: CommandKind) -> None:
     world = living_world(A, B, C)
     die_in_turn(world, A)
     assert world.command(order, A).ok
@@ -75,7 +75,7 @@ def test_rule_4_9_what_a_person_took_out_stays_out(order: CommandKind) -> None:
     assert published(world) == (B, C)
 
 
-def test_what_does_not_return_in_time_leaves() -> None:
+def test_addresses_still_down_after_the_recovery_grace_period_are_withdrawn() -> None:
     world = living_world(A, B, C)
     die_in_turn(world, A, B, C)
     world.vote_all({B: "up"})
@@ -100,14 +100,14 @@ def test_an_endpoint_that_flaps_during_the_recovery_does_not_shrink_the_set() ->
     assert published(world) == (C,)
 
 
-def test_an_outage_brings_back_nothing_that_had_left_long_before() -> None:
+def test_total_outage_does_not_republish_a_long_withdrawn_address() -> None:
     world = living_world(A, B, C)
     die_in_turn(world, A, gap_s=601)
     die_in_turn(world, B, C)
     assert published(world) == (B, C)
 
 
-def test_the_ten_minutes_go_on_through_a_restart() -> None:
+def test_ten_minute_republish_window_keeps_running_across_a_restart() -> None:
     for away_s, expected in ((300, (A, B, C)), (700, (B, C))):
         world = living_world(A, B, C)
         die_in_turn(world, A, gap_s=100)
@@ -119,7 +119,7 @@ def test_the_ten_minutes_go_on_through_a_restart() -> None:
 
 
 @pytest.mark.parametrize("together", [True, False])
-def test_a_restart_during_the_outage_ends_nothing(together: bool) -> None:
+def test_total_outage_state_survives_a_restart(together: bool) -> None:
     """Where all died at one instant, DNS never changed: that it is an outage is stored as well."""
     world = living_world(A, B, SIX)
     if together:
@@ -136,13 +136,13 @@ def test_a_restart_during_the_outage_ends_nothing(together: bool) -> None:
     assert published(world) == (B, SIX)
 
 
-def test_a_death_during_a_restart_is_no_outage() -> None:
+def test_single_failure_during_a_restart_is_not_a_total_outage() -> None:
     world = restarted(living_world(A, B, C))
     world.vote_all({A: "down", B: "up", C: "up"})
     assert published(world) == (B, C)
 
 
-def test_a_follower_that_takes_over_during_the_recovery_goes_on_with_it() -> None:
+def test_new_leader_continues_the_recovery_grace_period() -> None:
     world = living_world(A, B, C)
     die_in_turn(world, A, B, C)
     world.vote_all({A: "up"})
@@ -159,7 +159,7 @@ def test_a_follower_that_takes_over_during_the_recovery_goes_on_with_it() -> Non
     assert published(heir) == (A,)
 
 
-def test_two_names_that_share_an_endpoint_are_judged_apart() -> None:
+def test_names_that_share_an_endpoint_are_evaluated_independently() -> None:
     world = World(settings(balancer(WWW, A, B), balancer(API, B, C))).start()
     world.vote_all("up")
     world.wait(5)
@@ -188,7 +188,7 @@ def test_a_reload_during_the_outage_changes_nothing() -> None:
     assert published(world) == (A, B, C)
 
 
-def test_what_an_outage_brought_back_leaves_again_without_a_person() -> None:
+def test_republished_addresses_are_withdrawn_after_the_outage_without_approval() -> None:
     """It had left within its share. That the guard counts it again must not hold it now."""
     world = living_world(A, B, C, D, max_withdraw=0.25)
     die_in_turn(world, A, gap_s=61)
@@ -215,7 +215,7 @@ def test_what_the_guard_held_is_held_after_the_outage_too() -> None:
     assert world.held() == [held]
 
 
-def test_what_leaves_again_still_counts_against_the_share() -> None:
+def test_withdrawing_republished_addresses_counts_against_the_limit() -> None:
     """Otherwise an outage would double what may leave within a window."""
     addresses = tuple(f"192.0.2.{i}" for i in range(1, 21))
     world = living_world(*sorted(addresses))
@@ -229,7 +229,7 @@ def test_what_leaves_again_still_counts_against_the_share() -> None:
     assert len(published(world)) == 10
 
 
-def test_what_a_person_let_go_does_not_come_back() -> None:
+def test_address_withdrawn_with_approval_is_not_republished() -> None:
     """An approved withdrawal is not one by verdicts alone, nor is that of a drained address."""
     world = living_world(A, B, C, D, max_withdraw=0.25)
     world.vote_all({A: "down", B: "down"})
@@ -260,7 +260,7 @@ def test_a_first_start_into_an_outage_publishes_nothing() -> None:
     assert published(world) == (B,), "it was never published before: nothing waits for its return"
 
 
-def test_with_all_the_set_stays_whole_during_the_recovery_too() -> None:
+def test_when_all_down_all_keeps_every_address_during_the_recovery_grace_period() -> None:
     world = living_world(A, B, C, when_all_down="all")
     die_in_turn(world, A, B, C)
     world.vote_all({C: "up"})
@@ -278,7 +278,7 @@ def attention(world: World, kind: str) -> list[tuple[str, str]]:
     return [(row.severity, row.sentence) for row in world.status.attention if row.kind == kind]
 
 
-def test_a_family_that_vanishes_is_a_warning() -> None:
+def test_losing_all_addresses_of_one_family_raises_a_warning() -> None:
     """The name is served, and the status would be green: clients without IPv6 see nothing."""
     world = living_world(A, B, SIX)
     assert attention(world, "family-down") == []
@@ -292,7 +292,7 @@ def test_a_family_that_vanishes_is_a_warning() -> None:
     assert attention(world, "family-down") == []
 
 
-def test_rule_4_10_a_dead_address_waits_for_no_replacement() -> None:
+def test_rule_4_10_removed_unhealthy_address_is_withdrawn_before_its_replacement_is_up() -> None:
     world = living_world(A, B, min_published=2)
     die_in_turn(world, A)
     assert published(world) == (A, B)
@@ -303,7 +303,7 @@ def test_rule_4_10_a_dead_address_waits_for_no_replacement() -> None:
     assert published(world) == (B,)
 
 
-def test_a_replacement_without_a_verdict_is_a_warning_after_a_minute() -> None:
+def test_replacement_with_unknown_health_raises_a_warning_after_a_minute() -> None:
     world = living_world(A, B)
     world.settings = replace(world.settings, loadbalancers=(balancer(WWW, A, C),))
     world.feed(SettingsChanged(world.settings))
@@ -321,7 +321,7 @@ def test_a_replacement_without_a_verdict_is_a_warning_after_a_minute() -> None:
     assert published(world) == (A, C)
 
 
-def test_a_family_that_vanishes_from_a_spare_priority_is_told() -> None:
+def test_losing_an_address_family_of_a_standby_priority_raises_an_alert() -> None:
     """Its addresses stand behind a dead one of the other family, and were published for it."""
     first, second, four = "2001:db8::1", "2001:db8::2", "192.0.2.2"
     spares = [

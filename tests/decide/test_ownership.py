@@ -17,7 +17,7 @@ WWW = "www.example.org"
 A, B, C, D, FOREIGN = *(f"192.0.2.{i}" for i in range(1, 5)), "203.0.113.9"
 
 
-def test_waiting_for_verdicts_adopts_nothing() -> None:
+def test_unmanaged_record_is_not_adopted_while_health_is_unknown() -> None:
     """While nothing is known, what is wanted is what stands; that does not make it ours."""
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, FOREIGN)
@@ -31,7 +31,7 @@ def test_waiting_for_verdicts_adopts_nothing() -> None:
     assert world.dns(WWW) == (A, B)
 
 
-def test_all_down_adopts_nothing() -> None:
+def test_unmanaged_record_is_not_adopted_while_all_endpoints_are_down() -> None:
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, FOREIGN)
     world.start()
@@ -44,7 +44,7 @@ def test_all_down_adopts_nothing() -> None:
 
 
 @pytest.mark.parametrize("edit", [(A,), (FOREIGN,), ()])
-def test_an_edit_while_nothing_is_known_is_no_adoption(edit: tuple[str, ...]) -> None:
+def test_external_edit_while_health_is_unknown_is_still_drift(edit: tuple[str, ...]) -> None:
     """The drift policy still holds when the verdicts are back."""
     world = World(settings(balancer(WWW, A, B), drift="hold")).start()
     world.vote_all("up")
@@ -68,7 +68,7 @@ def drifted(policy: str, **options: object) -> World:
     return world
 
 
-def test_drift_is_restored_and_says_so() -> None:
+def test_drift_is_reverted_and_given_as_the_reason_for_the_change() -> None:
     world = drifted("restore")
     assert world.dns(WWW) == (A, B)
     change = world.applied[-1].changes[0]
@@ -87,7 +87,9 @@ def test_drift_is_restored_and_says_so() -> None:
         ((A, B, C, D), ": it has a different TTL"),
     ],
 )
-def test_an_edit_is_named_also_among_many_addresses(there: tuple[str, ...], told: str) -> None:
+def test_drift_description_names_the_edit_even_among_many_addresses(
+    there: tuple[str, ...], told: str
+) -> None:
     assert phrases.edited(there, (A, B, C, D)) == told
 
 
@@ -108,7 +110,7 @@ def test_an_older_serial_is_raised_though_no_address_differs() -> None:
 
 
 @pytest.mark.parametrize("because", ["report", "pause", "nothing of ours"])
-def test_an_older_serial_stays_where_we_may_not_write(because: str) -> None:
+def test_older_serial_is_not_raised_when_writing_is_not_allowed(because: str) -> None:
     drift = "report" if because == "report" else "restore"
     world = World(settings(balancer(WWW, A, B), drift=drift))
     if because == "nothing of ours":
@@ -130,7 +132,7 @@ def test_an_older_serial_stays_where_we_may_not_write(because: str) -> None:
 
 
 @pytest.mark.parametrize("subject", [WWW, "example.org"])
-def test_what_a_rival_left_is_restored_as_soon_as_a_person_asks(subject: str) -> None:
+def test_sync_immediately_reverts_the_edit_of_a_competing_writer(subject: str) -> None:
     world = drifted("restore")
     for i in range(5):
         world.publish(WWW, f"203.0.113.{i}")
@@ -143,14 +145,14 @@ def test_what_a_rival_left_is_restored_as_soon_as_a_person_asks(subject: str) ->
     assert world.dns(WWW) == (A, B)
 
 
-def test_drift_is_reported_and_left() -> None:
+def test_report_policy_alerts_on_drift_without_reverting_it() -> None:
     world = drifted("report")
     world.wait(3600)
     assert world.dns(WWW) == (A, FOREIGN)
     assert world.kinds() == ["drift"]
 
 
-def test_an_approved_drift_is_approved_once() -> None:
+def test_drift_approval_is_valid_for_one_repair_only() -> None:
     """The approval is consumed by the write: the same edit a minute later asks again."""
     world = drifted("hold")
     assert world.dns(WWW) == (A, FOREIGN)
@@ -163,7 +165,7 @@ def test_an_approved_drift_is_approved_once() -> None:
     assert {*world.kinds()} == {"held-drift", "drift-restored"}
 
 
-def test_the_same_addresses_the_other_way_round_have_another_id() -> None:
+def test_adding_and_removing_the_same_address_have_different_change_ids() -> None:
     """An id stands for a change with its direction."""
 
     def asked(b_state: str, *edit: str) -> list[str]:
@@ -179,7 +181,7 @@ def test_the_same_addresses_the_other_way_round_have_another_id() -> None:
     assert adding != removing
 
 
-def test_an_approved_first_contact_passes_the_guard_and_is_consumed() -> None:
+def test_approved_adoption_bypasses_the_guard_and_consumes_the_approval() -> None:
     """What a person approved is what goes out, however small the budget."""
     world = World(settings(balancer(WWW, A, B, max_withdraw=0.0)))
     world.publish(WWW, FOREIGN, "203.0.113.10")
@@ -193,7 +195,7 @@ def test_an_approved_first_contact_passes_the_guard_and_is_consumed() -> None:
     assert not world.held()
 
 
-def test_an_address_that_was_never_configured_did_not_leave_the_configuration() -> None:
+def test_change_reason_calls_an_adopted_foreign_address_no_longer_configured() -> None:
     world = World(settings(balancer(WWW, A), adopt_existing=True))
     world.publish(WWW, FOREIGN)
     world.start()
@@ -218,7 +220,7 @@ def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
 
 @pytest.mark.parametrize("drift", ["restore", "report", "hold"])
 @pytest.mark.parametrize("landed", [True, False])
-def test_what_is_wanted_again_while_a_write_is_under_way_does_not_make_that_drift(
+def test_desired_state_reverting_during_an_in_flight_write_is_not_drift(
     landed: bool, drift: str
 ) -> None:
     """Until the write has ended, what stands may be what it is to make."""
@@ -241,7 +243,7 @@ def test_what_is_wanted_again_while_a_write_is_under_way_does_not_make_that_drif
 @pytest.mark.parametrize("drift", ["restore", "report", "hold"])
 @pytest.mark.parametrize("landed", [True, False])
 @pytest.mark.parametrize("loses_lease", [True, False])
-def test_another_wish_while_a_write_is_under_way_does_not_make_that_drift(
+def test_new_desired_state_during_an_in_flight_write_is_not_drift(
     landed: bool, drift: str, loses_lease: bool
 ) -> None:
     """The later plan has its own intention; what the first one left is ours all the same."""
@@ -292,7 +294,7 @@ def heir_of(world: World) -> World:
 
 @pytest.mark.parametrize("landed", [(A, B, C), (B, C), (C,)])
 @pytest.mark.parametrize("drift", ["restore", "report", "hold"])
-def test_an_heir_knows_every_write_that_may_have_landed_as_ours(
+def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(
     landed: tuple[str, ...], drift: str
 ) -> None:
     """The leader dies with two writes of one RRset under way; whichever of them were done."""
@@ -305,7 +307,7 @@ def test_an_heir_knows_every_write_that_may_have_landed_as_ours(
 
 
 @pytest.mark.parametrize("b_state", ["up", "down"])
-def test_a_receipt_takes_nothing_back_of_what_a_later_write_intends(b_state: str) -> None:
+def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_state: str) -> None:
     """The first of two is answered and that is stored, while the second one is past the gate, and
     perhaps not wanted any more, since B lives again."""
     world = overlapping("report")
@@ -319,13 +321,13 @@ def test_a_receipt_takes_nothing_back_of_what_a_later_write_intends(b_state: str
     assert (C,) in known.may_show
 
 
-def test_what_no_write_can_have_left_is_drift_all_the_same() -> None:
+def test_record_that_matches_no_in_flight_write_is_still_drift() -> None:
     world = overlapping("report")
     world.publish(WWW, A, FOREIGN)
     assert "drift" in heir_of(world).kinds()
 
 
-def test_intentions_that_were_never_carried_out_are_forgotten() -> None:
+def test_write_intents_that_were_never_applied_are_forgotten() -> None:
     """Verdicts that change a hundred times while nothing can be written leave no hundred answers
     to what may stand there; and a reading that shows it as wanted ends them all."""
     world = World(settings(balancer(WWW, A, B, C, max_withdraw=1.0))).start()
@@ -343,7 +345,7 @@ def test_intentions_that_were_never_carried_out_are_forgotten() -> None:
     assert world.state.checkpoint.owned[RRsetKey(WWW, "A")] == Owned("example.org", 60, (A, B, C))
 
 
-def test_earlier_intentions_are_few_and_none_is_told_twice() -> None:
+def test_earlier_write_intents_are_bounded_and_have_no_duplicates() -> None:
     known = Owned("example.org", 60, (A,))
     for last in range(2, 20):
         intended = (f"192.0.2.{last}",)
@@ -353,7 +355,7 @@ def test_earlier_intentions_are_few_and_none_is_told_twice() -> None:
     assert known.earlier == tuple((f"192.0.2.{last}",) for last in (18, 17, 16, 15))
 
 
-def test_where_addresses_agree_the_ttl_is_named_as_what_differs() -> None:
+def test_unmanaged_record_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
     world = World(settings(balancer(WWW, A, B)))
     world.publish(WWW, A, B, ttl=300)
     world.start()
@@ -382,7 +384,7 @@ def test_without_a_ttl_in_the_configuration_a_record_keeps_its_own() -> None:
     assert world.records[RRsetKey(WWW, "A")] == (300, (B,))
 
 
-def test_records_that_another_zone_hides_stay_known_as_ours() -> None:
+def test_records_shadowed_by_another_zone_stay_owned() -> None:
     """Also when nothing is wanted there meanwhile, so that nothing seems to differ."""
     lb = balancer(WWW, A, B, when_all_down="none")
     world = World(settings(lb)).start()

@@ -18,28 +18,28 @@ def pauses(upload_s, shortest_s, *waits_s):
     return found
 
 
-def test_the_pause_grows_while_changes_go_on():
+def test_write_interval_doubles_up_to_one_second_while_changes_continue():
     assert pauses(None, 0.05, *[0.0] * 6) == [0.05, 0.1, 0.2, 0.4, 0.8, 1.0, 1.0]
 
 
-def test_after_a_calm_second_it_is_short_again():
+def test_write_interval_resets_after_an_idle_second():
     assert pauses(None, 0.05, 0.0, 0.0, 1.5, 0.9) == [0.05, 0.1, 0.2, 0.05, 0.1]
 
 
-def test_a_provider_that_needs_a_second_gets_it_each_time():
+def test_provider_minimum_write_interval_always_applies():
     assert pauses(None, 1.0, 0.0, 5.0) == [1.0, 1.0, 1.0]
 
 
-def test_where_a_limit_of_calls_sets_the_pace_there_is_none():
+def test_rate_limited_provider_has_no_write_interval():
     assert pauses(None, 0.0, 0.0, 0.0, 5.0) == [0.0] * 4
 
 
 @pytest.mark.parametrize("upload_s", [0.0, 60.0])
-def test_what_is_set_does_not_grow(upload_s):
+def test_configured_write_interval_does_not_grow(upload_s):
     assert pauses(upload_s, 0.05, 0.0, 0.0, 100.0) == [upload_s] * 4
 
 
-def test_a_zone_is_called_blocked_only_while_something_waits():
+def test_zone_is_shown_as_blocked_only_while_a_change_is_pending():
     lb = balancer("www.example.org", "192.0.2.1", "192.0.2.2", up_after_s=0)
     world = World(settings(lb, upload_interval_s=60.0)).start()
     world.vote_all({"192.0.2.1": "up"})

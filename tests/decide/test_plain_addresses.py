@@ -30,7 +30,7 @@ def urls(world: World) -> list[str]:
     return [monitor.url for monitor in world.status.monitors.monitors]
 
 
-def test_dns_stays_until_a_way_is_learned_and_then_follows_health() -> None:
+def test_dns_is_unchanged_until_a_check_is_auto_detected_and_then_follows_health() -> None:
     world = publishing(A, B)
     assert urls(world)[:2] == [f"https://{A}:443/", f"http://{A}:80/"]
     see(world, {A: (REFUSED, REFUSED), B: (REFUSED, REFUSED)}, 60)
@@ -50,7 +50,7 @@ def test_dns_stays_until_a_way_is_learned_and_then_follows_health() -> None:
     assert world.dns(WWW) == (A,)
 
 
-def test_people_see_one_endpoint_whatever_its_checks_are() -> None:
+def test_status_shows_one_endpoint_per_address_regardless_of_its_checks() -> None:
     world = publishing(A, B)
     asks = f"https://{WWW}/"
 
@@ -66,7 +66,7 @@ def test_people_see_one_endpoint_whatever_its_checks_are() -> None:
         assert seen() == [(A, asks, "up"), (B, asks, state)]
 
 
-def test_a_server_that_never_was_healthy_is_unknown_and_stays() -> None:
+def test_server_that_was_never_healthy_is_unknown_and_stays_published() -> None:
     """Safety rule 4.14."""
     world = publishing(A, B)
     see(world, {A: ("200", "200"), B: (REFUSED, REFUSED)}, 60)
@@ -77,7 +77,7 @@ def test_a_server_that_never_was_healthy_is_unknown_and_stays() -> None:
     assert world.dns(WWW) == (A,)
 
 
-def test_a_server_that_was_healthy_once_is_dead_when_it_fails_whoever_leads() -> None:
+def test_once_healthy_server_that_fails_is_withdrawn_even_by_a_new_leader() -> None:
     world = publishing(A, B)
     see(world, {A: ("200", "200"), B: (REFUSED, REFUSED)}, 10)
     see(world, {A: ("200", "200"), B: ("200", "200")}, 10)
@@ -87,7 +87,7 @@ def test_a_server_that_was_healthy_once_is_dead_when_it_fails_whoever_leads() ->
     assert successor.dns(WWW) == (A,)
 
 
-def test_one_agent_alone_teaches_nothing() -> None:
+def test_one_agent_alone_cannot_determine_the_auto_detected_check() -> None:
     """Safety rule 4.14."""
     world = publishing(A)
     report(world, {A: ("200", "200")}, "a1")
@@ -96,7 +96,7 @@ def test_one_agent_alone_teaches_nothing() -> None:
     assert f"http://{A}:80/" not in urls(world)
 
 
-def test_a_page_that_is_gone_everywhere_needs_a_person_who_says_that_it_is_meant() -> None:
+def test_404_from_all_servers_counts_as_down_until_the_learn_command() -> None:
     world = publishing(A, B)
     see(world, {A: ("200", "200"), B: ("200", "200")})
     see(world, {A: ("404", "404"), B: ("404", "404")}, 120)
@@ -109,7 +109,7 @@ def test_a_page_that_is_gone_everywhere_needs_a_person_who_says_that_it_is_meant
     assert world.dns(WWW) == (A, B)
 
 
-def test_a_tool_for_certificates_teaches_nothing() -> None:
+def test_temporary_certbot_listener_does_not_change_the_auto_detected_check() -> None:
     """It answers at port 80 of a mail server for some seconds."""
     world = publishing(A, B)
     mail, certbot = (REFUSED, REFUSED), (REFUSED, "200")
@@ -127,7 +127,7 @@ def test_a_tool_for_certificates_teaches_nothing() -> None:
     assert world.dns(WWW) == (A,)
 
 
-def test_names_move_from_http_to_https_when_all_servers_have() -> None:
+def test_check_moves_from_http_to_https_once_all_servers_serve_https() -> None:
     world = publishing(A, B)
     see(world, {A: (REFUSED, "200"), B: (REFUSED, "200")})
     assert f"tcp://{A}:80" in urls(world)
@@ -140,7 +140,7 @@ def test_names_move_from_http_to_https_when_all_servers_have() -> None:
     assert world.status.loadbalancers[WWW].state == "healthy"
 
 
-def test_https_never_becomes_http_by_itself() -> None:
+def test_auto_detected_https_check_never_downgrades_to_http() -> None:
     """Safety rule 4.14."""
     world = publishing(A)
     see(world, {A: ("200", "200")})
@@ -149,14 +149,14 @@ def test_https_never_becomes_http_by_itself() -> None:
     assert world.dns(WWW) == (A,)
 
 
-def test_rule_4_14_a_page_never_becomes_an_error_by_itself() -> None:
+def test_rule_4_14_auto_detected_check_never_starts_accepting_an_error_status() -> None:
     world = publishing(A)
     see(world, {A: (REFUSED, "200")})
     see(world, {A: ("404", "502")}, 300)
     assert world.status.loadbalancers[WWW].state == "down"
 
 
-def test_only_the_port_counts_where_agents_do_not_know_the_certificate() -> None:
+def test_only_the_port_is_checked_if_agents_do_not_trust_the_certificate() -> None:
     world = publishing(A, B)
     strange = "certificate: it is self-signed, not issued by our CA"
     see(world, {A: (strange, REFUSED), B: (strange, REFUSED)})
@@ -169,7 +169,7 @@ def test_only_the_port_counts_where_agents_do_not_know_the_certificate() -> None
     assert f"https://{A}:443/" in urls(world)
 
 
-def test_an_order_on_an_address_outlives_the_way_that_it_is_checked() -> None:
+def test_override_survives_a_change_of_the_auto_detected_check() -> None:
     world = publishing(A, B, adopt_existing=True)
     see(world, {A: (REFUSED, REFUSED), B: (REFUSED, REFUSED)})
     answer = world.command("drain", A)
@@ -183,7 +183,7 @@ def test_an_order_on_an_address_outlives_the_way_that_it_is_checked() -> None:
 
 
 @pytest.mark.parametrize("leads", [True, False])
-def test_members_use_what_the_leader_stored(leads: bool) -> None:
+def test_only_the_leader_stores_auto_detected_checks(leads: bool) -> None:
     world = publishing(A)
     if not leads:
         world.feed(LeaseChanged(None))
@@ -191,7 +191,7 @@ def test_members_use_what_the_leader_stored(leads: bool) -> None:
     assert bool(world.state.checkpoint.ways) is leads
 
 
-def test_what_was_learned_goes_with_its_name() -> None:
+def test_auto_detected_check_is_forgotten_when_the_name_stops_using_it() -> None:
     world = publishing(A)
     see(world, {A: ("200", "200")})
     assert world.state.checkpoint.ways[WWW].lived == (A,)
@@ -200,7 +200,7 @@ def test_what_was_learned_goes_with_its_name() -> None:
     assert not world.command("learn", WWW).ok
 
 
-def test_a_store_that_refuses_is_asked_again() -> None:
+def test_failure_to_store_an_auto_detected_check_is_reported_and_retried() -> None:
     world = publishing(A)
     world.fail_commit.extend(["b did not say that it would understand it"] * 2)
     see(world, {A: ("200", "200")}, 0)

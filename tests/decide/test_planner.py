@@ -12,7 +12,7 @@ WWW = "www.example.org"
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
-def test_a_living_address_that_is_to_leave_is_held_once() -> None:
+def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
     """A better priority lives again: what the guard holds of the worse one is one episode."""
     spares = [endpoint(f"tcp://{a}:80", priority=1) for a in (B, C)]
     world = World(settings(balancer(WWW, endpoint(f"tcp://{A}:80"), *spares, max_withdraw=0.5)))
@@ -32,7 +32,7 @@ def test_a_living_address_that_is_to_leave_is_held_once() -> None:
     assert world.dns(WWW) == (A,)
 
 
-def test_a_family_is_not_given_up_for_somebody_elses_addresses() -> None:
+def test_a_record_is_not_withdrawn_while_the_aaaa_record_is_unmanaged() -> None:
     """A would leave since AAAA lives; but what stands at AAAA is foreign and held."""
     six = "2001:db8::1"
     world = World(settings(balancer(WWW, A, six)))
@@ -51,7 +51,7 @@ def test_a_family_is_not_given_up_for_somebody_elses_addresses() -> None:
     assert world.dns(WWW, "AAAA") == (six,)
 
 
-def test_another_sentence_for_the_same_change_is_not_another_write() -> None:
+def test_new_reason_for_an_in_flight_change_causes_no_second_write() -> None:
     """What lives elsewhere turned while the write was under way: it is sent once."""
     spare = endpoint(f"tcp://{C}:80", priority=1)
     lb = balancer(WWW, endpoint(f"tcp://{A}:80"), endpoint(f"tcp://{B}:80"), spare)
@@ -67,7 +67,7 @@ def test_another_sentence_for_the_same_change_is_not_another_write() -> None:
     assert "zone-error" not in world.kinds()
 
 
-def test_an_approval_holds_while_an_operator_takes_one_of_the_addresses_out() -> None:
+def test_approval_stays_valid_when_one_held_address_is_forced_down() -> None:
     """The id is that of what is held: without what leaves anyway, on its way or gone."""
     world = World(settings(balancer(WWW, A, B, C, D, max_withdraw=0.25))).start()
     world.vote_all("up")

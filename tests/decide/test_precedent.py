@@ -44,7 +44,7 @@ def lb(*endpoints: object, **policy: object) -> LoadBalancer:
     return balancer(WWW, *endpoints, **policy)  # type: ignore[arg-type]
 
 
-def test_rule_3_5_a_new_leader_changes_nothing_by_its_configuration_alone() -> None:
+def test_rule_3_5_config_differences_of_a_new_leader_are_held() -> None:
     world = heir(ruled(lb(A, B, C)), lb(A, B, D, ttl=300))
     assert world.dns(WWW) == (A, B, C)
     [row] = [row for row in world.status.attention if row.kind == "held-configuration"]
@@ -57,7 +57,7 @@ def test_rule_3_5_a_new_leader_changes_nothing_by_its_configuration_alone() -> N
     assert change.cause == "configuration"
 
 
-def test_rule_3_5_health_is_followed_meanwhile() -> None:
+def test_rule_3_5_failover_continues_while_a_config_change_is_held() -> None:
     world = heir(ruled(lb(A, B, C)), lb(A, B, D, ttl=300))
     world.vote_all({B: "down"})
     world.wait(5)
@@ -80,7 +80,7 @@ def test_the_id_of_what_is_held_does_not_change_with_health() -> None:
     assert world.dns(WWW) == (A,)
 
 
-def test_rule_3_5_it_flows_once_all_voters_have_the_same() -> None:
+def test_rule_3_5_held_config_is_applied_once_all_voters_have_it() -> None:
     world = heir(ruled(lb(A, B, C)), lb(A, B, D))
     world.feed(MembersCompared("old"))
     world.wait(5)
@@ -94,7 +94,7 @@ def test_rule_3_5_it_flows_once_all_voters_have_the_same() -> None:
     assert not world.held()
 
 
-def test_rule_3_5_a_leader_with_the_last_writers_configuration_just_goes_on() -> None:
+def test_rule_3_5_new_leader_with_the_active_config_needs_no_activation() -> None:
     world = heir(ruled(lb(A, B, C)), lb(A, B, C), digest="old")
     commits = len(world.commits)
     world.vote_all({A: "down"})
@@ -104,14 +104,14 @@ def test_rule_3_5_a_leader_with_the_last_writers_configuration_just_goes_on() ->
     assert len(world.commits) > commits
 
 
-def test_a_single_instance_holds_nothing() -> None:
+def test_single_instance_never_holds_a_config_change() -> None:
     world = heir(ruled(lb(A, B), digest=""), lb(B, C), digest="")
     assert world.dns(WWW) == (B, C)
     assert world.state.checkpoint.precedent == Precedent()
 
 
 @pytest.mark.parametrize("agreed", [False, True])
-def test_what_is_in_force_is_durable_before_it_is_written(agreed: bool) -> None:
+def test_active_config_is_stored_before_dns_is_written(agreed: bool) -> None:
     """Whoever takes over in the middle must know by what was decided."""
     world = heir(ruled(lb(A, B)), lb(A, B, C))
     world.hold_commits = True
@@ -130,7 +130,7 @@ def test_what_is_in_force_is_durable_before_it_is_written(agreed: bool) -> None:
     assert world.dns(WWW) == ((A, B, C) if agreed else (A, C))
 
 
-def test_a_store_that_fails_is_asked_again() -> None:
+def test_config_activation_is_retried_after_a_store_failure() -> None:
     world = heir(ruled(lb(A, B)), lb(A, B, C))
     world.log.clear()
     world.fail_commit.extend(["the disk is full"] * 2)
@@ -148,7 +148,7 @@ def test_a_store_that_fails_is_asked_again() -> None:
 
 
 @pytest.mark.parametrize("ruling", [True, False])
-def test_what_cannot_be_put_in_force_keeps_no_endpoint_alive(ruling: bool) -> None:
+def test_failover_continues_while_a_config_cannot_be_activated(ruling: bool) -> None:
     """An older member that is down may not understand it: what is stored is judged by, if that is
     anything, and health is followed."""
     before = ruled(lb(A, B, C), digest="old" if ruling else "")
@@ -168,7 +168,7 @@ def test_what_cannot_be_put_in_force_keeps_no_endpoint_alive(ruling: bool) -> No
     assert world.state.checkpoint.precedent.digest == "new"
 
 
-def test_what_was_due_under_an_older_lease_is_not_put_in_force_under_a_newer_one() -> None:
+def test_pending_activation_is_dropped_if_voters_disagree_under_the_next_lease() -> None:
     """The voters agreed once, and do not any more when this instance leads again."""
     world = heir(ruled(lb(A, B)), lb(A, B, C))
     world.fail_commit.extend(["the disk is full"])
@@ -181,7 +181,7 @@ def test_what_was_due_under_an_older_lease_is_not_put_in_force_under_a_newer_one
     assert world.state.checkpoint.precedent.digest == "old"
 
 
-def test_what_is_due_stays_due_under_the_next_lease() -> None:
+def test_pending_activation_completes_under_the_next_lease() -> None:
     world = heir(ruled(lb(A, B)), lb(A, B, C))
     world.fail_commit.extend(["the disk is full"])
     world.feed(MembersCompared("new"))
@@ -198,14 +198,14 @@ def reload(world: World, *lbs: LoadBalancer, digest: str, wait_s: float = 5.0) -
     world.wait(wait_s)
 
 
-def test_a_name_that_a_reload_takes_away_is_in_force_no_more() -> None:
+def test_name_removed_by_a_reload_leaves_the_active_config() -> None:
     world = ruled(lb(A), balancer("api.example.org", B))
     reload(world, lb(A), digest="newer")
     assert world.state.checkpoint.precedent.digest == "newer"
     assert [*world.state.checkpoint.precedent.prints] == [WWW]
 
 
-def test_two_reloads_and_an_approval_before_the_store_answers() -> None:
+def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -> None:
     """None of them takes back what another one put in force."""
     api, mail = "api.example.org", "mail.example.org"
     world = heir(
@@ -225,7 +225,7 @@ def test_two_reloads_and_an_approval_before_the_store_answers() -> None:
     assert world.state.checkpoint.precedent.digest == "newest"
 
 
-def test_a_reload_puts_in_force_only_where_ours_was_in_force_already() -> None:
+def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     """The leader's own change flows; what was held before is held on."""
     other, changed = "api.example.org", "mail.example.org"
     world = heir(
@@ -246,7 +246,7 @@ def test_a_reload_puts_in_force_only_where_ours_was_in_force_already() -> None:
     assert world.state.checkpoint.precedent.digest == "newer"
 
 
-def test_an_approval_puts_one_name_in_force_and_no_other() -> None:
+def test_approval_activates_the_config_of_one_name_only() -> None:
     other = "api.example.org"
     before = ruled(lb(A, B), balancer(other, A, B))
     world = heir(before, lb(A), balancer(other, A))
@@ -272,7 +272,7 @@ def test_an_approved_configuration_passes_the_guard_like_a_reload() -> None:
     assert "held-withdrawal" in world.kinds()
 
 
-def test_both_families_of_a_name_are_one_question() -> None:
+def test_both_address_families_of_a_name_share_one_held_change() -> None:
     world = heir(ruled(lb(A, B, A6, B6)), lb(A, A6))
     [id_] = world.held()
     [row] = [row for row in world.status.attention if row.kind == "held-configuration"]
@@ -281,7 +281,7 @@ def test_both_families_of_a_name_are_one_question() -> None:
     assert (world.dns(WWW), world.dns(WWW, "AAAA")) == ((A,), (A6,))
 
 
-def test_a_name_that_the_one_in_force_does_not_have_is_not_published_unasked() -> None:
+def test_name_missing_from_the_active_config_is_published_only_on_approval() -> None:
     new = "new.example.org"
     world = heir(ruled(lb(A)), lb(A), balancer(new, B))
     assert world.dns(new) == ()
@@ -289,7 +289,7 @@ def test_a_name_that_the_one_in_force_does_not_have_is_not_published_unasked() -
     assert world.dns(new) == (B,)
 
 
-def test_a_name_that_is_not_in_force_is_not_adopted_unasked_either() -> None:
+def test_name_missing_from_the_active_config_is_not_adopted_without_approval() -> None:
     new = "new.example.org"
     before = ruled(lb(A))
     before.publish(new, FOREIGN)
@@ -298,14 +298,14 @@ def test_a_name_that_is_not_in_force_is_not_adopted_unasked_either() -> None:
     assert world.kinds().count("held-configuration") == 1
 
 
-def test_a_name_that_ours_does_not_have_is_released_as_ever() -> None:
+def test_name_missing_from_the_config_of_a_new_leader_is_released() -> None:
     other = "api.example.org"
     world = heir(ruled(lb(A), balancer(other, B)), lb(A))
     assert world.dns(other) == (B,)
     assert world.kinds() == ["released"]
 
 
-def test_a_leader_that_cannot_read_a_name_leaves_its_configuration_in_force() -> None:
+def test_leader_with_an_invalid_config_for_a_name_keeps_its_active_config() -> None:
     """The member with the right file needs no approval when it takes over again."""
     www, api = balancer(WWW, endpoint(f"tcp://{A}:80")), balancer("api.example.org", B)
     first = ruled(www, api)

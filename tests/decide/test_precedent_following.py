@@ -10,7 +10,7 @@ from dnslb.model.stored_state import PutInForce, RecordDecisions
 from tests.decide.test_precedent import FOREIGN, WWW, A, B, C, D, at, heir, lb, ruled
 
 
-def test_an_endpoint_that_is_checked_otherwise_is_not_withdrawn_for_that() -> None:
+def test_endpoint_failing_a_check_that_is_not_yet_active_is_not_withdrawn() -> None:
     """A wrong path in one file looks like death; it is no death of what is in force."""
     world = heir(ruled(lb(at(A), at(B))), lb(at(A), at(B, path="typo")))
     world.vote_all({B: "down"})
@@ -22,7 +22,7 @@ def test_an_endpoint_that_is_checked_otherwise_is_not_withdrawn_for_that() -> No
     assert world.dns(WWW) == (B,)
 
 
-def test_another_priority_moves_nobody_unasked() -> None:
+def test_unapproved_priority_change_moves_no_traffic() -> None:
     world = heir(ruled(lb(at(A), at(B, 1))), lb(at(A, 1), at(B)))
     assert world.dns(WWW) == (A,)
     world.vote_all({A: "down"})
@@ -32,7 +32,7 @@ def test_another_priority_moves_nobody_unasked() -> None:
     assert "held-configuration" in world.kinds()
 
 
-def test_priorities_that_are_alike_work_as_ever() -> None:
+def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> None:
     """Something else of the name differs."""
     before = ruled(lb(at(A), at(B, 1), min_published=1))
     world = heir(before, lb(at(A), at(B, 1), up_after_s=4.0))
@@ -49,7 +49,7 @@ def test_priorities_that_are_alike_work_as_ever() -> None:
     assert not world.held()
 
 
-def test_a_fallback_that_both_have_works_as_ever() -> None:
+def test_fallback_works_if_both_configs_have_it() -> None:
     both = {"when_all_down": "fallback", "fallback": (D,)}
     world = heir(ruled(lb(A, **both)), lb(A, up_after_s=4.0, **both))
     world.vote_all({A: "down"})
@@ -64,7 +64,7 @@ def test_a_fallback_that_both_have_works_as_ever() -> None:
     assert world.dns(WWW) == (A,)
 
 
-def test_operators_and_drift_are_no_matter_of_the_configuration() -> None:
+def test_overrides_and_drift_repair_work_while_a_config_change_is_held() -> None:
     world = heir(ruled(lb(A, B, C)), lb(A, B))
     assert world.command("drain", A, reason="a new disk").ok
     assert world.dns(WWW) == (B, C)
@@ -77,7 +77,7 @@ def test_operators_and_drift_are_no_matter_of_the_configuration() -> None:
     assert world.dns(WWW) == (A, B, C)
 
 
-def test_what_an_operator_or_somebody_else_did_to_an_endpoint_that_differs() -> None:
+def test_drift_repair_and_drain_work_on_an_endpoint_whose_config_differs() -> None:
     """It was published by the last writer: its return is no matter of the configuration."""
     world = heir(ruled(lb(at(A), at(B))), lb(at(A), at(B, path="other")))
     world.publish(WWW, A)
@@ -87,13 +87,13 @@ def test_what_an_operator_or_somebody_else_did_to_an_endpoint_that_differs() -> 
     assert world.dns(WWW) == (A,)
 
 
-def test_the_order_of_endpoints_is_no_difference() -> None:
+def test_endpoint_order_does_not_affect_the_config_fingerprint() -> None:
     assert prints_of(lb(A, B)) == prints_of(lb(B, A))
     assert prints_of(lb(A, B)) != prints_of(lb(A, B, ttl=61))
     assert prints_of(lb(A, B)) != prints_of(lb(A, C))
 
 
-def test_a_precedent_is_stored_and_replicated() -> None:
+def test_active_config_is_stored_and_replicated() -> None:
     world = ruled(lb(A, B))
     precedent = world.state.checkpoint.precedent
     saved = state_codec.Saved(world.state)
@@ -107,7 +107,7 @@ def test_a_precedent_is_stored_and_replicated() -> None:
     assert later.apply(applied.checkpoint).precedent == precedent
 
 
-def test_charges_of_the_guard_are_only_for_what_goes() -> None:
+def test_held_config_changes_do_not_use_the_withdrawal_budget() -> None:
     world = heir(ruled(lb(A, B, C, D)), lb(A, B, max_withdraw=0.25))
     guard: Guard = world.controller._store.decisions.guard
     assert guard.version == Guard().version
