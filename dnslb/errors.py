@@ -1,34 +1,35 @@
-"""The one error tree of dnslb: who is at fault, and whether trying again can help.
+"""The exception hierarchy of dnslb, organized by cause and by whether a retry can help.
 
     DnslbError
-    ├── ConfigError            ours, permanent: a flag, file or value is wrong; names the place
-    ├── InvalidValue           ours, permanent: a value that its constructor refuses
-    ├── PlanRefused            ours, permanent: a plan that would break a rule refused itself
-    ├── CommandRefused         theirs, permanent: what an operator asked for is not done, and why
-    │   ├── NotLeader          another member would do it; names that member
-    │   └── NoLeader           nobody could do it now; trying again later may help
-    ├── NotKept                ours, permanent: what was at that time is not known any more
-    ├── LocalError             ours, temporary: disk, sockets, permissions of this machine
-    │   └── StoreError         the state store could not make a change durable
-    │       └── StoreUncertain nobody knows whether it did; look at what is in force
-    ├── SourceError            theirs, temporary: a health source gives nothing usable
-    ├── KubernetesError        theirs: the API server of Kubernetes
-    │   ├── KubernetesConflict  the object is not as we read it, or there already: read again
-    │   ├── KubernetesRefusal   401, 403, no such namespace, not valid: a person has to act
-    │   ├── KubernetesTemporary unreachable, slow, 5xx: try again later; nothing was written
-    │   │   ├── KubernetesThrottled  429: come back after ``retry_after_s``
-    │   │   └── KubernetesUnknown    a write was sent, no answer: read again before anything else
-    │   └── KubernetesNonsense  an answer that cannot be read
-    └── ProviderError          theirs: the DNS provider; the message is a sentence for an operator
-        ├── ProviderTemporary  try again later (``retry_after_s`` when the provider said when)
-        │   └── ServerSilent   a DNS server is unreachable or does not respond
-        ├── ProviderRefusal    trying the same again cannot help until a person changes something
-        ├── ProviderConflict   the zone is not as we read it: read again, then decide again
-        ├── OutcomeUnknown     sent, no answer: read again before anything else
-        └── FenceLost          another writer holds the fence: resign
-            └── MarkerChanged  not as far as is known: take it again, if that may be
+    ├── ConfigError                 permanent: an invalid flag, file or value
+    ├── InvalidValue                permanent: a constructor or parser rejects a value
+    ├── PlanRefused                 permanent: a plan failed its safety check
+    ├── CommandRefused              an operator command was rejected
+    │   ├── NotLeader               send it to the leader instead
+    │   └── NoLeader                retry after a leader is elected
+    ├── NotKept                     permanent: no history for the requested time
+    ├── LocalError                  temporary: local disk, sockets or permissions
+    │   └── StoreError              a change of state was not persisted
+    │       ├── StoreUncertain      it may have been persisted
+    │       └── StoreImmutable      the ConfigMap cannot be updated
+    ├── SourceError                 temporary: a health source returned no usable data
+    ├── KubernetesError             a Kubernetes API request failed
+    │   ├── KubernetesConflict      the object changed or already exists: re-read
+    │   ├── KubernetesRefusal       401, 403, no namespace, invalid object: operator must act
+    │   ├── KubernetesTemporary     unreachable, slow or 5xx: nothing was written, retry
+    │   │   ├── KubernetesThrottled 429: retry after ``retry_after_s``
+    │   │   └── KubernetesUnknown   a write got no response: re-read first
+    │   └── KubernetesNonsense      the response cannot be parsed
+    └── ProviderError               a DNS provider request failed
+        ├── ProviderTemporary       retry later
+        │   └── ServerSilent        a DNS server is unreachable or does not respond
+        ├── ProviderRefusal         a retry cannot help until the operator acts
+        ├── ProviderConflict        the zone changed since it was read: re-read and re-plan
+        ├── OutcomeUnknown          a write got no response: re-read first
+        └── FenceLost               another writer holds the ownership marker: stop writing
+            └── MarkerChanged       no newer writer is known: try to take the marker again
 
-Foreign exceptions are translated once, at the edge where they arise, with their cause.
+Exceptions from libraries are translated once, where they arise, and chained as the cause.
 """
 
 from __future__ import annotations
@@ -37,32 +38,32 @@ from collections.abc import Iterator
 
 
 class DnslbError(Exception):
-    """Base of everything that dnslb raises on purpose; ``str()`` is one sentence for a person."""
+    """Base class of dnslb's own exceptions; ``str()`` is a user-facing message."""
 
 
 class InvalidValue(DnslbError, ValueError):
-    """A value that its constructor refuses; the message says what was expected."""
+    """A constructor or parser rejected a value; the message says what was expected."""
 
 
 class ConfigError(DnslbError):
-    """Something in the configuration is wrong; the message names key, place and expectation."""
+    """The configuration is invalid; the message names the key, location and expected value."""
 
     def __init__(self, message: str, *, file: object = None) -> None:
         super().__init__(message)
         self.file = None if file is None else str(file)
-        """The path of the file that is at fault, if that is known."""
+        """The path of the file that contains the error, if known."""
 
 
 class PlanRefused(DnslbError):
-    """A plan that would break a rule; never sent."""
+    """A DNS plan violates a safety rule and was not sent."""
 
 
 class CommandRefused(DnslbError):
-    """What an operator asked for is refused; nothing was changed."""
+    """An operator command was rejected; nothing was changed."""
 
 
 class NotLeader(CommandRefused):
-    """Only the leader does that, and it is not this member; nothing was changed."""
+    """The command requires the leader, which is another member; nothing was changed."""
 
     def __init__(self, leader_id: str, leader_address: str) -> None:
         super().__init__(f"this is not the leader: it is {leader_id} at {leader_address}")
@@ -71,16 +72,18 @@ class NotLeader(CommandRefused):
 
 
 class NoLeader(CommandRefused):
-    """Only the leader does that, and none is known; nothing was changed."""
+    """The command requires the leader, and no leader is known; nothing was changed."""
 
 
 class NotKept(DnslbError):
-    """Nobody remembers that time."""
+    """The journal has no history for the requested time."""
 
 
 class LocalError(DnslbError):
-    """This machine's disk, sockets or permissions stand in the way. ``in_use``: another process has
-    what is needed."""
+    """A problem with the local disk, sockets or permissions.
+
+    ``in_use`` is True if another process holds the required resource, such as a port or a lock.
+    """
 
     def __init__(self, message: str, *, in_use: bool = False) -> None:
         super().__init__(message)
@@ -88,15 +91,15 @@ class LocalError(DnslbError):
 
 
 class StoreError(LocalError):
-    """The state store could not make a change durable; the change is not in force."""
+    """The state store could not persist a change, so the change has not taken effect."""
 
 
 class StoreUncertain(StoreError):
-    """The change may be in force, now or soon, or never."""
+    """The state store does not know if a change was persisted; it may still take effect."""
 
 
 class StoreImmutable(StoreError):
-    """The ConfigMap ``name`` is marked immutable, which only deleting it can undo."""
+    """The ConfigMap ``name`` is marked immutable and must be deleted before state can be stored."""
 
     def __init__(self, message: str, name: str) -> None:
         super().__init__(message)
@@ -104,20 +107,22 @@ class StoreImmutable(StoreError):
 
 
 class SourceError(DnslbError):
-    """A health source gives nothing usable."""
+    """A source of health reports is unreachable or returned unusable data."""
 
 
 class KubernetesError(DnslbError):
-    """The API server could not do what was asked; never to be read as "there is none"."""
+    """A Kubernetes API request failed. Callers must not treat this as "object not found"."""
 
 
 class KubernetesConflict(KubernetesError):
-    """Another has written meanwhile; read again and decide again."""
+    """Another client changed or created the object concurrently; re-read it and decide again."""
 
 
 class KubernetesRefusal(KubernetesError):
-    """The same request will be refused again until a person changes something; ``status`` of the
-    answer, None where nothing was sent, as there are no credentials to send it with."""
+    """The API server will keep rejecting this request until the operator fixes the cause.
+
+    ``status`` is the HTTP status code, or None if the request was not sent for lack of credentials.
+    """
 
     def __init__(self, message: str, status: int | None = None) -> None:
         super().__init__(message)
@@ -129,11 +134,14 @@ class KubernetesAdmissionRefusal(KubernetesRefusal):
 
 
 class KubernetesTemporary(KubernetesError):
-    """Try again later; of a write: it was not carried out, but where it is `KubernetesUnknown`."""
+    """A Kubernetes API request failed and may succeed on retry.
+
+    A write was not applied, unless the error is a `KubernetesUnknown`.
+    """
 
 
 class KubernetesThrottled(KubernetesTemporary):
-    """Too many requests; ``retry_after_s`` in seconds when the server named a time."""
+    """The API server is rate limiting requests; ``retry_after_s`` is its Retry-After, if any."""
 
     def __init__(self, message: str, retry_after_s: float | None = None) -> None:
         super().__init__(message)
@@ -141,22 +149,25 @@ class KubernetesThrottled(KubernetesTemporary):
 
 
 class KubernetesUnknown(KubernetesTemporary):
-    """The write may be in force, now or soon, or never."""
+    """A write to the API server has an unknown outcome; it may still be applied later."""
 
 
 class KubernetesNonsense(KubernetesError):
-    """What came back is not what such a server says; of a read, since a write is then unknown."""
+    """A read returned something that is not a valid Kubernetes API response.
+
+    For a write, an invalid response raises `KubernetesUnknown` instead.
+    """
 
 
 class ProviderError(DnslbError):
-    """The DNS provider could not do what was asked; never to be read as "empty"."""
+    """A request to the DNS provider failed. Callers must not treat this as an empty result."""
 
     silent_server = ""
     """Host and port of the DNS server, if the cause is that it does not respond."""
 
 
 class ProviderTemporary(ProviderError):
-    """Try again later; ``retry_after_s`` in seconds when the provider named a time."""
+    """A provider request failed and may succeed on retry, after ``retry_after_s`` if set."""
 
     def __init__(self, message: str, retry_after_s: float | None = None) -> None:
         super().__init__(message)
@@ -172,28 +183,31 @@ class ServerSilent(ProviderTemporary):
 
 
 class ProviderRefusal(ProviderError):
-    """The same request will be refused again until a person changes something."""
+    """The provider will keep rejecting this request until the operator fixes the cause."""
 
 
 class ProviderConflict(ProviderError):
-    """The zone is not as it was read; read again and decide again."""
+    """The zone has changed since it was read; re-read it and plan again."""
 
 
 class OutcomeUnknown(ProviderError):
-    """The write was sent and no answer came; read again before anything else."""
+    """A write was sent but got no response; the zone must be re-read before any further write."""
 
 
 class FenceLost(ProviderError):
-    """Another writer holds the marker of this zone, so this instance has to resign."""
+    """Another writer holds the zone's ownership marker, so this instance must stop writing."""
 
 
 class MarkerChanged(FenceLost):
-    """The marker does not hold our token, and no newer writer of ours is known to have taken it:
-    asked for again, it may be ours again, or say who holds it."""
+    """The ownership marker no longer holds our token, but no newer writer is known to have taken
+    it.
+
+    Trying to take the marker again either recovers it or reveals who holds it.
+    """
 
 
 def leaves_of(group: BaseExceptionGroup[BaseException]) -> Iterator[BaseException]:
-    """The exceptions in a group of groups, in their order."""
+    """Yield the leaf exceptions of a possibly nested exception group, in order."""
     for error in group.exceptions:
         if isinstance(error, BaseExceptionGroup):
             yield from leaves_of(error)

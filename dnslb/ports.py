@@ -1,4 +1,4 @@
-"""The interfaces between the daemon and its parts."""
+"""The interfaces (protocols) between the daemon and its components."""
 
 from __future__ import annotations
 
@@ -29,25 +29,25 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Watched(Protocol[T_co]):
-    """A value that changes and can be waited for. Values in between may be missed."""
+    """An observable value. A slow observer sees only the latest value and may miss earlier ones."""
 
     @property
     def value(self) -> T_co:
-        """The newest value."""
+        """The current value."""
 
     @property
     def revision(self) -> int:
-        """Grows by at least one with each change."""
+        """A counter that increases by at least one with each change of the value."""
 
     async def wait_changed(self, revision: int) -> T_co:
-        """Returns the newest value once the revision differs from ``revision``."""
+        """Wait until the current revision differs from ``revision``, then return the value."""
 
 
 class Cluster(Protocol):
-    """The members of a cluster, and commands to them."""
+    """Interface for inspecting cluster membership and running cluster commands."""
 
     async def execute(self, command: ClusterCommand) -> ClusterReply:
-        """Carries a command out; raises `CommandRefused` with a sentence that says why not."""
+        """Run a cluster command and return its reply; raise `CommandRefused` if it is rejected."""
 
     def view(self) -> ClusterView: ...
 
@@ -56,58 +56,83 @@ PublishLease = Callable[[Lease | None], None]
 
 
 class Elector(Protocol):
-    """Decides whether this instance may write."""
+    """Leader election: decides whether this instance holds the lease to write DNS."""
 
     async def run(self, publish_lease: PublishLease) -> None:
-        """Runs until cancelled; publishes each lease gained or prolonged, and None when lost."""
+        """Take part in the election until cancelled.
+
+        Calls ``publish_lease`` with each lease that is acquired or renewed, and with None when it
+        is lost.
+        """
 
     async def resign(self, reason: str) -> None:
-        """Gives the lease up, if held, and says why."""
+        """Release the lease if this instance holds it, and report ``reason``."""
 
 
 class Fence(Protocol):
-    """The marker record in a zone that other instances can write, too. It says who wrote last, and
-    is compared with every write (`safety.md` 2)."""
+    """Access to the ownership marker of zones that other instances can also write.
+
+    The marker is a record that identifies the last writer. Every write is checked against it
+    (`safety.md` 2).
+    """
 
     async def read(self, zone: str) -> FencingToken | None:
-        """The token in the marker of ``zone``; None when there is positively no marker. Raises
-        `ProviderError`, also when what stands there is no token."""
+        """Return the fencing token in the zone's marker, or None if the marker is known not to
+        exist.
+
+        Raises `ProviderError` on failure, including a marker that holds no valid token.
+        """
 
     async def take(
         self, zone: str, token: FencingToken, how: Takeover = Takeover()
     ) -> tuple[str, ...]:
-        """Writes ``token`` into the marker, by compare-and-set where the provider can, only from
-        a lower (epoch, term) of our own owner id, or, for the same (epoch, term), as `safety.md`
-        2.2 allows. Returns the names that the marker listed before. Raises `FenceLost` when
-        another writer of ours is newer, `ProviderRefusal` when the owner is foreign, and any other
-        `ProviderError`."""
+        """Write ``token`` to the zone's marker, and return the names that the marker listed before.
+
+        Uses compare-and-set if the provider supports it. The existing marker must have our owner id
+        and a lower (epoch, term); `safety.md` 2.2 defines when an equal one may be replaced.
+
+        Raises `FenceLost` if a newer writer with our owner id holds the marker, `ProviderRefusal`
+        if it has another owner id, and `ProviderError` for other failures.
+        """
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
-        """Removes the marker: for a person whose tokens were lost. ``only``: that very one; raises
-        `ProviderConflict` where another stands."""
+        """Delete the zone's marker, so that an operator can recover from lost fencing tokens.
+
+        With ``only``, raise `ProviderConflict` unless the marker holds exactly that token.
+        """
 
 
 class PreparedListing(Protocol):
-    """A list that only has to be sent."""
+    """An update of the external monitor list that is ready to send."""
 
     async def send(self) -> None:
-        """Replaces the list that was read when this was prepared; does nothing if it has changed
-        since. Raises `SourceError`. If cancelled, the stored list is complete, old or new."""
+        """Replace the stored monitor list, unless it has changed since this update was prepared.
+
+        Raises `SourceError`. The write is atomic, even if it is cancelled.
+        """
 
 
 class MonitorListStore(Protocol):
-    """A monitor list outside of dnslb, for agents that do not ask us. Only the lease holder writes
-    it."""
+    """An external store of the monitor list, for agents that do not fetch it from dnslb.
+
+    Only the lease holder writes to it.
+    """
 
     async def wait_differs(self, monitors: MonitorList) -> None:
-        """Returns when the store is known to have another list, or none."""
+        """Wait until the stored list is known to be missing or to differ from ``monitors``."""
 
     async def prepare(self, monitors: MonitorList) -> PreparedListing | None:
-        """Reads the stored list; None if it is right already. Raises `SourceError`."""
+        """Read the stored list and prepare its update; return None if it is already up to date.
+
+        Raises `SourceError`.
+        """
 
 
 class Alerts(Protocol):
-    """Alerts of parts other than the controller, by kind and subject. They stay until cleared."""
+    """Registry for the alerts of components other than the controller.
+
+    An alert is identified by its kind and subject, and stays active until it is cleared.
+    """
 
     def put(
         self,
@@ -118,87 +143,105 @@ class Alerts(Protocol):
         next_step: str,
         facts: AlertFacts | None = NO_FACTS,
     ) -> None:
-        """Raises an alert, or changes its sentence; its age stays the same."""
+        """Raise an alert, or update the text of an active one without resetting its start time."""
 
     def clear(self, kind: str, subject: str | None = None) -> None:
-        """Ends the alerts of this kind; only that of ``subject``, if it is given."""
+        """Clear all alerts of ``kind``, or only the one for ``subject`` if that is given."""
 
 
 class Archive(Protocol):
-    """What is known of the past. Every method reads files, and so blocks. A time is a wall instant;
-    `NotKept` is raised for one that is not known."""
+    """Read access to the history recorded in the journal.
+
+    Every method reads files and therefore blocks. Times are wall-clock seconds. A time for which
+    there is no history raises `NotKept`.
+    """
 
     def status_at(self, wall: float) -> tuple[Status, Now]:
-        """What the status was, and that instant on all clocks."""
+        """Return the status at a past time, and that instant on all three clocks."""
 
     def kept_since(self) -> float:
-        """From when on anything is known; infinite if nothing is."""
+        """Return the earliest time for which there is history, or infinity if there is none."""
 
     def events(self, since_wall: float) -> Iterator[LogEntry]:
-        """The event log since then, oldest first."""
+        """Yield the event log entries since ``since_wall``, oldest first."""
 
     def changes(self, since_wall: float) -> list[ChangeView]:
-        """Changes that were decided or ended since then, as they are now, newest first."""
+        """Return the DNS changes decided or finished since ``since_wall``, newest first.
+
+        Each change is in its latest state.
+        """
 
     def timelines(self, since_wall: float) -> Timelines:
-        """In which states endpoints and names were, in their order."""
+        """Return the health state transitions of endpoints and load balancers, oldest first."""
 
     def runs(self, since_wall: float) -> list[tuple[float, float | None]]:
-        """From when until when dnslb ran, oldest first; None: until now."""
+        """Return the (start, end) of each run of dnslb, oldest first; end is None if running."""
 
     def term_at(self, wall: float) -> int | None:
-        """The term of the newest leader that this instance knew then; None: it knew none."""
+        """Return the latest leader term that this instance knew at ``wall``, or None."""
 
 
 class Operations(Protocol):
-    """What the control API, the metrics and the console may see and ask of a running daemon."""
+    """The running daemon's interface for the control API, the metrics and the console."""
 
     @property
     def status(self) -> Watched[Status]:
-        """The newest status."""
+        """The current status, as an observable value."""
 
     @property
     def log(self) -> Watched[tuple[LogEntry, ...]]:
-        """The newest entries of the event log, oldest first; the revision counts all ever
-        written, so a follower knows how many it has missed."""
+        """The most recent event log entries, oldest first.
+
+        The revision is the total number of entries written, so a reader can tell how many it
+        missed.
+        """
 
     async def perform(self, command: Command, timeout_s: float) -> CommandReply:
-        """Carries a command out. Waits up to ``timeout_s`` seconds until DNS shows it, or it is
-        clear why not. Raises `CommandRefused` with the reason."""
+        """Run an operator command and wait up to ``timeout_s`` for its effect in DNS.
+
+        Returns earlier if the change is known to be blocked. Raises `CommandRefused` if the command
+        is rejected.
+        """
 
 
 class PreparedWrite(Protocol):
-    """A write that only has to be sent."""
+    """A DNS write that is ready to send."""
 
     async def send(self) -> Receipt:
-        """Called directly after the lease check, so nothing may wait before the first byte. Raises
-        `ProviderError`. If cancelled, the zone is complete, old or new."""
+        """Send the write and return the provider's receipt.
+
+        This is called right after the lease check, so it must not wait before sending the first
+        byte. Raises `ProviderError`. The write is atomic, even if it is cancelled.
+        """
 
     async def aclose(self) -> None:
-        """Frees what `prepare` took; safe after `send` and when nothing was sent."""
+        """Release the resources that `prepare` acquired, whether or not the write was sent."""
 
 
 class ZoneNews(Protocol):
-    """A provider that notices changes tells them here, so that the zone is read again at once."""
+    """Callbacks through which a provider reports zone changes, so that they are re-read at once."""
 
     def zones(self) -> Collection[str]:
-        """The zones to look at; none while another instance may write."""
+        """Return the zones to watch; empty while another instance may be writing."""
 
     def touched(self, zones: Collection[str]) -> None:
-        """These zones may have changed since they were last read or written."""
+        """Report that ``zones`` may have changed since they were last read or written."""
 
     def silent(self, error: ProviderError | None) -> None:
-        """The server has not answered for some time; None: it answers, or nobody asks it."""
+        """Report that the server has stopped responding.
+
+        None clears the report: the server responds again, or is no longer polled.
+        """
 
 
 class Provider(Protocol):
-    """One DNS provider. Every method raises `ProviderError` when it is not sure."""
+    """A DNS provider. Methods raise `ProviderError` rather than return an uncertain result."""
 
     @property
     def capabilities(self) -> Capabilities: ...
 
     async def find_zone(self, name: str) -> str | None:
-        """The zone that serves ``name`` here; None when this provider has none for it."""
+        """Return the zone that contains ``name``, or None if this provider has no such zone."""
 
     async def read(
         self,
@@ -208,72 +251,91 @@ class Provider(Protocol):
         scan: bool = False,
         configured: frozenset[RRsetKey] = frozenset(),
     ) -> ZoneReading:
-        """Reads the records at ``names``; one that is missing in the result is known to be absent.
-        ``scan``: nothing waits for it, so it should cost the server as little as possible.
-        ``configured``: the RRsets that a failover may create, for `Capabilities.probes_rrsets`."""
+        """Read the records at ``names``. A record missing from the result is known not to exist.
+
+        ``scan`` marks a background read, which should put as little load on the server as possible.
+        ``configured`` lists the RRsets that a failover may create; see
+        `Capabilities.probes_rrsets`.
+        """
 
     async def prepare(self, plan: Plan, token: FencingToken) -> PreparedWrite:
-        """Does all that can be done before sending: connects, signs, waits for the call budget, and
-        compares. Raises `ProviderConflict` if the zone is not as the plan expects."""
+        """Prepare a write: connect, sign, wait for the rate limit and check preconditions.
+
+        Raises `ProviderConflict` if the zone differs from what the plan expects.
+        """
 
 
 Deliver = Callable[[Report], Awaitable[None]]
-"""Hands a report over; waits for nothing but a checkpoint, since the mailbox coalesces."""
+"""Callback that passes a health report to the controller.
+
+It yields only to the scheduler and never blocks, because the mailbox coalesces reports.
+"""
 
 
 class Source(Protocol):
-    """One way by which health reports arrive."""
+    """A source of health reports: built-in checks, agents over HTTPS, or etcd."""
 
     async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
-        """Runs until cancelled: checks or announces ``monitors`` as they change, and hands over
-        each report. Expected failures are reported by the source's own log, never raised."""
+        """Pass each health report to ``deliver`` until cancelled.
+
+        The source follows changes of ``monitors``, and either checks them itself or serves them to
+        agents. It logs expected failures instead of raising them.
+        """
 
 
 PublishState = Callable[[StoredState, float], None]
-"""Called with the state and the age in seconds of its guard memory."""
+"""Callback that receives the stored state and the age in seconds of its `GuardMemory`."""
 
 
 class StateStore(Protocol):
-    """Keeps decisions and operators' orders when the process ends."""
+    """Durable storage for the controller's decisions and the operator's overrides."""
 
     async def run(self, publish_state: PublishState) -> None:
-        """Loads (raises `StoreError` when what is there cannot be trusted), publishes the state,
-        then runs until cancelled, publishing whatever others change."""
+        """Load and publish the stored state, then publish changes by other members until cancelled.
+
+        Raises `StoreError` if the stored data cannot be trusted.
+        """
 
     async def propose(self, changes: tuple[StateChange, ...]) -> StoredState:
-        """Makes the changes durable, all or none, and returns the state with them applied.
-        Raises `StoreError` if that failed, so that nothing is in force; after a `StoreUncertain`
-        that is unknown."""
+        """Persist ``changes`` atomically and return the resulting state.
+
+        Raises `StoreError` if none of them took effect, or `StoreUncertain` if the outcome is
+        unknown.
+        """
 
 
 class Standing(Protocol):
-    """What this instance knows to be in DNS."""
+    """The records that this instance believes to be in DNS, for the verifier to compare against."""
 
     def names(self) -> Collection[str]:
-        """Of the load balancers whose records may be asked for; none while another instance may
-        write."""
+        """Return the load balancer names to verify; empty while another instance may be writing."""
 
     def records(self, name: str) -> tuple[str, Mapping[RRsetKey, tuple[str, ...]]] | None:
-        """The zone, and the addresses that it has for ``name``; None while that is about to
-        change, or is not known."""
+        """Return the zone of ``name`` and the addresses in each of its RRsets.
+
+        Returns None if the records are unknown or about to change.
+        """
 
     def dead(self) -> Mapping[str, Collection[str]]:
-        """Of these names, the addresses that left DNS since they are dead."""
+        """Return, by load balancer name, the addresses withdrawn because they are down."""
 
     def doubt(self, zone: str) -> None:
-        """A name server answers something else, so the zone may have changed."""
+        """Report that a name server returned unexpected records, so the zone may have changed."""
 
 
 class Verifier(Protocol):
-    """Asks the authoritative name servers what they answer. Runs in the background; nothing may
-    wait for it."""
+    """Background task that checks which records the authoritative name servers return.
+
+    DNS updates must never wait for it.
+    """
 
     def expect_nowait(self, zone: str, expected: Mapping[RRsetKey, Expected]) -> None:
-        """Replaces what the servers of ``zone`` are expected to answer. Empty: they are not asked
-        any more."""
+        """Set the records that the zone's name servers should return; if empty, stop querying."""
 
     async def run(
         self, tell: Callable[[Sighting], None], standing: Standing, alerts: Alerts
     ) -> None:
-        """Asks until cancelled, and reports each new result once. Also asks for what is
-        ``standing``, and reports what is not answered any more."""
+        """Query the name servers until cancelled, and pass each new result to ``tell`` once.
+
+        Also rechecks the records in ``standing``, and reports those that are no longer served.
+        """

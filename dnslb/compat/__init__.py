@@ -1,1 +1,1 @@
-"""Encodings that exist only because other releases read or write them. Pure."""
+"""Encodings that exist only because other releases read or write them. No I/O."""

@@ -1,6 +1,6 @@
-"""An override on an address, as it is stored and as the control API's ``endpoint`` field shows it.
+"""Encoding of overrides on an address, for storage and the control API's ``endpoint`` field.
 
-Older releases know only overrides on endpoints, so an address takes the form of the endpoint id
+Older releases know only overrides on endpoints, so an address is encoded as the endpoint id
 ``none://ADDRESS:1``. An endpoint that really has this id is therefore overridden by its address.
 """
 
@@ -16,14 +16,14 @@ _ADDRESS_AS_ID = re.compile(r"none://\[?([0-9a-f.:]+?)\]?:1")
 
 
 def encode_subject(subject: str) -> str:
-    """Return an address as an endpoint id, and an endpoint id or site unchanged."""
+    """Encode an address as an endpoint id; return an endpoint id or site unchanged."""
     if _ADDRESS.fullmatch(subject) is None:
         return subject
     return f"none://[{subject}]:1" if ":" in subject else f"none://{subject}:1"
 
 
 def decode_subject(endpoint_id: str) -> str:
-    """Return the address that an endpoint id stands for, or else the id."""
+    """Return the address that `encode_subject` encoded, or any other endpoint id unchanged."""
     found = _ADDRESS_AS_ID.fullmatch(endpoint_id)
     return endpoint_id if found is None else found[1]
 

@@ -40,7 +40,7 @@ _MESSAGE = re.compile(
 
 @lru_cache(4096)
 def encode_reason(reason: Reason) -> str:
-    """Return the message that every release understands."""
+    """Encode a `Reason` as the text message that every release understands."""
     if reason.kind == "status":
         phrase = f"status code is `{reason.status}`"
     elif reason.kind == "external-redirect":
@@ -56,7 +56,7 @@ def encode_reason(reason: Reason) -> str:
 
 @lru_cache(4096)
 def decode_reason(message: str) -> Reason:
-    """Return the facts in a message of any release, including one that was truncated."""
+    """Parse a message from any release into a `Reason`, even if it was truncated."""
     found = _MESSAGE.match(message)
     assert found is not None, "the phrase of the kind 'other' is empty"
     detail, redirected_to = message[found.end() :], found["redirected_to"] or ""

@@ -1,7 +1,7 @@
-"""Parts of a checkpoint that are stored in fields which older releases already had.
+"""Encodes newer parts of a checkpoint in fields that older releases already have.
 
-Those releases reject unknown fields or drop them, but keep these values and do no harm with them.
-That is what lets a cluster run mixed releases and roll back.
+Those releases reject or drop unknown fields, but preserve these values and are not affected by
+them. This allows clusters with mixed releases, and rollbacks.
 """
 
 from __future__ import annotations
@@ -26,8 +26,10 @@ from dnslb.model.zone_holder import Holder
 
 @dataclass(frozen=True, slots=True)
 class StoredFlaps:
-    """`Flaps` as stored. A negative ``count`` is the number of failures; releases that know only
-    flaps read it as no flaps."""
+    """The stored form of `Flaps`.
+
+    A negative ``count`` encodes the number of failures; older releases read it as no flaps.
+    """
 
     count: int
     returned_age_s: float | None
@@ -44,13 +46,15 @@ def decode_flaps(stored: StoredFlaps) -> Flaps:
 
 
 _HOLDER = "@"
-"""Begins the key of a `Holder` among the places. Older releases read it as a zone in which nothing
-is ours."""
+"""The key prefix of a `Holder` that is stored in ``places``.
+
+Older releases read such a key as a zone without managed records.
+"""
 _FINAL = "+"
 
 
 def encode_places(places: Mapping[str, str], naming: Mapping[str, Holder | None]) -> dict[str, str]:
-    """Return the places with the holders among them. A removed holder (None) becomes ""."""
+    """Return ``places`` with the zone holders merged in. A removed holder (None) becomes ""."""
     holders = {
         _HOLDER + zone: "" if one is None else one.provider + _FINAL * one.is_final
         for zone, one in naming.items()
@@ -59,7 +63,7 @@ def encode_places(places: Mapping[str, str], naming: Mapping[str, Holder | None]
 
 
 def decode_places(stored: Mapping[str, str]) -> tuple[dict[str, str], dict[str, Holder | None]]:
-    """Return the places and the holders; the inverse of `encode_places`."""
+    """Split stored ``places`` into write destinations and zone holders; see `encode_places`."""
     places: dict[str, str] = {}
     naming: dict[str, Holder | None] = {}
     for key, text in stored.items():
@@ -73,7 +77,7 @@ def decode_places(stored: Mapping[str, str]) -> tuple[dict[str, str], dict[str, 
 
 @dataclass(frozen=True, slots=True)
 class StoredGuard:
-    """`GuardMemory` in a Raft command."""
+    """The form of `GuardMemory` in a Raft command."""
 
     window: Window | None = None
     held: Mapping[RRsetKey, Held] = field(default_factory=dict)
@@ -85,7 +89,7 @@ class StoredGuard:
 
 @dataclass(frozen=True, slots=True)
 class StoredDecisions:
-    """`RecordDecisions` as a Raft command."""
+    """The form of `RecordDecisions` in a Raft command."""
 
     owned: Mapping[RRsetKey, Owned | None]
     guard: StoredGuard
@@ -112,13 +116,15 @@ def decode_decisions(stored: StoredDecisions) -> RecordDecisions:
 
 
 _WAY = "visit://"
-"""Begins the discovery source under which an auto-detected check is stored. Releases without such
-checks read it, and forget sources that they do not have."""
+"""The prefix of the pseudo discovery source under which an auto-detected check is stored.
+
+Older releases can read it, and discard it like any source that they do not have.
+"""
 _Found = Mapping[str, tuple[Target, ...] | None]
 
 
 def encode_ways(ways: Mapping[str, Known | None]) -> dict[str, tuple[Target, ...] | None]:
-    """Return auto-detected checks as discovered endpoints.
+    """Encode auto-detected checks as discovered endpoints.
 
     The first target is the check, with the HTTP status code as its priority. The others are the
     addresses that have passed it.

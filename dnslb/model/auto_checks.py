@@ -1,7 +1,9 @@
-"""Plain addresses: each server is checked as a visitor would use the published name.
+"""Auto-detected health checks for endpoints that are configured as a bare address. No I/O.
 
-The way that visitors go is learned once for each name, from what its servers answer. It makes
-ordinary monitors, which agents of older releases understand. Pure.
+Each server is checked the way a client would use the published name. Agents first run detection
+checks (`questions`) over https and http. From their results, `learn` picks one check (`Way`) for
+the whole name, which is stored. `endpoints_of` expands it into ordinary monitors, which agents of
+older releases can run too.
 """
 
 from __future__ import annotations
@@ -26,22 +28,32 @@ from dnslb.model.reason import Reason, ReasonKind
 
 NOT_FOUND = 404
 PAGE_S = 10.0
-"""Interval and time-out of a page: it takes longer than /healthz, and costs the server more."""
+"""Default interval and timeout of a page check. A page is slower and costlier than /healthz."""
 NAMES_MAX = 10
-"""With more names on one server, each page is checked less often, so that the server never has to
-make more than one page a second for an agent."""
+"""The number of names on one server above which page checks are slowed down.
+
+This keeps each agent at or below one page request per second and server.
+"""
 UNKNOWN_HERE = frozenset({400, 421})
-"""What servers answer to a Host that they do not know."""
+"""The status codes that servers return for an unknown Host header."""
 LIVING = (200, 299, 401, 420, 422, 499)
-"""No visitor calls these broken. Also stands for "not configured"."""
+"""Status code ranges (low, high, ...) that count as healthy for a name without a regular page.
+
+This value also indicates that ``expect`` was not configured.
+"""
 PAGE = (200, 299, 401, 401, 429, 429)
-"""The same, where the living servers have shown a page: 403 or 404 mean that it is gone. 401 asks
-for a password, and 429 says that somebody asks too often."""
+"""Status code ranges that count as healthy for a name whose servers normally return a page.
+
+403 and 404 then mean that the page is gone. 401 (login required) and 429 (rate limited) do not.
+"""
 FIRST_PAGE = r"<title>\s*(Welcome to nginx!|Apache2 \w+ Default Page|Caddy works!)"
-"""What nginx, Apache and Caddy show after their installation on Debian."""
+"""Matches the default page of a fresh nginx, Apache or Caddy installation on Debian."""
 HAS_SITE = rf"\A(?!(?s:.{{0,999}}){FIRST_PAGE})"
-"""By http, a server that has lost a site may show that page instead. By https it lacks the
-certificate."""
+"""Matches any body except a web server's default page.
+
+Over http, a server that has lost its virtual host may serve that page. Over https, the certificate
+check already catches this.
+"""
 NO_SITE = Reason("default-page")
 _ELSEWHERE = (300, 399)
 _WAYS: tuple[Protocol, ...] = ("https", "http")
@@ -54,18 +66,19 @@ _DISPUTED = Reason("other", "answers only some of the agents")
 
 
 class Seen(NamedTuple):
-    """What a visitor gets from one server. ``leads_to``: where a redirect leaves it. ``problem``:
-    why there is no answer."""
+    """The result of one detection check: what a client gets from one server over one protocol."""
 
     protocol: Protocol
     host: str
     status: int = 0
     leads_to: str = ""
+    """The scheme and authority of a redirect to another host, if any."""
     problem: Reason | None = None
+    """Why there was no usable response; None if there was one."""
 
     @property
     def lives(self) -> bool:
-        """Whether a visitor would not call it broken."""
+        """Whether a client would consider this response to come from a working server."""
         if 300 <= self.status < 400:
             return bool(self.leads_to)
         return 200 <= self.status < 500 and self.status not in UNKNOWN_HERE
@@ -76,8 +89,10 @@ class Seen(NamedTuple):
 
     @property
     def answers(self) -> bool:
-        """Whether somebody is there whom browsers may understand where a check does not: they speak
-        HTTP/2, and know other certificates."""
+        """Whether the server responded in a way that a browser might accept but the check cannot.
+
+        Browsers support HTTP/2 and may trust other certificates.
+        """
         kind = self.problem and self.problem.kind
         return kind in _CERTIFICATE_KINDS or kind == "not-http"
 
@@ -91,38 +106,46 @@ class Seen(NamedTuple):
 
 
 class Way(NamedTuple):
-    """How visitors use a name. ``status``: 200 if the living servers showed a page, else the
-    highest status code among them. ``leads_to``: where a redirect leaves the servers. ``tcp`` is
-    for servers that answer, but not so that it can be judged."""
+    """The auto-detected check of a name.
+
+    The protocol is ``tcp`` if the servers respond, but their responses cannot be evaluated.
+    """
 
     protocol: Protocol
     port: int
     status: int = 200
+    """200 if the healthy servers returned a page; otherwise the highest status code among them."""
     leads_to: str = ""
+    """The target of the servers' redirect to another host, if any."""
 
 
 class Known(NamedTuple):
-    """What was learned of a name, as it is stored. ``lived``: addresses that were healthy by it."""
+    """The stored result of auto-detection for one name."""
 
     way: Way
     lived: tuple[str, ...] = ()
+    """The addresses that have passed the check at least once."""
 
 
 Ways = Mapping[str, Known]
-"""By the name of the load balancer."""
+"""The auto-detection results by load balancer name."""
 
 
 def to_visit(name: str, address: str, **options: Any) -> Endpoint:
-    """One server of ``name``, to be checked as visitors use it. ``options``: fields of the monitor
-    that are configured."""
+    """Return the template endpoint for a server of ``name`` whose check is auto-detected.
+
+    ``options`` holds the explicitly configured `Monitor` fields.
+    """
     host = f"www{name[1:]}" if name.startswith("*.") else name
     usual = {"interval_s": PAGE_S, "timeout_s": PAGE_S, "expect": LIVING, "host_header": host}
     return Endpoint(Monitor("https", address, 443, "/", **{**usual, **options}), address)
 
 
 def questions(servers: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
-    """Checks of each server (`to_visit`) by https and, without headers, by http. They succeed if it
-    shows a page. What an agent says of a failure is what a visitor gets (`seen_by`)."""
+    """Return the detection checks for the given servers: https and, if allowed, http.
+
+    A detection check succeeds if the server returns a page. `seen_by` interprets its failure.
+    """
     return tuple(
         replace(server, monitor=_page(server.monitor, protocol, PAGE))
         for server in servers
@@ -131,15 +154,18 @@ def questions(servers: Iterable[Endpoint]) -> tuple[Endpoint, ...]:
 
 
 def _ways_to(page: Monitor) -> tuple[Protocol, ...]:
-    """Headers may hold a password, which http would show to everybody on the way."""
+    """Return the protocols to try; only https if there are headers, which may hold a password."""
     return ("https",) if page.http is not None and page.http.headers else _WAYS
 
 
 def _page(
     monitor: Monitor, protocol: Protocol, expect: tuple[int, ...], *, has_site: bool = True
 ) -> Monitor:
-    """``expect``: unless something else is configured. ``has_site``: whether the first page of a
-    new web server is a failure."""
+    """Return a copy of ``monitor`` that requests the page over ``protocol``.
+
+    ``expect`` applies unless status codes are configured. With ``has_site``, a web server's default
+    page counts as a failure.
+    """
     options = monitor.http or HttpOptions()
     if protocol == "http" and has_site and not options.body and options.method != "HEAD":
         options = replace(options, body=f"{EXPRESSION}{HAS_SITE}")
@@ -153,7 +179,10 @@ def _page(
 
 
 def _port(server: Endpoint, port: int) -> Endpoint:
-    """The same check for all names on a server, so that it is made once."""
+    """Return the TCP check of a server's port.
+
+    All names on the server share it, so it runs once.
+    """
     page = server.monitor
     timeout_s = Monitor.timeout_s if page.timeout_s == PAGE_S else page.timeout_s
     return replace(server, monitor=_knock(page.host, port, timeout_s))
@@ -165,14 +194,14 @@ def _knock(host: str, port: int, timeout_s: float) -> Monitor:
 
 
 def asked_page(monitor: Monitor) -> str:
-    """As visitors know it: ``https://www.example.org/``; "" for a check of the port."""
+    """Return the URL as clients see it (``https://www.example.org/``); "" for a non-HTTP check."""
     if monitor.protocol not in HTTP_PORTS:
         return ""
     return f"{monitor.protocol}://{monitor.host_header}{monitor.path}"
 
 
 def is_page(monitor: Monitor) -> bool:
-    """Whether it checks a plain address."""
+    """Return whether ``monitor`` is an auto-detected page check."""
     return monitor.expect[-len(PAGE) :] in (PAGE, LIVING)
 
 
@@ -183,7 +212,7 @@ def seen_by(asked: Endpoint, failure: Reason | None) -> Seen:
         return seen._replace(status=200)
     options = asked.monitor.http
     looks_for_site = options is not None and options.expression == HAS_SITE
-    # To agents of 0.2.0, `HAS_SITE` is an expression like any other.
+    # Agents of 0.2.0 report a default page as an ordinary "no-match" failure.
     if failure.kind == "default-page" or (looks_for_site and failure.kind == "no-match"):
         return seen._replace(status=NOT_FOUND, problem=NO_SITE)
     if not failure.status:
@@ -192,7 +221,11 @@ def seen_by(asked: Endpoint, failure: Reason | None) -> Seen:
 
 
 def agreed(answers: Sequence[Seen], quorum: int) -> Seen | None:
-    """What a visitor gets, as most agents see it. None: not enough of them have asked."""
+    """Return the majority's detection result, or None if fewer than ``quorum`` agents have
+    reported.
+
+    If there is no majority for either outcome, the result is a failure.
+    """
     if len(answers) < quorum:
         return None
     living = [one for one in answers if one.lives]
@@ -204,10 +237,13 @@ def agreed(answers: Sequence[Seen], quorum: int) -> Seen | None:
 
 
 def learn(seen: Sequence[Seen]) -> Way | None:
-    """The way by which most servers live, https if it is as good as http. So no server counts as
-    dead only because another one has learned https first. None: nobody answers."""
+    """Return the check that most servers pass, or None if no server responds.
+
+    https wins a tie. Choosing by majority keeps servers from being marked down just because one of
+    them was upgraded to https first.
+    """
     living = {way: living_by(way, seen) for way in _WAYS}
-    best = max(_WAYS, key=lambda way: len(living[way]))  # the first of equals
+    best = max(_WAYS, key=lambda way: len(living[way]))  # ties go to https
     if not living[best]:
         ports = [HTTP_PORTS[one.protocol] for one in seen if one.answers]
         return Way("tcp", max(ports)) if ports else None
@@ -217,29 +253,35 @@ def learn(seen: Sequence[Seen]) -> Way | None:
 
 
 def living_by(protocol: Protocol, seen: Iterable[Seen]) -> list[Seen]:
-    """The servers that live if visitors use the name so. Where most of them show a page, one that
-    has none is not as it should be: often it does not know the name."""
+    """Return the results of the servers that count as healthy over ``protocol``.
+
+    If at least half of the working servers return a page or a redirect, the others are left out:
+    usually they are not configured for the name.
+    """
     living = [one for one in seen if one.protocol == protocol and one.lives]
     good = [one for one in living if one.shows_page or one.leads_to]
     return good if 2 * len(good) >= len(living) else living
 
 
 def endpoints_of(server: Endpoint, way: Way) -> tuple[Endpoint, ...]:
-    """How a server (`to_visit`) is checked: its page, and each second whether the port opens."""
+    """Return the endpoints that implement ``way`` for one server: a page check and a TCP check.
+
+    The TCP check runs every second, so it detects most failures first.
+    """
     port = _port(server, way.port)
     if way.protocol == "tcp":
         return (port,)
     expect: tuple[int, ...] = PAGE if way.status == 200 else LIVING
     if way.leads_to:
         expect = (*_ELSEWHERE, *expect)
-    # What is learned of a new web server, whose first page is all that it has, is NOT_FOUND, too.
+    # Servers that had only a default page during detection are also stored as NOT_FOUND.
     has_site = way.status != NOT_FOUND
     page = _page(server.monitor, way.protocol, expect, has_site=has_site)
     return replace(server, monitor=page), port
 
 
 def checked_by(name: str, way: Way) -> str:
-    """For the event log."""
+    """Return the event log message that describes the auto-detected check of ``name``."""
     if way.protocol == "tcp":
         return f"{name} is checked by port {way.port} alone, since no answer there can be judged"
     also = f", and {way.status} is healthy" if way.status != 200 else ""
@@ -251,8 +293,11 @@ _NO_VISITS = Visits()
 
 
 def unlearned(servers: Sequence[Endpoint]) -> Visits:
-    """While nothing is known of the name. The ports are checked already, so that nothing is new to
-    the agents when a way is learned: they fetch their list only from time to time."""
+    """Return the checks to run for a name whose auto-detection has not finished.
+
+    The TCP checks are already included, so that agents, which fetch the monitor list only
+    periodically, have them when detection finishes.
+    """
     if not servers:
         return _NO_VISITS
     unseen = frozenset(server.address for server in servers)
@@ -264,7 +309,7 @@ def _ports(servers: Iterable[Endpoint], ways: Iterable[Protocol]) -> tuple[Endpo
 
 
 class _Made(NamedTuple):
-    """What a load balancer became, and of what."""
+    """A cache entry of `with_ways`: the expanded load balancer and the inputs that produced it."""
 
     configured: LoadBalancer
     known: Known | None
@@ -273,12 +318,15 @@ class _Made(NamedTuple):
 
 
 Made = dict[str, _Made]
-"""By name. Of thousands of names, few change at a time."""
+"""The cache of `with_ways`, by name. Among thousands of names, few change at a time."""
 
 
 def with_ways(lbs: tuple[LoadBalancer, ...], ways: Ways, made: Made) -> tuple[LoadBalancer, ...]:
-    """The load balancers with the checks that were learned for their plain addresses. What they
-    list besides stays as it is. ``made``: by earlier calls. Never raises."""
+    """Return the load balancers with their bare addresses expanded into auto-detected checks.
+
+    Explicitly configured checks are unchanged. ``made`` is a cache that is shared between calls.
+    Never raises.
+    """
     names = Counter(server.address for lb in lbs for server in lb.visits.servers)
     if not names:
         return lbs
@@ -338,7 +386,10 @@ def _is_every(server: Endpoint, interval_s: float) -> bool:
 
 
 def _interval_s(server: Endpoint, names: Mapping[str, int]) -> float:
-    """In steps, so that one more name on a server seldom begins all of its checks anew."""
+    """Return the page check interval for a server, scaled to the number of names that it hosts.
+
+    It grows in powers of two, so that adding a name rarely restarts all checks of the server.
+    """
     interval_s, beside = server.monitor.interval_s, names[server.address]
     if interval_s != PAGE_S or beside <= NAMES_MAX:
         return interval_s
@@ -346,7 +397,7 @@ def _interval_s(server: Endpoint, names: Mapping[str, int]) -> float:
 
 
 def is_weaker(new: Way, old: Way) -> bool:
-    """Whether ``new`` would take for healthy what is an outage by ``old``."""
+    """Return whether check ``new`` accepts a response that check ``old`` treats as a failure."""
     if old.protocol == "tcp":
         return False
     return (
@@ -357,7 +408,7 @@ def is_weaker(new: Way, old: Way) -> bool:
 
 
 def is_common(way: Way, seen: Sequence[Seen]) -> bool:
-    """Whether more than half of the servers live by it."""
+    """Return whether more than half of the servers are healthy over the protocol of ``way``."""
     own = [one for one in seen if one.protocol == way.protocol]
     return 2 * len(living_by(way.protocol, own)) > len(own)
 
@@ -367,7 +418,7 @@ def _is_in(expect: Sequence[int], status: int) -> bool:
 
 
 def told(name: str, seen: Iterable[Seen]) -> str:
-    """Why nothing could be learned, server by server."""
+    """Return a message that explains, server by server, why auto-detection failed for ``name``."""
     by_host: dict[str, list[str]] = {}
     for one in seen:
         by_host.setdefault(one.host, []).append(str(one))
@@ -377,7 +428,7 @@ def told(name: str, seen: Iterable[Seen]) -> str:
 
 
 def next_step(seen: Iterable[Seen]) -> str:
-    """What helps where nothing could be learned."""
+    """Return advice for the operator when auto-detection has failed with these results."""
     seen = tuple(seen)
     kinds = {one.problem.kind for one in seen if one.problem is not None}
     if any(one.status in UNKNOWN_HERE for one in seen):

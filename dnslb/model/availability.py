@@ -1,4 +1,4 @@
-"""How long an endpoint or a name was up, down or unknown."""
+"""Availability statistics: how long an endpoint or load balancer was up, down or unknown."""
 
 from __future__ import annotations
 
@@ -10,54 +10,63 @@ from dnslb.model.health import VerdictState
 
 
 class Turn(NamedTuple):
-    """It has this state from then on. None: unseen, as dnslb does not run, or does not watch it."""
+    """A transition to a new health state at a wall-clock time.
+
+    The state is None while dnslb is not running or does not monitor the endpoint.
+    """
 
     wall: float
     state: VerdictState | None
 
 
 Timelines = dict[str, dict[str, list[Turn]]]
-"""By name and by the id of the endpoint; "": the name as a whole, which is up while one of its
-endpoints is."""
+"""State transitions by load balancer name and endpoint id.
+
+The id "" is the load balancer as a whole, which is up while any of its endpoints is.
+"""
 
 
 @dataclass(slots=True)
 class Availability:
-    """Seconds in each state. ``outages``: how often it went down; ``longest_s``: the longest. An
-    outage ends when it is seen up: neither a restart of dnslb nor a missing verdict makes two of
-    one. ``withdrawals_s``: for each, from the beginning of the outage until the provider had
-    accepted the change. ``covers_since``: when its state was first known.
-    ``endpoint``: its id, or "". ``state``: the present one, ``since``. All instants are of one
-    clock."""
+    """Accumulated uptime and outage statistics of one endpoint or load balancer.
+
+    An outage ends only when the state is up again, so neither a restart of dnslb nor a period of
+    unknown state splits it in two. All instants must come from the same clock.
+    """
 
     lb: str
     endpoint: str = ""
+    """The endpoint id, or "" for the load balancer as a whole."""
     up_s: float = 0.0
     down_s: float = 0.0
     unknown_s: float = 0.0
     outages: int = 0
     longest_s: float = 0.0
+    """The downtime of the longest outage."""
     withdrawals_s: list[float] = field(default_factory=list)
+    """For each outage, the seconds from its start until the provider accepted the withdrawal."""
     covers_since: float | None = None
+    """When the state was first recorded."""
     state: VerdictState | None = None
+    """The current state, which began at ``since``."""
     since: float = 0.0
     out_since: float | None = None
-    """When the outage began that has not ended yet."""
+    """When the current outage began; None if there is none."""
     _outage_s: float = 0.0
 
     @property
     def share(self) -> float | None:
-        """Up, of the time in which its state was known; None if that was never so."""
+        """Uptime as a fraction of the time spent up or down; None if there is no such time."""
         known_s = self.up_s + self.down_s
         return self.up_s / known_s if known_s else None
 
     @property
     def withdrawal_s(self) -> float | None:
-        """The median."""
+        """The median time from failure to withdrawal; None if there were no withdrawals."""
         return median(self.withdrawals_s) if self.withdrawals_s else None
 
     def turn(self, state: VerdictState | None, at: float) -> None:
-        """It has another state from now on."""
+        """Record a transition to ``state``, crediting the elapsed time to the previous state."""
         took_s = max(0.0, at - self.since)
         match self.state:
             case "up":

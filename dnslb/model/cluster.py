@@ -1,4 +1,4 @@
-"""The members of a cluster as operators see them, and commands to them."""
+"""Cluster membership as shown to operators, and the commands that manage it."""
 
 from __future__ import annotations
 
@@ -16,22 +16,22 @@ class Backup(NamedTuple):
     data: bytes
     """The content of a state file."""
     stale: str | None
-    """Why it may lack acknowledged changes; None if a quorum has confirmed that it has all."""
+    """Why the backup may lack acknowledged changes; None if a quorum confirmed that it is current.
+    """
 
 
 class MemberAnswers(NamedTuple):
-    """What the other members said, by their ids. ``silent``: why the others could not be asked."""
+    """The results of a request that was sent to all other cluster members."""
 
     answers: dict[str, bytes]
+    """The response of each member that replied, by member id."""
     silent: dict[str, str]
+    """The error for each member that could not be queried, by member id."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemberView:
-    """``last_contact_s``, ``match_index``, ``lag``: as the leader reports them. For the leader
-    itself, ``last_contact_s`` counts from when it was last heard here. ``reached``: whether the
-    member takes part, as the leader says; without a leader, whether it is heard here; None:
-    unknown."""
+    """The status of one cluster member. The replication fields are as reported by the leader."""
 
     id: str
     address: str
@@ -41,37 +41,44 @@ class MemberView:
     version: str
     config_digest: str = ""
     last_contact_s: float | None = None
+    """Seconds since the leader heard from the member; for the leader, since this instance heard it.
+    """
     match_index: int | None = None
     lag: int | None = None
     reached: bool | None = None
+    """Whether the leader reaches the member or, without a leader, this instance does; None if
+    unknown.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """``leader`` is (id, address) or None while none is known. ``cluster_id`` None: there is no
-    cluster, or this instance waits to be added to one."""
+    """The status of the cluster as seen by this instance."""
 
     role: Role
     term: int | None
     leader: tuple[str, str] | None
+    """The leader's (id, address); None while no leader is known."""
     members: tuple[MemberView, ...]
     cluster_id: str | None = None
+    """The cluster's id; None if there is no cluster, or this instance is waiting to join one."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterCommand:
-    """A raft command with its arguments as written; ``by``: who asked. ``background``: the reply is
-    a token, with which the result can be fetched later."""
+    """A cluster management (``dnslbctl raft``) command with its unparsed arguments."""
 
     name: str
     arguments: tuple[str, ...]
     by: str
+    """The user who issued the command."""
     background: bool = False
+    """Whether to reply at once with a token with which the result can be fetched later."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClusterReply:
-    """The reply as lines for people, and as values for programs."""
+    """The reply to a cluster command, both as lines of text and as machine-readable values."""
 
     lines: tuple[str, ...]
     values: Mapping[str, object] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""What a configuration may say, but hardly anybody means."""
+"""Warnings about configurations that are valid but almost certainly unintended."""
 
 from __future__ import annotations
 
@@ -8,22 +8,30 @@ from typing import NamedTuple
 from dnslb.model.loadbalancer import ANY_ADDRESS, LoadBalancer
 
 _ONLY_HERE = frozenset({"127.0.0.1", "127.0.1.1", "::1", "0.0.0.0", "::"})
-"""Nobody else reaches this machine by these. Debian gives the second one to the name of the host.
-Whoever publishes another loopback address means it."""
+"""Addresses at which no other machine can reach this one. Debian maps the host name to 127.0.1.1.
+
+Any other loopback address is assumed to be published on purpose.
+"""
 
 
 class Pitfall(NamedTuple):
-    """``kind``: that of the row in the status. ``mend``: what to write instead."""
+    """A warning about the configuration, with advice on how to fix it."""
 
     kind: str
+    """The kind of the alert in the status."""
     sentence: str
     mend: str
+    """What to configure instead."""
 
 
 def pitfalls(
     lb: LoadBalancer, addresses: Iterable[str], names: Container[str]
 ) -> Iterator[Pitfall]:
-    """``addresses``: those that are to be in DNS. ``names``: of all load balancers."""
+    """Yield the configuration warnings for one load balancer.
+
+    ``addresses`` are the addresses that it will publish; ``names`` are the names of all load
+    balancers.
+    """
     if address := next((one for one in addresses if one in _ONLY_HERE), None):
         yield Pitfall(
             "loopback-published",

@@ -1,4 +1,4 @@
-"""The part of the configuration that decisions depend on."""
+"""The part of the configuration that the controller's decisions depend on."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dnslb.model.names import at_provider, of_closest_zone, plain_name, provider
 from dnslb.model.records import Capabilities
 from dnslb.model.zone_holder import Naming, naming_for
 
-if TYPE_CHECKING:  # `dnslb check` does not load msgspec
+if TYPE_CHECKING:  # keeps `dnslb check` from loading msgspec
     from dnslb.model.stored_state import Member
 
 DriftPolicy = Literal["restore", "report", "hold"]
@@ -28,12 +28,13 @@ AGENTS_MAX = 99
 
 @dataclass(frozen=True, slots=True)
 class GuardSettings:
-    """``max_withdraw_total``: share of all published addresses that may leave within
-    ``window_s`` seconds, from ``total_from`` published addresses up."""
+    """The global withdrawal limit, which applies across all load balancers."""
 
     max_withdraw_total: float = 0.5
+    """The fraction of all published addresses that may be withdrawn within ``window_s``."""
     window_s: float = 60.0
     total_from: int = 10
+    """The minimum number of published addresses for the limit to apply."""
 
     def __post_init__(self) -> None:
         if not 0 <= self.max_withdraw_total <= 1:
@@ -53,56 +54,69 @@ class GuardSettings:
 
 @dataclass(frozen=True, slots=True)
 class ProviderSettings:
-    """One DNS provider. ``name``: of its table in the configuration; "" if it is the only one.
-    ``zones``: these and all below them belong to it; none: all that no other provider names.
-    ``unverified``: why nobody asks the servers whether changes are published; None where the
-    verifier does. ``guesses``: it only guesses whom to ask. ``place``: a digest of where DNS is
-    written and for which owner id: what is remembered as ours is ours there."""
+    """The settings of one DNS provider."""
 
     kind: str
     name: str = ""
+    """The name of the provider's table in the configuration; "" for a single, unnamed provider."""
     zones: tuple[str, ...] = ()
+    """The provider's zones, including subzones; if empty, all zones that no other provider lists.
+    """
     capabilities: Capabilities = Capabilities()
     unverified: str | None = "verification is off"
+    """Why changes are not verified against the name servers; None if they are."""
     place: str = ""
+    """A digest of the write destination and owner id.
+
+    Stored record ownership is valid only for it.
+    """
     guesses: bool = False
+    """Whether the verifier has to guess which name servers to query."""
 
 
 NO_PROVIDER = ProviderSettings("")
-"""Where nothing is written."""
+"""Placeholder for names that belong to no provider, and are therefore never written."""
 
 
 @dataclass(frozen=True)
 class Settings:
-    """Everything that decisions depend on. ``local_agent``: the agent whose checks run in this
-    process, voided by a stall; None without a built-in prober. ``providers``: where DNS is
-    written; none: verdicts are only shown. ``keeps_monitor_list``: agents fetch the monitor list
-    where the lease holder has to put it. ``digest``: of what all members of a cluster must have
-    alike; "" where nobody else decides. ``owner_id``: what markers name us by.
-    ``anchors``: an agent that sees none of them has no vote, since its own network is broken.
-    ``upload_interval_s``: between two writes to one zone; None: as the provider needs it.
-    ``warn_below``: a dead endpoint is a warning if fewer of its name live; a float is a share.
-    ``unlisted``: the name of this instance if ``agents`` lacks it, and nobody else can report.
-    ``naming``: who has the plain names; if empty, the provider of a zone that has only one."""
+    """All settings that the controller's decisions depend on."""
 
     loadbalancers: tuple[LoadBalancer, ...] = ()
     agents: tuple[str, ...] = ()
     local_agent: str | None = None
+    """The name of the built-in agent, whose results an event loop stall invalidates; None if
+    disabled.
+    """
     report_max_age_s: float = 45.0
     guard: GuardSettings = field(default_factory=GuardSettings)
     adopt_existing: bool = False
     drift: DriftPolicy = "restore"
     upload_interval_s: float | None = None
+    """The minimum time between two writes to one zone; None uses the provider's default."""
     download_interval_s: float = 300.0
     providers: tuple[ProviderSettings, ...] = ()
+    """The DNS providers to write to. Without any, health states are only displayed."""
     dry_run: bool = False
     keeps_monitor_list: bool = False
+    """Whether the lease holder must write the monitor list to an external store for the agents."""
     digest: str = ""
+    """A digest of the settings that must match on all cluster members; "" for a single instance."""
     owner_id: str = ""
+    """The id that identifies this installation in ownership markers."""
     anchors: tuple[Monitor, ...] = ()
+    """Reference checks. An agent that fails all of them has a network problem and loses its vote.
+    """
     warn_below: int | float = 0
+    """An endpoint failure is a warning if fewer endpoints of its name are up; a float is a
+    fraction.
+    """
     unlisted: str = ""
+    """This instance's name, if it is missing from ``agents`` and no other agent can report."""
     naming: Naming = field(default_factory=dict)
+    """The provider that owns the unqualified names of each zone; if empty, the zone's only
+    provider.
+    """
 
     def __post_init__(self) -> None:
         if len(self.by_name) != len(self.loadbalancers):
@@ -117,8 +131,7 @@ class Settings:
             raise InvalidValue(f"drift {self.drift!r} is none of {', '.join(DRIFT_POLICIES)}")
 
     def with_found(self, found: Found, ways: Ways) -> Settings:
-        """With the endpoints that were found where the configuration says, and the checks that were
-        learned for plain addresses."""
+        """Return these settings with discovered endpoints and auto-detected checks added."""
         lbs = with_ways(with_found(self.loadbalancers, found), ways, self._made)
         return self if lbs is self.loadbalancers else replace(self, loadbalancers=lbs)
 
@@ -132,7 +145,7 @@ class Settings:
 
     @cached_property
     def indexes(self) -> tuple[tuple[int, ...], ...]:
-        """For each load balancer: where the monitors of its endpoints are in `monitors`."""
+        """For each load balancer, the indexes of its endpoints' monitors in `monitors`."""
         slots = iter(self.monitors.slots)
         return tuple([tuple(islice(slots, len(lb.endpoints))) for lb in self.loadbalancers])
 
@@ -142,18 +155,22 @@ class Settings:
 
     @cached_property
     def site_sizes(self) -> Mapping[str, int]:
-        """How many addresses each site has; "" stands for those without one. Empty if no site is
-        configured."""
+        """The number of addresses per site, with "" for those without one; empty if sites are
+        unused.
+        """
         sizes = Counter(lb.sites.get(a, "") for lb in self.loadbalancers for a in lb.addresses)
         return sizes if sizes.keys() - {""} else {}
 
     def site_of(self, member: Member) -> str:
-        """The site of an address of a load balancer; "" without one."""
+        """Return the site of a (load balancer, address) pair, or "" if it has none."""
         lb = self.by_name.get(member[0])
         return "" if lb is None else lb.sites.get(member[1], "")
 
     def named_by(self, before: Naming, places: Mapping[str, str]) -> Settings:
-        """Return these settings with the names that follow from the stored naming and places."""
+        """Return these settings with load balancers named ``name`` or ``name@provider``.
+
+        ``before`` and ``places`` come from the stored state; see `dnslb.model.zone_holder`.
+        """
         has_tables = any(one.name for one in self.providers)
         naming = naming_for(self._keepers, before, places) if has_tables else {}
         if naming == self.naming:
@@ -174,7 +191,7 @@ class Settings:
 
     @cached_property
     def _keepers(self) -> dict[str, list[ProviderSettings]]:
-        """The providers of each zone; "" stands for all zones that are not named."""
+        """The providers of each zone; the key "" covers all zones that are not listed."""
         keepers: dict[str, list[ProviderSettings]] = {}
         for one in self.providers:
             for zone in one.zones or ("",):
@@ -183,7 +200,7 @@ class Settings:
 
     @cached_property
     def _holders(self) -> dict[str, ProviderSettings]:
-        """The provider with the plain names of each zone."""
+        """For each zone, the provider that owns its unqualified names."""
         holders = {}
         for zone in {*self._keepers, *self.naming}:
             keepers = of_closest_zone(zone, self._keepers) or []
@@ -193,8 +210,11 @@ class Settings:
         return holders
 
     def provider_of(self, name: str) -> ProviderSettings:
-        """The provider of a zone or of any other name; `NO_PROVIDER` if it belongs to none. No
-        provider has to be asked about the others. The same records never have two names."""
+        """Return the provider responsible for a zone or name, or `NO_PROVIDER`.
+
+        The result follows from the configuration alone, without querying a provider. A set of
+        records is never known under both ``name`` and ``name@provider``.
+        """
         if not self.are_zones_shared_out and "@" not in name:
             return self.providers[0]
         plain = plain_name(name)
@@ -205,21 +225,21 @@ class Settings:
         return next((one for one in keepers if one.name == said != holder.name), NO_PROVIDER)
 
     def alone(self, name: str) -> str:
-        """What to call a name in a command, so that it means no other provider."""
+        """Return ``name`` in the form that selects only its own provider in an operator command."""
         provider = self.provider_of(name).name
         is_shared = provider and self.has_several_keepers(name)
         return at_provider(plain_name(name), provider) if is_shared else name
 
     def has_several_keepers(self, zone: str) -> bool:
-        """Whether more than one provider keeps this zone."""
+        """Return whether more than one provider hosts ``zone``."""
         return len(of_closest_zone(plain_name(zone), self._keepers) or ()) > 1
 
     @cached_property
     def are_zones_shared_out(self) -> bool:
-        """Whether zones belong to different providers, or some to none."""
+        """Whether the provider must be looked up per zone, because no single one hosts them all."""
         return any(one.name or one.zones for one in self.providers) or len(self.providers) != 1
 
     @property
     def quorum(self) -> int:
-        """How many agents are more than half."""
+        """The number of agents that forms a majority."""
         return len(self.agents) // 2 + 1

@@ -1,7 +1,7 @@
-"""Endpoints that the configuration names without listing them: behind a host name, in a file, or
-behind an SRV record.
+"""Merges discovered endpoints (from host names, files or SRV records) into load balancers.
 
-The lease holder finds them and stores them, so that all members decide on the same ones. Pure.
+Only the lease holder runs discovery. It stores the results, so that all cluster members decide on
+the same endpoints. No I/O.
 """
 
 from __future__ import annotations
@@ -24,30 +24,31 @@ from dnslb.model.loadbalancer import (
 
 
 class Target(NamedTuple):
-    """One address to check. What is empty is as the configuration says. ``name``: the host name
-    that led to it. ``address``: what is published, if that is another one."""
+    """One discovered address to check. Empty fields take their values from the configuration."""
 
     host: str
     port: int = 0
     protocol: Protocol | None = None
     path: str = ""
     name: str = ""
+    """The host name that resolved to ``host``, if any."""
     address: str = ""
+    """The address to publish, if it differs from ``host``."""
     priority: int = 0
     site: str = ""
 
 
 Found = Mapping[str, tuple[Target, ...]]
-"""By `EndpointSource.place`: what was found there last."""
+"""The latest discovered targets, by discovery source (`EndpointSource.place`)."""
 
 
 def places_of(lbs: Iterable[LoadBalancer]) -> frozenset[str]:
-    """All places where endpoints are to be found."""
+    """Return the discovery sources of all given load balancers."""
     return frozenset(place for lb in lbs for place in lb.places)
 
 
 def with_found(lbs: tuple[LoadBalancer, ...], found: Found) -> tuple[LoadBalancer, ...]:
-    """The load balancers with the endpoints that were found, in addition to the listed ones."""
+    """Return the load balancers with their discovered endpoints and fallback addresses added."""
     if not any(lb.places for lb in lbs):
         return lbs
     lbs = tuple(_with_fallback(lb, found) if lb.policy.fallback_names else lb for lb in lbs)
@@ -62,8 +63,11 @@ def _with_fallback(lb: LoadBalancer, found: Found) -> LoadBalancer:
 
 
 def _with_found(lb: LoadBalancer, found: Found) -> LoadBalancer:
-    """A listed endpoint goes before the same one that was found. Never raises: limits are kept
-    when a list is read, and here what is too much is left out."""
+    """Return ``lb`` with its discovered endpoints added; configured ones win over duplicates.
+
+    Never raises: limits are enforced when a source is read, and any excess addresses are dropped
+    here.
+    """
     endpoints = dict.fromkeys(lb.endpoints)
     first: dict[str, Endpoint] = {}
     for endpoint in lb.endpoints:
@@ -94,7 +98,7 @@ def _to_endpoint(source: EndpointSource, target: Target) -> Endpoint:
     )
     monitor = pattern.monitor
     if EXEC in (monitor.protocol, target.protocol):
-        # It may have come over the network, and must not say what is run.
+        # A target may come from the network, so it must never choose the command to run.
         target = target._replace(protocol=monitor.protocol, path=monitor.path)
     protocol, port = target.protocol or monitor.protocol, target.port or monitor.port
     host_header = monitor.host_header

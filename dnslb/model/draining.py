@@ -1,4 +1,4 @@
-"""What a drain may leave of a load balancer; see docs/internals/safety.md 4.3."""
+"""Checks whether a drain leaves a load balancer enough addresses (docs/internals/safety.md 4.3)."""
 
 from __future__ import annotations
 
@@ -11,11 +11,16 @@ Rest = Literal["enough", "few", "nothing"]
 def rest_of(
     living: AbstractSet[str], leaving: AbstractSet[str], desired: Collection[str], least: int
 ) -> Rest:
-    """``few``: fewer living addresses than ``least``, which a person may insist on. ``nothing``:
-    people would get no address any more, which no drain may do. ``desired``: what should be in DNS
-    now."""
+    """Classify what remains of the healthy addresses (``living``) after draining ``leaving``.
+
+    - ``enough``: the drain is safe.
+    - ``few``: fewer than ``least`` healthy addresses remain. The operator may confirm the drain.
+    - ``nothing``: clients would get no usable address. Such a drain is always rejected.
+
+    ``desired`` holds the addresses that should currently be in DNS.
+    """
     if not living & leaving:
         return "nothing" if desired and leaving >= {*desired} else "enough"
     if not (remain := len(living - leaving)):
-        return "nothing"  # whatever ``least`` is
+        return "nothing"  # even if ``least`` is 0
     return "few" if remain < least else "enough"

@@ -1,4 +1,4 @@
-"""Commands that check an endpoint: ``exec://ADDRESS[:PORT]/PROGRAM ARGUMENTS``."""
+"""Parsing of exec checks, which run a command: ``exec://ADDRESS[:PORT]/PROGRAM ARGUMENTS``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ from dnslb.errors import InvalidValue
 
 EXEC = "exec"
 OK, WARNING, CRITICAL = 0, 1, 2
-"""Exit codes of Nagios plugins. With any other one, a plugin could not check."""
+"""The exit codes of Nagios plugins.
+
+Any other code means that the plugin could not run its check.
+"""
 NOT_RUN_BY_AGENTS = "health agents run no commands; dnslb itself does"
 COMMAND_LENGTH_MAX = 1024
 EXPECTED_COMMAND = (
@@ -20,8 +23,7 @@ _URL = re.compile(r"exec://(\[[^\]]*\]|[^/:\[\]]+)(?::(\d{1,5}))?(/.+)")
 
 
 def split_exec_url(url: str) -> tuple[str, int, str]:
-    """Host, port and command of such a URL; the port is 0 if there is none. Raises
-    `InvalidValue`."""
+    """Return the host, port (0 if omitted) and command of an exec URL, or raise `InvalidValue`."""
     if (match := _URL.fullmatch(url)) is None:
         raise InvalidValue(
             f"{url[:80]!r} is no command with its endpoint: expected {EXPECTED_COMMAND}"
@@ -30,8 +32,10 @@ def split_exec_url(url: str) -> tuple[str, int, str]:
 
 
 def arguments_of(command: str, host: str, port: int) -> tuple[str, ...]:
-    """The program and its arguments, split without a shell, with ``{host}`` and ``{port}`` filled
-    in. Raises `InvalidValue`."""
+    """Split ``command`` into an argument vector and substitute ``{host}`` and ``{port}``.
+
+    No shell is involved. Raises `InvalidValue`.
+    """
     if len(command) > COMMAND_LENGTH_MAX or not command.isprintable():
         raise InvalidValue(
             f"a command has at most {COMMAND_LENGTH_MAX} characters, all of them printable"

@@ -43,7 +43,10 @@ def fingerprint(value: object) -> str:
 
 
 def record(name: str, fields: Mapping[str, object]) -> str:
-    """Return the stable text of an object. ``name``, the keys and their order are all format."""
+    """Return the stable text of an object with the given fields.
+
+    ``name``, the keys and their order are part of the data format and must not change.
+    """
     items = [
         f"{key}={value!r}" if type(value) in _SCALARS else f"{key}={fingerprint(value)}"
         for key, value in fields.items()

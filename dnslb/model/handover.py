@@ -1,4 +1,4 @@
-"""What a leader that cannot reach a DNS provider asks the other members, and what they reply.
+"""Messages with which a leader that cannot reach a DNS provider finds a member that can.
 
 Members exchange these as JSON under the field names below. Unknown fields are ignored.
 """
@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 PROVIDER_UNREACHABLE = "provider-unreachable"
-"""The kind of the alert of a member that has handed over."""
+"""The kind of the alert raised by a member that has handed over leadership."""
 REPLY_S_MAX = 1.5
 """How long a member waits for its probes before it replies. Slower ones count in a later reply."""
 ROUND_S = 2.5
@@ -25,24 +25,24 @@ class ProbeTarget:
     failing_s: float | None = None
     """How long the leader has failed to reach the provider; None if it reaches it."""
     calls: int = 1
-    """How many calls a read took last time, which is what a probe costs of the rate limit."""
+    """The number of API calls that the last read took, used to charge a probe to the rate limit."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeRequest:
-    """The leader's request to probe all of its providers."""
+    """The leader's request that a member test its access to all providers."""
 
     digest: str
-    """Of the leader's configuration. A member with another one probes nothing."""
+    """The digest of the leader's configuration. A member with a different digest does not probe."""
     targets: Mapping[str, ProbeTarget]
-    """By provider name, which is "" if there is only one provider."""
+    """The zone to probe, by provider name; the name is "" if there is only one provider."""
     handovers: int = 0
     """The number of recent hand-overs, so that the successor continues the back-off."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeReply:
-    """The providers that a member reaches."""
+    """A member's reply that lists the providers it can reach."""
 
     successes: Mapping[str, int]
     """Consecutive successful probes by provider, the last of them recent. For a provider that the

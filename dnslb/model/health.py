@@ -1,4 +1,4 @@
-"""Health reports of agents, and the verdict of all agents on an endpoint."""
+"""Health reports from agents, and the health state that their votes add up to."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ VerdictState = Literal["up", "down", "unknown"]
 
 
 class Verdict(NamedTuple):
-    """What the agents together say of one endpoint. ``ups`` + ``downs`` + ``unknowns`` is the
-    number of configured agents."""
+    """The health state of one endpoint and the vote counts behind it.
+
+    ``ups``, ``downs`` and ``unknowns`` add up to the number of configured agents.
+    """
 
     state: VerdictState
     ups: int
@@ -26,38 +28,42 @@ class Verdict(NamedTuple):
 UNKNOWN, UP, DOWN = 0, 1, 2
 VOTE_WORDS: tuple[VerdictState, ...] = ("unknown", "up", "down")
 STALL_S = 0.1
-"""The event loop stalls when it stands still for longer than this (`safety.md` 3.2)."""
+"""The event loop counts as stalled if it is blocked for longer than this (`safety.md` 3.2)."""
 LONG_STALL_S = 2.0
-"""After a stall of this length, what agents said before it may be outdated."""
+"""After a stall of this length, reports received before it may be outdated."""
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What one agent saw at one moment. ``votes`` has one byte for each monitor of ``monitors``, so
-    that `dnslb.decide.votes` can count and compare whole reports at once.
-
-    ``arrived_mono``, ``arrived_wall``: when we got it. ``age_s``: how old it already was then
-    (a relayed report). ``sent_wall``: the sender's own ``Time``, where the way it came has one.
-    ``stored``: found at a start or reconnect, not seen to change, so judged by ``sent_wall``
-    alone. ``complete``: the agent has checked everything it was given at least once.
-    ``expiring``: by monitor, when its certificate ends, in seconds since 1970, if that is soon.
-    ``cut_off``: the last report again, since its agent cannot be heard any more.
-    """
+    """One agent's health check results for all monitors at one moment."""
 
     agent: str
     monitors: MonitorList
     votes: bytes
+    """One byte per monitor, so that `dnslb.decide.votes` can count and compare whole reports at
+    once.
+    """
     arrived_mono: float
+    """When this instance received the report; ``arrived_wall`` is the same instant."""
     arrived_wall: float
     reasons: Mapping[int, Reason] = field(default_factory=dict)
-    """By monitor: why the vote is not up or, while it is, why the last check failed or warns."""
+    """By monitor index: why the vote is not up or, if it is up, why the last check failed or
+    warned.
+    """
     complete: bool = True
+    """Whether the agent has checked each of its monitors at least once."""
     age_s: float = 0.0
+    """How old the report already was on arrival, for example because it was relayed."""
     sent_wall: float | None = None
+    """The sender's timestamp (``Time``), if the transport has one."""
     stored: bool = False
+    """Whether the report was read from a store on connecting, so only ``sent_wall`` gives its age.
+    """
     via: str = ""
     expiring: Mapping[int, float] = field(default_factory=dict)
+    """By monitor index: the Unix time at which the certificate expires, if that is soon."""
     cut_off: bool = False
+    """Whether this repeats the agent's last report because the agent has become unreachable."""
 
     def __post_init__(self) -> None:
         if len(self.votes) != len(self.monitors):
@@ -68,5 +74,5 @@ class Report:
 
     @property
     def seen_mono(self) -> float:
-        """When the agent saw this, on our monotonic clock."""
+        """When the agent produced this report, on the local monotonic clock."""
         return self.arrived_mono - self.age_s

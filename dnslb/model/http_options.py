@@ -1,4 +1,4 @@
-"""What an http or https check sends and expects, beyond its path and the status code."""
+"""Options of http and https checks: method, headers, expected body and TLS verification."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from dnslb.model.fingerprint import record
 Method = Literal["GET", "HEAD", "OPTIONS", "POST"]
 METHODS: tuple[Method, ...] = ("GET", "HEAD", "OPTIONS", "POST")
 EXPRESSION = "regex:"
-"""Begins a ``body`` that is a regular expression."""
+"""The prefix that marks ``body`` as a regular expression."""
 BODY_LENGTH_MAX = 1000
 HEADERS_MAX = 50
 _HEADER_NAME = re.compile(r"[A-Za-z0-9!#$%&'*+^_`|~-]{1,100}")
-"""Without the dot that RFC 9110 allows: it is a table in a table of the configuration."""
+"""An RFC 9110 header name, but without dots, which would create a nested table in TOML."""
 _HEADER_VALUE = re.compile(r"[\x20-\x7e]{0,4096}")
 _OURS = {
     "host": "it is set by host-header",
@@ -29,7 +29,10 @@ _OURS = {
 
 @dataclass(frozen=True, slots=True)
 class Sourced:
-    """A value that stands elsewhere. Only its ``source`` is shown, and is part of digests."""
+    """A possibly secret value together with its origin, such as a file path.
+
+    Only ``source`` is displayed and included in digests.
+    """
 
     source: str
     value: str = field(repr=False)
@@ -41,15 +44,17 @@ class Sourced:
 
 @dataclass(frozen=True, slots=True)
 class HttpOptions:
-    """``body``: a text that the answer must contain, or `EXPRESSION` and what it must match.
-    ``ca``: certificates in PEM to trust instead of the machine's. ``server_name``: for whom the
-    certificate must be; None means the Host header."""
+    """The request and response options of an http or https check."""
 
     method: Method = "GET"
     headers: tuple[tuple[str, Sourced], ...] = ()
     body: str = ""
+    """Text that the response body must contain, or a regular expression prefixed with `EXPRESSION`.
+    """
     ca: Sourced | None = None
+    """PEM certificates to trust instead of the system's CAs."""
     server_name: str | None = None
+    """The name that the server's certificate must match; None uses the Host header."""
 
     def __post_init__(self) -> None:
         if self.method not in METHODS:
@@ -91,11 +96,11 @@ class HttpOptions:
 
     @property
     def text(self) -> str:
-        """What the answer must contain; "" if there is no such text."""
+        """The literal text that the response body must contain; "" if none is configured."""
         return "" if self.body.startswith(EXPRESSION) else self.body
 
     @property
     def expression(self) -> str | None:
-        """The regular expression that the answer must match somewhere, if there is one."""
+        """The regular expression to search for in the response body; None if none is configured."""
         is_expression = self.body.startswith(EXPRESSION)
         return self.body.removeprefix(EXPRESSION) if is_expression else None

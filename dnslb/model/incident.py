@@ -1,4 +1,4 @@
-"""What people were told of, so that nobody is told twice after a restart or a change of leader."""
+"""Stored incidents, which prevent duplicate notifications after a restart or leader change."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ from dnslb.model.status import Severity
 
 @dataclass(frozen=True, slots=True)
 class Incident:
-    """Problems that began together and were told in one message. ``problems``: kind, subject and
-    severity of each that lasts, as it was told. ``summary``: one line for people."""
+    """A group of alerts that began together and were sent in one notification."""
 
     id: str
     severity: Severity
     since_wall: float
     summary: str
+    """A one-line description for the notification."""
     problems: tuple[tuple[str, str, Severity], ...]
+    """The kind, subject and last notified severity of each alert that is still active."""

@@ -1,4 +1,4 @@
-"""One instant as a value, so that decisions need no clock."""
+"""The current time as a value, so that decision code never reads a clock."""
 
 from __future__ import annotations
 
@@ -6,16 +6,15 @@ from typing import NamedTuple
 
 
 class Now(NamedTuple):
-    """One instant on three clocks, in seconds; never mix them.
-
-    ``mono`` (trio's clock) is for decisions. ``boot`` (CLOCK_BOOTTIME, which also counts suspended
-    time) is for leases. ``wall`` is for people, and for when overrides expire.
-    """
+    """One instant on three clocks, in seconds. Values of different clocks are not comparable."""
 
     mono: float
+    """trio's monotonic clock, used for decisions."""
     boot: float
+    """CLOCK_BOOTTIME, which keeps counting while the machine is suspended; used for leases."""
     wall: float
+    """Unix time, used for display and for the expiry of overrides."""
 
     def later(self, seconds: float) -> Now:
-        """The instant ``seconds`` later, as if no clock jumped."""
+        """Return this instant advanced by ``seconds`` on all three clocks."""
         return Now(self.mono + seconds, self.boot + seconds, self.wall + seconds)

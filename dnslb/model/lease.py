@@ -12,16 +12,20 @@ EPOCH_MAX = 10**18 - 1
 """The largest epoch that fits into a marker."""
 _RUN = re.compile(r"r([1-9][0-9]{0,8})\..+")
 NOBODYS_EPOCH = 0
-"""In a marker that an operator's command wrote: any instance of its owner may replace it."""
+"""The epoch of a marker written by an operator command; any instance of its owner may replace it.
+"""
 
 
 def next_epoch(wall: float, *known: int) -> int:
-    """Above the epochs that are ``known``, and not below the wall clock in seconds."""
+    """Return an epoch greater than all ``known`` epochs and at least the Unix time ``wall``."""
     return max(int(wall), *(epoch + 1 for epoch in known))
 
 
 class FencingToken(NamedTuple):
-    """(owner id, epoch, term, nonce) as in `safety.md`; ordered by (epoch, term) only."""
+    """The token that identifies a writer in an ownership marker; see `safety.md`.
+
+    Only (epoch, term) determines which of two tokens is newer.
+    """
 
     owner_id: str
     epoch: int
@@ -31,24 +35,28 @@ class FencingToken(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Takeover:
-    """How a writer takes the marker of a zone. ``over``: a foreign owner id that a person named, to
-    adopt the zone from; ``runs``: as in `Lease`; ``names``: ours in this zone, to be listed in the
-    marker as far as there is room."""
+    """Options for taking over the ownership marker of a zone."""
 
     over: str | None = None
+    """The foreign owner id from which the operator has chosen to adopt the zone, if any."""
     runs: frozenset[str] | None = None
+    """See `Lease.runs`."""
     names: tuple[str, ...] = ()
+    """The names that we manage in the zone. The marker lists as many as fit."""
 
 
 def next_run(runs: Sequence[str], random_text: str) -> str:
-    """The nonce of a singleton's next run after ``runs``: a number, and random text."""
+    """Return the nonce for a single instance's next run: a sequence number plus ``random_text``."""
     number = _run_number(runs[-1]) if runs else None
     return f"r{(number or 0) + 1}.{random_text}"
 
 
 def is_earlier_run(nonce: str, runs: Collection[str]) -> bool:
-    """Whether ``nonce`` is that of one of ``runs``, the newest runs that used a state directory, or
-    of an earlier run. Nonces of older releases have no number."""
+    """Return whether ``nonce`` belongs to one of ``runs`` or to a run that preceded them.
+
+    ``runs`` holds the nonces of the latest runs that used a state directory. Nonces of older
+    releases have no sequence number and count as earlier.
+    """
     if nonce in runs:
         return True
     number = _run_number(nonce)
@@ -62,23 +70,22 @@ def _run_number(nonce: str) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Lease:
-    """``good_until_boot``: seconds on CLOCK_BOOTTIME; infinite in `singleton`.
-
-    ``clean_start``: the last holder stopped cleanly, so none of its writes can still be under way
-    (`safety.md` 2.4). ``runs``: of a singleton, the nonces of the newest runs that used its state,
-    including this one (`safety.md` 2.2).
-    """
+    """The time-limited right of one instance to write DNS."""
 
     holder: str
     token: FencingToken
     good_until_boot: float = math.inf
+    """When the lease expires, in seconds on CLOCK_BOOTTIME; infinite for a single instance."""
     clean_start: bool = False
+    """Whether the previous holder stopped cleanly, and so has no write in flight (`safety.md` 2.4).
+    """
     runs: frozenset[str] | None = None
+    """For a single instance, the nonces of this and recent runs on its state (`safety.md` 2.2)."""
 
     @property
     def term(self) -> int:
         return self.token.term
 
     def holds(self, at_boot: float) -> bool:
-        """Whether a write may begin at this instant of the boot clock."""
+        """Return whether the lease is still valid at ``at_boot``, so that a write may start."""
         return at_boot < self.good_until_boot

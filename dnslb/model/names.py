@@ -1,10 +1,11 @@
-"""DNS names: lower case, absolute, without the final dot, as A-labels.
+"""Parsing and comparison of DNS names.
 
-Names with escapes are refused, since no load balancer needs one.
+A normalized name is absolute, lower case and ASCII (A-labels), without the trailing dot. Names with
+escapes are rejected, because no load balancer needs them.
 
-A zone can be kept by several providers, for instance in two views. Then zones and names are called
-``www.example.org@outside``, after the provider, so that each is decided, stored and shown for
-itself (`dnslb.model.zone_holder`). Providers see plain names only
+Several providers can host the same zone, for example as two views. Names are then qualified with
+the provider, as in ``www.example.org@outside``, so that each copy is decided, stored and shown
+separately (`dnslb.model.zone_holder`). Providers only see unqualified ("plain") names
 (`dnslb.daemon.publish.name_mapping`).
 """
 
@@ -22,9 +23,9 @@ MARKER_LABEL = "_dnslb"
 
 
 def to_name(text: str) -> str:
-    """``text`` as a normalised owner name (RFC 1035 limits; ``_`` and a leading ``*`` allowed).
+    """Return ``text`` as a normalized DNS name, or raise `InvalidValue`.
 
-    Raises `InvalidValue` with a sentence that says what is wrong.
+    The length limits of RFC 1035 apply. Underscores and a leading ``*`` label are allowed.
     """
     name = text.strip()
     if not name.isascii():
@@ -46,8 +47,10 @@ def to_name(text: str) -> str:
 
 
 def _to_ascii(text: str) -> str:
-    """Its labels in the form that DNS has, by IDNA 2008 after the mapping of UTS 46: as registries
-    and browsers write them. Raises `InvalidValue`."""
+    """Convert an internationalized name to ASCII, or raise `InvalidValue`.
+
+    Like registries and browsers, this applies the UTS 46 mapping and then IDNA 2008.
+    """
     import idna  # noqa: PLC0415  # its tables take 13 MB, which few installations need
 
     try:
@@ -66,8 +69,8 @@ def _to_a_label(label: str) -> str:
     try:
         return idna.alabel(label).decode("ascii")
     except idna.InvalidCodepoint:
-        # IDNA 2008 refuses symbols, which some registries have sold all the same, and underscores.
-        # They are taken where IDNA 2003 has the same A-label, so that there is no doubt about it.
+        # IDNA 2008 rejects underscores and symbols, although some registries have sold such names.
+        # Accept them if IDNA 2003 yields the same A-label, which makes the encoding unambiguous.
         encoded = f"xn--{label.encode('punycode').decode('ascii')}"
         if encoded != label.encode("idna").decode("ascii"):
             raise
@@ -75,58 +78,60 @@ def _to_a_label(label: str) -> str:
 
 
 def is_within(name: str, zone: str) -> bool:
-    """Whether ``name`` is ``zone`` or below it, label by label."""
+    """Return whether ``name`` is ``zone`` itself or a subdomain of it."""
     return name == zone or name.endswith("." + zone)
 
 
 def ancestors(name: str, zone: str) -> Iterator[str]:
-    """``name`` and the names between it and the apex, without the apex."""
+    """Yield ``name`` and each of its parent names up to, but excluding, the apex of ``zone``."""
     while name != zone and is_within(name, zone):
         yield name
         _, _, name = name.partition(".")
 
 
 def longest_zone(name: str, zones: Iterable[str]) -> str | None:
-    """The zone with the most labels that ``name`` lies in, or None."""
+    """Return the most specific of ``zones`` that contains ``name``, or None."""
     return max((z for z in zones if is_within(name, z)), key=len, default=None)
 
 
 def of_closest_zone(name: str, values: Mapping[str, T]) -> T | None:
-    """The value of the closest zone that ``name`` lies in; "" stands for all other zones."""
+    """Look up the most specific zone of ``name`` in ``values``; the key "" is the default."""
     while name and name not in values:
         name = name.partition(".")[2]
     return values.get(name)
 
 
 def marker_name(zone: str) -> str:
-    """The owner name of the marker TXT record of ``zone`` (`safety.md` 2)."""
+    """Return the name of the zone's ownership marker, a TXT record (`safety.md` 2)."""
     return f"{MARKER_LABEL}.{zone}"
 
 
 def at_provider(name: str, provider: str) -> str:
-    """What a zone or name is called at a provider that does not have the plain names."""
+    """Return ``name`` qualified with a provider: ``name@provider``."""
     return f"{name}@{provider}"
 
 
 def plain_name(name: str) -> str:
-    """As DNS has it, whatever provider is meant."""
+    """Return ``name`` without its ``@provider`` suffix, as it appears in DNS."""
     return name.partition("@")[0]
 
 
 def provider_in(name: str) -> str:
-    """The provider that the name itself says; "" if it is a plain one."""
+    """Return the provider in ``name@provider``, or "" for an unqualified name."""
     return name.partition("@")[2]
 
 
 def to_shown_name(text: str) -> str:
-    """As `to_name`, for a name as people read it in the status."""
+    """Normalize a name like `to_name`, but allow an ``@provider`` suffix."""
     name, at, provider = text.strip().partition("@")
     return at_provider(to_name(name), provider) if at else to_name(name)
 
 
 def ways_to_say(name: str, provider: str = "") -> tuple[str, ...]:
-    """What people may call this zone or name of ``provider``. First the plain name, which stands
-    for all providers that have it."""
+    """Return the spellings by which an operator can refer to a zone or name at ``provider``.
+
+    The unqualified name comes first; it selects all providers that host the name.
+    """
     plain = plain_name(name)
     if plain != name:
         return plain, name
@@ -134,6 +139,6 @@ def ways_to_say(name: str, provider: str = "") -> tuple[str, ...]:
 
 
 def known_as(name: str, provider: str, known: Container[str]) -> str:
-    """What a plain zone or name of this provider is called among all that are ``known``."""
+    """Return ``name@provider`` if that is in ``known``, otherwise the unqualified ``name``."""
     other = at_provider(name, provider)
     return other if provider and other in known else name

@@ -1,4 +1,4 @@
-"""Endpoints and addresses as people write them, turned into the one spelling that is compared."""
+"""Normalization of user-supplied endpoints and addresses, so that they can be compared."""
 
 from __future__ import annotations
 
@@ -36,19 +36,25 @@ TCP_PORTS = {
     "submission": 587,
     "xmpp": 5222,
 }
-"""Protocols that are checked by tcp, with their usual ports."""
+"""URL schemes that are shorthand for a TCP check, with their default ports."""
 _URL = re.compile(r"(\w+)://(\[[^\]]*\]|[^/:@\[\]]+)(:\d+)?(/.*)?")
 
 
 def read_address(text: str) -> str:
-    """The canonical address; blanks or brackets may stand around it. Raises `InvalidValue`."""
+    """Return the canonical form of an IP address, ignoring surrounding whitespace or brackets.
+
+    Raises `InvalidValue`.
+    """
     text = text.strip()
     return to_address(text[1:-1] if text[:1] + text[-1:] == "[]" else text)
 
 
 def read_url(text: str) -> str:
-    """The URL of an endpoint for `Monitor.from_url`, which judges the rest. Raises `InvalidValue`
-    where a port is missing that the protocol does not have."""
+    """Normalize an endpoint URL: resolve scheme aliases and add the default port.
+
+    Raises `InvalidValue` if the port is missing and the protocol has no default. All other
+    validation is left to `Monitor.from_url`.
+    """
     text = text.strip()
     found = _URL.fullmatch(text)
     if found is None:
@@ -68,7 +74,11 @@ def read_url(text: str) -> str:
 
 
 def read_called(text: str) -> str:
-    """What an operator calls an endpoint, for `Endpoint.is_called`; other text as it is."""
+    """Normalize an operator's reference to an endpoint, for `Endpoint.is_called`.
+
+    Text that is not a site, address, endpoint id, URL or ``host:port`` is only stripped of
+    whitespace.
+    """
     text = text.strip()
     for read in (_read_site, read_address, _read_id, _read_label, _read_host_port):
         with contextlib.suppress(InvalidValue):

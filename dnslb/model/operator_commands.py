@@ -1,7 +1,8 @@
-"""Operators' commands, and the orders that are stored: overrides, pauses, approvals and deletions.
+"""Operator commands and the state that they store: overrides, pauses, approvals and deletions.
 
-Each order says who gave it, why and until when. Changes are values with `apply`, so that every
-state store applies them alike. The lease holder removes what has expired.
+The stored entries record who issued them and, for overrides and pauses, why and until when. Each
+change of this state is a value with an `apply` method, so that all state stores apply it
+identically. The lease holder removes expired entries.
 """
 
 from __future__ import annotations
@@ -19,10 +20,10 @@ ANY_SCOPE = ""
 
 @dataclass(frozen=True, slots=True)
 class Override:
-    """One endpoint (by its id) of one load balancer; ``expires_wall`` None means without end.
+    """An operator's drain, force-up or force-down of an endpoint in one load balancer.
 
-    ``endpoint`` can also be ``site:fra``, for all endpoints there, also those that are configured
-    later. Then ``lb`` `ANY_SCOPE` means all load balancers.
+    If ``endpoint`` is a site such as ``site:fra``, the override covers all endpoints there,
+    including those added later. ``lb`` may then be `ANY_SCOPE`, which means all load balancers.
     """
 
     lb: str
@@ -34,9 +35,13 @@ class Override:
     by: str
     created_wall: float
     expires_wall: float | None = None
+    """When the override expires; None means never."""
     decided_for: tuple[str, ...] = ()
-    """The providers ("" if unnamed) for which it is decided whether the override applies. Any other
-    provider of this DNS name inherits it. Empty if a release before 0.4.0 stored it."""
+    """The providers ("" if unnamed) that were known when the override's scope was last decided.
+
+    Any other provider of this DNS name inherits the override. Empty if a release before 0.4.0
+    stored it.
+    """
 
     @property
     def key(self) -> tuple[str, str]:
@@ -44,13 +49,13 @@ class Override:
 
     @property
     def site(self) -> str | None:
-        """The site, if it is about a whole one."""
+        """The name of the site, if the override covers a whole site; otherwise None."""
         return site_in(self.endpoint)
 
 
 @dataclass(frozen=True, slots=True)
 class Pause:
-    """Nothing is written for ``scope``: everything (""), a zone, or a load balancer."""
+    """An operator's suspension of DNS writes for everything (``scope`` ""), a zone or a name."""
 
     scope: str
     reason: str
@@ -60,13 +65,16 @@ class Pause:
 
 
 def scopes_over(provider: str, *names: str | None) -> list[str]:
-    """The scopes of all pauses that cover these zones and names of ``provider``, in their order."""
+    """Return every pause scope that covers the given zones or names at ``provider``.
+
+    The global scope comes first, followed by those of ``names`` in the given order.
+    """
     return [ANY_SCOPE, *(said for name in names if name for said in ways_to_say(name, provider))]
 
 
 @dataclass(frozen=True, slots=True)
 class Approval:
-    """An operator's decision on exactly the held change with this id: approval or rejection."""
+    """An operator's approval or rejection of the held change with id ``held_id``."""
 
     held_id: str
     by: str
@@ -79,14 +87,15 @@ class Approval:
 
 @dataclass(frozen=True, slots=True)
 class OperatorState:
-    """All orders that are in force."""
+    """All active overrides, pauses, approvals, rejections and deletion requests."""
 
     overrides: Mapping[tuple[str, str], Override] = field(default_factory=dict)
     pauses: Mapping[str, Pause] = field(default_factory=dict)
     approvals: Mapping[str, Approval] = field(default_factory=dict)
     dropped: Mapping[str, Approval] = field(default_factory=dict)
+    """The rejected held changes, by id."""
     deletions: Mapping[str, Approval] = field(default_factory=dict)
-    """Released names whose RRsets are to be deleted, each with who said so."""
+    """The released names whose RRsets are to be deleted, each with who requested it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,6 +144,8 @@ class Approve:
 
 @dataclass(frozen=True, slots=True)
 class Drop:
+    """A state change that rejects held changes, replacing any approvals of them."""
+
     drops: tuple[Approval, ...]
 
     def apply(self, state: OperatorState) -> OperatorState:
@@ -145,7 +156,7 @@ class Drop:
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """Removes approvals that were used up or are void, and deletions that are done or void."""
+    """A state change that removes completed or obsolete approvals, rejections and deletions."""
 
     held_ids: tuple[str, ...] = ()
     names: tuple[str, ...] = ()
@@ -161,6 +172,8 @@ class Settle:
 
 @dataclass(frozen=True, slots=True)
 class RequestDeletion:
+    """A state change that requests the deletion of a released name's records."""
+
     name: str
     by: Approval
 
@@ -198,29 +211,38 @@ COMMAND_KINDS: tuple[CommandKind, ...] = get_args(CommandKind)
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A command whose sender may give it. ``subjects``: an endpoint or site (drain, force, clear),
-    a scope or nothing (pause, resume), held ids (approve, drop), a name (release, learn), zones or
-    nothing (sync).
-    ``lb`` narrows an endpoint down. ``expires_wall`` None: without end. ``insist``: ``--yes``.
-    ``delete``: with release. ``wait``: with drain, force and clear, until people get it of DNS.
-    """
+    """An authorized operator command."""
 
     kind: CommandKind
     subjects: tuple[str, ...]
+    """The command's arguments, which depend on ``kind``.
+
+    - drain, force, clear: an endpoint or site
+    - pause, resume: a scope, or nothing
+    - approve, drop: ids of held changes
+    - release, learn: a name
+    - sync: zones, or nothing
+    """
     by: str
     reason: str = ""
     lb: str | None = None
+    """Restricts an endpoint command to one load balancer."""
     expires_wall: float | None = None
+    """When the override or pause expires; None means never."""
     insist: bool = False
+    """Whether the operator confirmed the command with ``--yes``."""
     delete: bool = False
+    """For release: whether to delete the name's records."""
     wait: bool = False
+    """For drain, force and clear: whether to wait until clients see the change in DNS."""
 
 
 @dataclass(frozen=True, slots=True)
 class CommandReply:
-    """``sentences``: what was done and whether each address left or entered DNS, one a line.
-    ``waited``: as `Command.wait` asks, which a leader of an older release does not know."""
+    """The result of an operator command."""
 
     ok: bool
     sentences: tuple[str, ...] = field(default_factory=tuple)
+    """Lines that describe what was done, and whether each address was withdrawn or published."""
     waited: bool = False
+    """Whether `Command.wait` was honoured; leaders of older releases ignore it."""

@@ -1,7 +1,7 @@
-"""What limits the failover of a name behind the proxy of its DNS service (Cloudflare). Pure.
+"""Failover restrictions for names behind a DNS service's proxy (Cloudflare). No I/O.
 
-The name servers return the proxy's addresses for such a name. Its records name the origin servers,
-which are meant to stay hidden.
+The name servers return the proxy's addresses for such a name. Its records hold the addresses of the
+origin servers, which must stay hidden.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ _PRIVATE = tuple(
     ipaddress.ip_network(network)
     for network in ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16", "127.0.0.0/8", "fc00::/7")
 )
-"""Cloudflare rejects a proxied record with such an address (error 9003)."""
+"""Private networks. Cloudflare rejects a proxied record with an address in them (error 9003)."""
 
 
 def proxy_blockers(proxied: Iterable[LoadBalancer]) -> dict[RRsetKey, Blocker]:
-    """Return what in the configuration of these proxied names would make a failover fail."""
+    """Return the configuration problems that would block a failover of these proxied names."""
     blockers: dict[RRsetKey, Blocker] = {}
     for lb in proxied:
         if lb.policy.when_all_down == "none":
@@ -40,7 +40,7 @@ def _is_private(address: str) -> bool:
 
 
 def last_proxied_record(name: str) -> Blocker:
-    """Return why a proxied name must keep a record: the service stores the setting only there."""
+    """Return the blocker for deleting a proxied name's last record and its proxy setting."""
     return Blocker(
         f"removing the last record of {name} would lose its proxy setting, and a later record "
         "could expose the origin server",

@@ -12,21 +12,21 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 LEADER_SHARE = 0.4
-"""Of each limit, for the routine calls of the lease holder."""
+"""The fraction of each rate limit that the lease holder's routine calls may use."""
 PROBE_SHARE = 0.1
-"""Of each limit, for the probes of all followers together."""
+"""The fraction of each rate limit that the probes of all followers together may use."""
 _BURST = 0.2
 """The part of a share that may be used at once. The rest is spread over the limit's window."""
 
 
 @dataclass(frozen=True, slots=True)
 class RateLimit:
-    """At most ``calls`` within any ``window_s`` seconds."""
+    """A provider's API rate limit: at most ``calls`` within any ``window_s`` seconds."""
 
     calls: int
     window_s: float
     writes_only: bool = False
-    """The limit counts writes to a zone, not calls."""
+    """Whether the limit counts writes to a zone instead of API calls."""
 
 
 class Cost(NamedTuple):
@@ -42,9 +42,9 @@ class CallLimits:
 
     limits: tuple[RateLimit, ...]
     reads_per_write: int = 2
-    """How often a write reads the zone."""
+    """The number of times that one write reads the zone."""
     calls_per_record: int = 0
-    """For each record that is added, changed or removed; 0 if one call changes them all."""
+    """The API calls per added, changed or removed record; 0 if one call changes them all."""
 
     def write_cost(self, read_calls: int, records: int) -> Cost:
         """Return the cost of changing ``records`` in a zone that takes ``read_calls`` to read."""
@@ -53,7 +53,10 @@ class CallLimits:
 
 
 class _Bucket:
-    """A token bucket for one share of one limit. Burst and refill of a window add up to it."""
+    """A token bucket for a share of one rate limit.
+
+    The burst plus the refill over one window equals that share.
+    """
 
     def __init__(self, limit: RateLimit, share: float) -> None:
         self._writes_only = limit.writes_only
@@ -66,9 +69,9 @@ class _Bucket:
 
 
 class RoutineBudget:
-    """Says when routine calls may be made, so that they stay within ``share`` of each limit.
+    """Rate limiter that keeps routine provider calls within ``share`` of each limit.
 
-    It never waits and reads no clock: the caller asks `ready_mono`, and calls `spend` before it
+    It never waits and reads no clock: the caller checks `ready_mono`, and calls `spend` before it
     makes the calls. Without ``limits`` everything is allowed at once.
     """
 
@@ -81,10 +84,10 @@ class RoutineBudget:
         return cls(limits, PROBE_SHARE / max(followers, 1))
 
     def ready_mono(self, cost: Cost, reserve: float = 0.0) -> float:
-        """Return the instant from which ``cost`` may be spent.
+        """Return the earliest monotonic time at which ``cost`` may be spent.
 
-        ``reserve`` is the part of a burst that must be left afterwards. What is larger than the
-        rest waits until the budget has been idle for the excess.
+        ``reserve`` is the fraction of the burst that must remain afterwards. A cost larger than the
+        usable burst must wait until the budget has been idle long enough to earn the excess.
         """
         return max(
             (
@@ -96,7 +99,7 @@ class RoutineBudget:
         )
 
     def fits_burst(self, calls: int) -> bool:
-        """Return whether an unused budget allows so many calls at once."""
+        """Return whether a full budget allows ``calls`` calls at once."""
         return all(bucket.tokens(Cost(calls)) <= bucket.burst for bucket in self._buckets)
 
     def interval_s(self, cost: Cost) -> float:
@@ -104,7 +107,7 @@ class RoutineBudget:
         return max((b.tokens(cost) * b.token_s for b in self._buckets), default=0.0)
 
     def spend(self, cost: Cost, mono: float) -> None:
-        """Charge ``cost``. A negative one refunds what was estimated too high."""
+        """Charge ``cost`` to the budget. A negative cost refunds an overestimate."""
         for bucket in self._buckets:
             if tokens := bucket.tokens(cost):
                 bucket.full_mono = max(bucket.full_mono, mono) + tokens * bucket.token_s

@@ -1,4 +1,4 @@
-"""Failover readiness: why a withdrawal could not be written, found before one is needed."""
+"""Failover readiness: problems that would block a DNS write, detected before one is needed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Blocker:
     """A reason why a provider could not change an RRset."""
 
     cause: str
-    """A clause without a final period. RRsets with equal blockers are reported together."""
+    """What is wrong, without a final period. RRsets with equal blockers are reported together."""
     fix: str = ""
     """What the operator has to do, in the imperative; empty if ``cause`` says that already."""
 
@@ -25,16 +25,16 @@ class Blocker:
 
 @dataclass(frozen=True, slots=True)
 class Caveat:
-    """Something that a failover depends on, and that cannot be established without a write."""
+    """A precondition of failover that cannot be verified without writing to DNS."""
 
     text: str
     """What was not tested and how to test it. It names no zone, so that equal ones are grouped."""
     is_warning: bool = False
-    """Whether the set-up gives a reason for doubt."""
+    """Whether the setup suggests that the precondition is not met."""
 
 
 class WriteBlocked(ProviderRefusal):
-    """A refused write whose cause and fix are known separately."""
+    """A rejected write that carries its cause and fix as a `Blocker`."""
 
     def __init__(self, blocker: Blocker, message: str | None = None) -> None:
         super().__init__(message or str(blocker))
@@ -42,7 +42,7 @@ class WriteBlocked(ProviderRefusal):
 
 
 def blocker_of(refusal: ProviderError) -> Blocker:
-    """Return the blocker behind any refusal of the code that writes."""
+    """Return the `Blocker` that a provider error carries, or build one from its message."""
     if isinstance(refusal, WriteBlocked):
         return refusal.blocker
     return Blocker(str(refusal).removesuffix("."))

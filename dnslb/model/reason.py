@@ -1,7 +1,7 @@
-"""Why a check did not simply succeed: the facts, and the text that operators read.
+"""The reason why a health check failed, warned or was inconclusive, and its display text.
 
-Decisions use the fields of a `Reason`, never its text, so the text here can be reworded freely.
-What agents and members send each other is spelled in `dnslb.compat.reasons`.
+Decisions use the fields of a `Reason`, never its text, so the text here can be reworded freely. The
+wire format is defined in `dnslb.compat.reasons`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ReasonKind = Literal[
     "certificate-expired",
     "certificate",  # the server's certificate is rejected for any other reason
     "warning",  # a command exited with WARNING, which counts as healthy
-    "not-checked",  # a problem on the agent's machine; the check proves nothing
+    "not-checked",  # a problem on the agent's machine; the check is inconclusive
 ]
 
 _TEXTS: Mapping[ReasonKind, str] = {
@@ -46,7 +46,7 @@ _TEXTS: Mapping[ReasonKind, str] = {
 
 
 class Reason(NamedTuple):
-    """Why a check failed, warned or proved nothing. ``str()`` gives the text for operators."""
+    """Why a health check failed, warned or was inconclusive. ``str()`` gives the display text."""
 
     kind: ReasonKind
     detail: str = ""

@@ -1,7 +1,7 @@
-"""What the agents said of each monitor in the last minutes, for people who look at it.
+"""Per-minute history of the agents' votes on each monitor, for the sparklines in the status.
 
-Votes of ten thousand monitors are kept and combined as whole byte strings: a loop over them would
-be too slow.
+Votes are stored and combined as whole byte strings, because looping over ten thousand monitors
+would be too slow.
 """
 
 from __future__ import annotations
@@ -17,34 +17,43 @@ from dnslb.model.loadbalancer import MonitorList
 MINUTES: Final = 15
 NOBODY_KNEW: Final = "?"
 _HALVES: Final = {UP: 2, DOWN: 0, UP | DOWN: 1}
-"""How much of a minute an agent said "up" for."""
+"""Maps the votes seen within a minute to the number of half-minutes that count as up."""
 
 
 class Levels(NamedTuple):
-    """A character for each minute, the present one last: 0 if all agents said "down", 9 if all said
-    "up", 1 to 8 between, ? if nobody knew. ``by_agent``: what each alone said. ``run``: the first
-    minute in which anybody knew, and levels from that one on; the last one holds until a vote
-    changes."""
+    """The recent health of one monitor, as strings with one character per minute, oldest first.
+
+    "0" means that all votes were down, "9" that all were up, "1" to "8" a mix, and "?" no votes.
+    """
 
     together: str
+    """The levels of all agents combined."""
     by_agent: Mapping[str, str]
     run: tuple[int, str]
+    """The first minute with votes, and the levels since.
+
+    The last level holds until a vote changes.
+    """
 
 
 @dataclass(frozen=True, eq=False)
 class RecentVotes:
-    """``minute``: the present one, counted from 1970. ``said``: by agent, for each of the last
-    minutes, all votes within it, as bits. ``votes``: by agent, those of now. b"" stands for an
-    agent without a fresh report, and for minutes before anything was recorded.
+    """An immutable history of all agents' votes over the last `MINUTES` minutes.
+
+    An empty byte string stands for an agent without a fresh report, or a minute before recording
+    began.
     """
 
     minute: int = 0
+    """The current minute, counted from the Unix epoch."""
     monitors: MonitorList = field(default_factory=MonitorList)
     said: Mapping[str, tuple[bytes, ...]] = field(default_factory=dict)
+    """By agent and minute: one byte per monitor, the bitwise OR of all votes in that minute."""
     votes: Mapping[str, bytes] = field(default_factory=dict)
+    """The current votes, by agent."""
 
     def after(self, votes: Mapping[str, bytes], monitors: MonitorList, wall: float) -> RecentVotes:
-        """With the ``votes`` of ``wall``; the same object if they change nothing."""
+        """Return the history with ``votes`` recorded at time ``wall``, or self if unchanged."""
         before = self._on(monitors).at(wall)
         if votes == before.votes:
             return before
@@ -56,12 +65,12 @@ class RecentVotes:
         return replace(before, said=said, votes=votes)
 
     def at(self, wall: float) -> RecentVotes:
-        """As it is at ``wall`` if no agent changes its votes until then."""
+        """Return the history advanced to time ``wall``, assuming that no vote has changed."""
         minute = int(wall // 60)
         passed = min(minute - self.minute, MINUTES)
         if passed == 0:
             return self
-        # If somebody set the clock back, the minutes so far are still the last ones.
+        # If the clock was set back, keep the recorded minutes as the most recent ones.
         said = {
             name: (*earlier, *(self.votes[name],) * passed)[-MINUTES:]
             for name, earlier in self.said.items()
@@ -69,7 +78,9 @@ class RecentVotes:
         return replace(self, minute=minute, said=said)
 
     def _on(self, monitors: MonitorList) -> RecentVotes:
-        """For another list of monitors; what was said of those that are in both stays."""
+        """Return the history reindexed for a new monitor list, keeping the votes on shared
+        monitors.
+        """
         if monitors is self.monitors:
             return self
         index_of, last = self.monitors.index_of, len(self.monitors)
@@ -89,7 +100,7 @@ class RecentVotes:
     # ------------------------------------------------------------------------------------ looking
 
     def levels(self, monitor_index: int | None) -> Levels:
-        """``monitor_index`` None: of a monitor that is not in the list."""
+        """Return the per-minute levels of one monitor; pass None for a monitor not in the list."""
         is_known = monitor_index is not None and bool(self.said)
         said = self._rows[monitor_index :: len(self.monitors)] if is_known else b""
         if (known := self._levels.get(said)) is None:
@@ -98,14 +109,16 @@ class RecentVotes:
 
     @cached_property
     def _rows(self) -> bytes:
-        """All that was said, and what is said now: agent by agent, minute by minute."""
+        """The history as one matrix: per agent, a row for each minute and one for the current
+        votes.
+        """
         size = len(self.monitors)
         rows = [row for name, minutes in self.said.items() for row in (*minutes, self.votes[name])]
         return b"".join([row.ljust(size, b"\0") for row in rows])
 
     @cached_property
     def _levels(self) -> dict[bytes, Levels]:
-        """By what was said of a monitor, since that is the same for most of them."""
+        """A cache of `Levels` by vote history, which most monitors have in common."""
         return {}
 
     def _to_levels(self, said: bytes) -> Levels:
@@ -121,14 +134,14 @@ class RecentVotes:
 
 
 def _either(some: bytes, others: bytes) -> bytes:
-    """The votes of both."""
+    """Return the bitwise OR of two vote strings."""
     if not some or not others or some == others:
         return some or others
     return (int.from_bytes(some) | int.from_bytes(others)).to_bytes(len(some))
 
 
 def _level(said: bytes) -> str:
-    """``said``: by each agent in one minute."""
+    """Return the level character for one minute, given one byte of votes per agent."""
     halves = [_HALVES[one] for one in said if one]
     if not halves:
         return NOBODY_KNEW

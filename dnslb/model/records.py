@@ -20,7 +20,7 @@ from dnslb.model.wildcards import Wildcard
 
 
 class RRsetKey(NamedTuple):
-    """Owner name (normalised) and type of an RRset."""
+    """The normalized DNS name and the record type that identify an RRset."""
 
     name: str
     rtype: str
@@ -35,36 +35,45 @@ class RRsetKey(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class RRset:
-    """Addresses in canonical form, sorted; ``basis`` is the provider's own opaque memory of what
-    it read, handed back with a write so that it can compare."""
+    """All address records of one name and type."""
 
     key: RRsetKey
     ttl: int
     values: tuple[str, ...]
+    """The addresses, in canonical form and sorted."""
     basis: object = field(default=None, compare=False, repr=False)
+    """Opaque provider data from the read, passed back with a write to detect concurrent changes."""
 
 
 @dataclass(frozen=True, slots=True)
 class ZoneReading:
-    """The RRsets of type A and AAAA, and the CNAMEs (name → target), at ``names`` in ``zone``. One
-    that is missing is *known* to be absent: a provider that is not sure raises an error.
+    """The A, AAAA and CNAME records that a provider read at ``names`` in one zone.
 
-    ``hidden``: names that the server answers from another zone. Whether records stand at them in
-    this zone is unknown. ``basis``: the provider's memory of the zone as a whole (a file's digest,
-    a serial). ``marker``: the token in the marker, where the reading ``shows_marker``; None where
-    that tells nobody's. ``serial_fell``: the zone had a higher serial before, so secondaries ignore
-    this version until a write raises the serial.
+    A missing record is *known* not to exist, because a provider that is unsure raises an error.
     """
 
     zone: str
     names: frozenset[str]
     rrsets: Mapping[RRsetKey, RRset]
     cnames: Mapping[str, str] = field(default_factory=dict)
+    """The CNAME target of each name that has one."""
     basis: object = field(default=None, compare=False, repr=False)
+    """Opaque provider data that identifies this version of the zone, such as a file digest or
+    serial.
+    """
     hidden: frozenset[str] = frozenset()
+    """Names that the server serves from another zone, so that their records in this zone are
+    unknown.
+    """
     shows_marker: bool = False
+    """Whether the read included the ownership marker."""
     marker: FencingToken | None = None
+    """The fencing token in the marker if ``shows_marker``; None if it holds no valid token."""
     serial_fell: bool = False
+    """Whether the serial has decreased.
+
+    Secondaries ignore the zone until a write raises it again.
+    """
     blockers: Mapping[RRsetKey, Blocker] = field(default_factory=dict)
     """The result of the readiness check: the RRsets at ``names`` that could not fail over."""
     wildcards: Mapping[str, Wildcard] = field(default_factory=dict)
@@ -73,9 +82,9 @@ class ZoneReading:
     """The names for which the name servers return the service's proxy, so that no DNS query can
     verify their records."""
     calls: int = 1
-    """What this reading took from the provider's `Capabilities.call_limits`."""
+    """The number of API calls that this read charged to `Capabilities.call_limits`."""
     needs_test_write: bool = False
-    """The provider asks for a change that `Change.renews` an RRset, to test its servers."""
+    """Whether the provider requests a no-op write (`Change.renews`) to test its servers."""
 
 
 _HALF = 1 << 31
@@ -83,9 +92,11 @@ _WHOLE = 1 << 32
 
 
 def steps(before: int, after: int) -> int:
-    """By how much the zone serial ``after`` is ahead of ``before``; negative if it is behind.
-    Serials have 32 bits and wrap around (RFC 1982). Two that are half the range apart have no
-    order; they count as behind, so that nobody waits for them."""
+    """Return how far zone serial ``after`` is ahead of ``before``; negative if it is behind.
+
+    Serials have 32 bits and wrap around (RFC 1982). The order of two serials exactly half the range
+    apart is undefined; ``after`` then counts as behind, so that nothing waits for it.
+    """
     ahead = (after - before) % _WHOLE
     return ahead if ahead < _HALF else ahead - _WHOLE
 
@@ -99,12 +110,7 @@ Cause = Literal["health", "operator", "configuration", "drift", "release"]
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """One RRset from ``before`` (None: absent) to ``after`` (None: removed).
-
-    ``empties_because``: why the RRset may vanish; a change that empties one without is refused.
-    ``renews``: the RRset is written as it stands, only to raise the serial of its zone or as a
-    test write.
-    """
+    """A planned change of one RRset from ``before`` (None: absent) to ``after`` (None: deleted)."""
 
     key: RRsetKey
     before: RRset | None
@@ -112,9 +118,12 @@ class Change:
     reason: str
     cause: Cause
     empties_because: str | None = None
+    """The justification for deleting the RRset. `Plan.check` rejects a deletion without one."""
     renews: bool = False
+    """Whether the RRset is rewritten unchanged, to increment the zone's serial or as a test write.
+    """
     proxied: bool = False
-    """The name was behind the service's proxy, so this new RRset must be as well."""
+    """Whether the new RRset must be proxied, because the name was behind the service's proxy."""
 
     @property
     def added(self) -> tuple[str, ...]:
@@ -125,7 +134,7 @@ class Change:
         return _minus(self.before, self.after)
 
     def has_led_to(self, standing: RRset | None) -> bool:
-        """Whether ``standing`` has the addresses that this leaves, and is not as it was before."""
+        """Return whether the RRset now in DNS (``standing``) shows that this change was applied."""
         values = standing.values if standing else ()
         return values == (self.after.values if self.after else ()) and standing != self.before
 
@@ -137,19 +146,20 @@ def _minus(left: RRset | None, right: RRset | None) -> tuple[str, ...]:
 
 @dataclass(frozen=True)
 class Plan:
-    """Changes to ``zone`` that are written together. ``term``: that of the lease it was made under.
-    ``basis``: that of the `ZoneReading`, for providers that compare zones as a whole.
-    ``made_boot``: when it was made, on the boot clock; infinite if that is not known."""
+    """A batch of changes that are written to one zone together."""
 
     zone: str
     changes: tuple[Change, ...]
     term: int
+    """The term of the lease under which the plan was made."""
     basis: object = None
+    """The `ZoneReading.basis` that the plan relies on, for providers that compare whole zones."""
     made_boot: float = field(default=math.inf, compare=False, repr=False)
+    """When the plan was made, on the boot clock; infinite if unknown."""
 
     @cached_property
     def id(self) -> str:
-        """Eight hexadecimal digits; the same changes have the same id."""
+        """The plan's id: eight hex digits of a hash, so identical changes have the same id."""
         digest = hashlib.blake2b(self.zone.encode(), digest_size=4)
         for change in self.changes:
             before, after = change.before, change.after
@@ -158,8 +168,11 @@ class Plan:
         return digest.hexdigest()
 
     def check(self, owned: Collection[str]) -> None:
-        """A last check before sending. Raises `PlanRefused` unless all changes are to owned names
-        within the zone, have valid addresses, and empty nothing without a reason."""
+        """Validate the plan just before it is sent, or raise `PlanRefused`.
+
+        Every change must be to an ``owned`` name within the zone, have valid addresses, and give a
+        reason if it deletes an RRset.
+        """
         keys = [change.key for change in self.changes]
         if len(set(keys)) != len(keys):
             raise PlanRefused(f"the plan for {self.zone} names an RRset twice")
@@ -188,37 +201,44 @@ FailureKind = Literal["temporary", "refused", "conflict", "unknown", "unmarked",
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """A provider accepted a plan. ``rrsets``: the new records, with their new ``basis``; ``basis``:
-    that of the zone. ``notices``: what went wrong beside it (a reload command), never fatal."""
+    """A provider's confirmation that it has accepted a plan."""
 
     rrsets: tuple[RRset, ...] = ()
+    """The records as written, with their new ``basis``."""
     basis: object = None
+    """The zone's new `ZoneReading.basis`."""
     notices: tuple[str, ...] = ()
+    """Non-fatal problems, such as a failed reload command."""
 
 
 @dataclass(frozen=True, slots=True)
 class TakeBack:
-    """The provider accepted a change that the name servers refuse. ``undo``: restores what they
-    serve."""
+    """The rollback of a change that the provider accepted but the name servers reject."""
 
     undo: Plan
+    """The plan that restores the records which the name servers still serve."""
     sentence: str
 
 
 @dataclass(frozen=True, slots=True)
 class Failure:
-    """Why a read or write failed. ``gated``: not sent, since the lease may have been lost.
-    ``unmarked``: the marker of the zone must be written again first.
-
-    ``jitter``: a random number in [0, 1) for the back-off, from the worker, since the controller is
-    deterministic. ``refused_s_max``: see `Capabilities`.
-    """
+    """The reason why a provider read or write failed."""
 
     kind: FailureKind
+    """The class of failure.
+
+    ``gated``: not sent, because the lease may have been lost. ``unmarked``: the zone's ownership
+    marker must be rewritten first.
+    """
     sentence: str
     retry_after_s: float | None = None
     jitter: float = 0.5
+    """A random number in [0, 1) for the back-off.
+
+    The worker draws it; the controller is deterministic.
+    """
     refused_s_max: float | None = None
+    """See `Capabilities.refused_s_max`."""
     silent_server: str = ""
     """See `ProviderError.silent_server`."""
 
@@ -237,53 +257,61 @@ class ReadOutcome:
 
 
 class Serials(NamedTuple):
-    """Of one zone: the serial that a server ``answers``, and the ``newest`` one, which is ``at``
-    another server, or in the zone file."""
+    """The SOA serial that one name server returns for a zone, and the newest known one."""
 
     answers: int
     newest: int
     at: str
+    """Where the ``newest`` serial was seen: another server, or the zone file."""
 
 
 class ServerSerial(NamedTuple):
-    """Which serial of a zone a name server answers. ``serial`` None: there was no answer that
-    counts. ``sentence`` continues after ``server``, its name for people. ``speaks``: there was any
-    answer."""
+    """The result of querying one name server for a zone's SOA serial."""
 
     server: str
+    """The server's display name."""
     address: str
     serial: int | None
+    """The serial; None if there was no usable response."""
     sentence: str
+    """A description of the result, worded to follow the server's name."""
     speaks: bool = True
+    """Whether the server responded at all."""
 
 
 class ServedText(NamedTuple):
     """The TXT records that one authoritative server returns for a name."""
 
     serial: int
-    """Of the zone at that server."""
+    """The zone's SOA serial at that server."""
     texts: tuple[str, ...]
     is_guessed: bool
-    """The server is not in `-verify-servers`, so it may have another zone of the same name."""
+    """Whether the server was not listed in `--verify-servers`, so it may host an unrelated zone."""
 
 
 LOAD_S_MIN = 90.0
-"""The least time that a server gets to load a zone file by itself. CoreDNS looks once a minute."""
+"""The minimum time allowed for a server to reload a zone file by itself.
+
+CoreDNS polls every 60 s.
+"""
 
 
 class Expected(NamedTuple):
-    """An RRset that all name servers should answer: as the provider accepted it (None: removed),
-    with the plan and the time. Without a plan: as it was read after the lease began."""
+    """An RRset that all name servers are expected to return."""
 
     key: RRsetKey
     rrset: RRset | None
+    """The RRset as the provider accepted it; None if it was deleted."""
     plan_id: str | None
+    """The plan that wrote the RRset; None if it was only read after the lease was acquired."""
     applied_mono: float
     applied_wall: float
 
     def is_met_by(self, values: Collection[str], ttl: int) -> bool:
-        """Whether an answer with these addresses, in canonical form and any order, is as expected.
-        A lower TTL is, too: some servers count it down."""
+        """Return whether a response with these canonical addresses and TTL matches the expectation.
+
+        Order is ignored. A lower TTL also matches, because some servers count it down.
+        """
         if self.rrset is None:
             return not values
         return ttl <= self.rrset.ttl and frozenset(values) == frozenset(self.rrset.values)
@@ -291,34 +319,37 @@ class Expected(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Lag:
-    """One server that does not answer yet what was applied.
-
-    ``server``: for people, ``ns1.example.org (192.0.2.53)``. ``silent``: it gives no answer that
-    counts, ``sentence`` says what happens instead; else it answers something else. ``names``: of
-    the ``count`` RRsets that are missing there the first few. ``since_wall``: since when the
-    oldest of them should be there. ``overdue``: for longer than `-verify-timeout`.
-    ``other_view``: it answers as the primary does without the key, so it may show this machine
-    another view. ``serials``: None while nobody has compared them. ``is_fault``: whether a person
-    has to act once it is ``overdue``. ``is_here``: it runs on this machine, where no other server
-    has it either. ``rcode``: of a silent server that answers, but nothing that counts.
-    """
+    """A name server that does not yet return a change that the provider has accepted."""
 
     server: str
+    """The server's display name, such as ``ns1.example.org (192.0.2.53)``."""
     silent: bool
+    """True if the server gives no usable response (see ``sentence``); False if it returns other
+    records.
+    """
     sentence: str
     names: tuple[str, ...]
+    """The first few of the ``count`` RRsets that are not up to date on the server."""
     count: int
     since_wall: float
+    """When the oldest of those RRsets was applied."""
     overdue: bool
+    """Whether the lag exceeds `--verify-timeout`."""
     other_view: bool = False
+    """Whether it responds as the primary does to unsigned queries, which suggests a different view.
+    """
     serials: Serials | None = None
+    """The server's serial compared with the newest one; None until they have been compared."""
     is_fault: bool = True
+    """Whether the operator must act once the lag is ``overdue``."""
     is_here: bool = False
+    """Whether the server runs on this machine and no other server has the change either."""
     rcode: str = ""
+    """The DNS response code, if the server responds but the response is unusable."""
 
 
 class Seen(NamedTuple):
-    """All servers that are asked answer this, ``took_s`` seconds after it was applied."""
+    """An RRset that all queried name servers return, ``took_s`` seconds after it was applied."""
 
     expected: Expected
     took_s: float
@@ -326,22 +357,28 @@ class Seen(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Sighting:
-    """What the name servers of ``zone`` answer. ``seen``: what is new; the rest is the present
-    state.
-
-    ``unverified``: why no server can be asked. ``unasked``: servers that cannot be reached from
-    this machine, and why; the result is about the others. ``answered``: the addresses that people
-    get at names where a server lags, from all servers together; at most `ANSWERED_MAX` names.
-    ``silent``: no server gives an answer that counts, so nobody knows what people get.
-    """
+    """The verifier's report on what the name servers of one zone return."""
 
     zone: str
     seen: tuple[Seen, ...] = ()
+    """The RRsets confirmed since the previous report.
+
+    All other fields describe the current state.
+    """
     lagging: tuple[Lag, ...] = ()
     unverified: str | None = None
+    """Why no name server can be queried; None if at least one can."""
     unasked: tuple[str, ...] = ()
+    """The servers that cannot be queried from this machine, with the reason.
+
+    The report excludes them.
+    """
     answered: tuple[tuple[RRsetKey, tuple[str, ...]], ...] = ()
+    """For RRsets where a server lags, the addresses from all servers combined; up to
+    `ANSWERED_MAX`.
+    """
     silent: bool = False
+    """Whether no server gives a usable response, so that what clients receive is unknown."""
     not_serving: tuple[str, ...] = ()
     """The entries of ``unasked`` whose servers respond, but do not serve the zone."""
 
@@ -350,37 +387,46 @@ ANSWERED_MAX = 100
 
 
 PAUSE_S_MAX = 1.0
-"""Between two writes to one zone, unless `-zone-sync-interval-upload` says otherwise."""
+"""The longest pause between two writes to one zone, unless `--zone-sync-interval-upload` is set."""
 
 
 @dataclass(frozen=True, slots=True)
 class Capabilities:
-    """What a provider can do. The rest of dnslb uses this instead of the kind of provider.
+    """The features and limits of a DNS provider.
 
-    ``fenced``: every write compares the fencing token, at the instant of writing. ``marked``:
-    a marker holds the token, and is taken before a zone is read. ``shared``: other instances can
-    write the same zones. ``batch_max``: changes in one write. ``ttl_min``: seconds.
-    ``calls_per_s``: the budget, None without one. ``write_s_max``: the longest a write can still
-    be under way after its sender died. ``verifiable``: authoritative servers can be asked what
-    they answer. ``pause_s``: between two writes to one zone, at least; it grows to `PAUSE_S_MAX`
-    while changes go on. ``refused_s_max``: what was refused is tried again within this time, where
-    asking costs little.
+    The rest of dnslb checks these instead of the provider's type.
     """
 
     fenced: bool = False
+    """Whether every write checks the fencing token atomically."""
     marked: bool = False
+    """Whether zones have an ownership marker, which is taken before a zone is read."""
     shared: bool = False
+    """Whether other instances can write to the same zones."""
     batch_max: int = 1000
+    """The maximum number of changes in one write."""
     ttl_min: int = 1
+    """The lowest TTL that the provider accepts, in seconds."""
     calls_per_s: float | None = None
+    """The allowed rate of API calls; None if unlimited."""
     write_s_max: float = 0.0
+    """The longest time for which a write can remain in flight after its sender has crashed."""
     verifiable: bool = False
+    """Whether changes can be verified by querying the authoritative name servers."""
     pause_s: float = 1.0
+    """The minimum time between two writes to one zone; grows to `PAUSE_S_MAX` while changes
+    continue.
+    """
     refused_s_max: float | None = None
+    """The longest delay before a rejected request is retried, for providers where retries are
+    cheap.
+    """
     call_limits: CallLimits | None = None
     """The service's rate limits, of which routine calls use at most half; None without any."""
     probes_rrsets: bool = False
-    """A reading checks the permission for each RRset, also for those that do not exist yet."""
+    """Whether a read checks the write permission for each RRset, including ones that do not exist
+    yet.
+    """
 
     def __post_init__(self) -> None:
         if self.fenced and not self.marked:

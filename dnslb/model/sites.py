@@ -1,4 +1,4 @@
-"""Sites: where endpoints are. A site can be drained, and may fail, as a whole."""
+"""Parsing of site names. A site is a group of endpoints that can fail or be drained together."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _SITE = re.compile(r"[a-z0-9][a-z0-9._-]{0,62}")
 
 @lru_cache(maxsize=1024)
 def to_site(text: str) -> str:
-    """``text`` as the name of a site, in lower case; raises `InvalidValue`."""
+    """Return ``text`` as a lower-case site name, or raise `InvalidValue`."""
     site = text.strip().lower()
     if not _SITE.fullmatch(site):
         raise InvalidValue(
@@ -24,13 +24,15 @@ def to_site(text: str) -> str:
 
 
 def to_subject(site: str) -> str:
-    """``site:fra``: how operators name a site."""
+    """Return the selector by which operator commands refer to a site, such as ``site:fra``."""
     return f"{_PREFIX}{site}"
 
 
 def site_in(subject: str) -> str | None:
-    """The site that an operator names by ``site:fra``; None where it is something else. Raises
-    `InvalidValue`."""
+    """Return the site name in a selector such as ``site:fra``, or None for any other text.
+
+    Raises `InvalidValue` if the site name is invalid.
+    """
     subject = subject.strip()
     if subject[: len(_PREFIX)].lower() != _PREFIX:
         return None

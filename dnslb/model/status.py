@@ -1,7 +1,7 @@
-"""The status that the control API, the metrics and the console show; immutable.
+"""The immutable status snapshot that the control API, the metrics and the console display.
 
-It has instants, not ages. The view of a load balancer is the same object until something in it
-changes, so that `is` shows what is new.
+It holds instants rather than ages. A load balancer's view remains the same object until its content
+changes, so `is` detects changes.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from dnslb.model.records import Cause, Lag, RRsetKey
 
 Severity = Literal["critical", "warning", "info"]
 SEVERITIES: tuple[Severity, ...] = ("critical", "warning", "info")
-"""The worst first."""
+"""The alert severities, most severe first."""
 OUTAGE = "outage"
-"""The kind of the attention row about endpoints that died together."""
+"""The kind of the alert about endpoints that failed together."""
 DRIFT_RESTORED = "drift-restored"
-"""The kind of the attention row about a foreign edit that the leader put right."""
+"""The kind of the alert about an external change of records that the leader has reverted."""
 NO_PROVIDER = "no-provider"
-"""The kind of the attention row that says that nothing is published."""
+"""The kind of the alert that no DNS provider is configured, so nothing is published."""
 NOT_READY = "not-ready"
 """The kind of the alert about names that could not fail over."""
 MORE = "more"
-"""The subject of the attention row that stands for those of its kind that are not listed."""
+"""The subject of the summary alert that represents the unlisted alerts of its kind."""
 LoadBalancerState = Literal["healthy", "degraded", "down", "unknown"]
 ChangeState = Literal["pending", "held", "applying", "applied", "published", "failed", "superseded"]
 
@@ -63,20 +63,24 @@ DNS_SERVER = "the DNS server"
 
 
 class Attention(NamedTuple):
-    """Something that people should know: a sentence that they can act on, and the next step.
-    ``since_wall``: since when it has been true, once the row is listed. ``part_of``: the subject of
-    the row that tells people of this one, too. ``status --check`` counts critical and warning rows
-    only."""
+    """An alert: a description of a condition, and the next step for the operator.
+
+    ``status --check`` counts only critical and warning alerts.
+    """
 
     severity: Severity
     kind: str
     subject: str
     since_wall: float
+    """When the condition began. Set when the alert is added to the alert list."""
     sentence: str
     next: str
     part_of: str | None = None
+    """The subject of another alert that already covers this one, if any."""
     facts: AlertFacts | None = NO_FACTS
-    """None if only the text is known: the alert comes from an older leader or from the journal."""
+    """Structured details; None if the alert comes as text only, from an older leader or the
+    journal.
+    """
 
     @classmethod
     def new(
@@ -88,7 +92,7 @@ class Attention(NamedTuple):
         next_step: str,
         facts: AlertFacts = NO_FACTS,
     ) -> Attention:
-        """For a list that finds out since when it has been true."""
+        """Create an alert without a start time; the alert list fills that in."""
         return cls(severity, kind, subject, 0.0, sentence, next_step, facts=facts)
 
 
@@ -97,14 +101,14 @@ def worst(severities: Iterable[Severity]) -> Severity:
 
 
 def urgency(row: Attention) -> tuple[object, ...]:
-    """Sorts rows: the worst first, then the oldest; of mere information, what died comes first."""
+    """Return an alert's sort key: most severe first, then oldest; outages lead the info alerts."""
     is_minor = row.severity == "info" and row.kind != OUTAGE
     rank = SEVERITIES.index(row.severity)
     return (rank, is_minor, row.since_wall, row.part_of is not None, row.kind, row.subject)
 
 
 class LogEntry(NamedTuple):
-    """One line of the event log; ``fields`` are plain values, free of secrets."""
+    """One entry of the event log. ``fields`` holds plain values and never contains secrets."""
 
     at_wall: float
     kind: str
@@ -113,31 +117,32 @@ class LogEntry(NamedTuple):
 
 
 class EndpointView(NamedTuple):
-    """``since_wall``: when the verdict last changed. ``counts_as``: after damping and overrides.
-
-    ``monitor_index`` finds the agents' votes in their reports; None when not in the list.
-    ``settles_wall``: when ``counts_as`` will follow the verdict, if that stands; None if it does.
-    ``asks``: the page of a plain address as visitors know it. ``others``: the indexes of its other
-    monitors.
-    """
+    """The status of one endpoint of a load balancer."""
 
     endpoint: Endpoint
     verdict: Verdict
     counts_as: Literal["living", "dead", "unknown", "drained"]
+    """The effective state, after flap damping and overrides."""
     since_wall: float
+    """When the health state (``verdict``) last changed."""
     override: Override | None
     published: bool
     flaps: int
     reason: str
     monitor_index: int | None
+    """The index of the endpoint's monitor in the agents' reports; None if it is not in the list."""
     settles_wall: float | None = None
+    """When ``counts_as`` will change to match the health state, if that holds; None if it matches.
+    """
     asks: str = ""
+    """For an auto-detected check, the URL as clients see it."""
     others: tuple[int, ...] = ()
+    """For an auto-detected check, the indexes of the address's other monitors."""
 
 
 @dataclass(frozen=True, slots=True)
 class Decision:
-    """What a load balancer's set was decided to be, and why."""
+    """The addresses that were chosen for a load balancer at one time, and the reason."""
 
     at_wall: float
     desired: tuple[str, ...]
@@ -146,7 +151,7 @@ class Decision:
 
 
 class SiteCounts(NamedTuple):
-    """Addresses at one site. ``dead``: by the agents' verdicts alone."""
+    """The numbers of addresses at one site. ``dead`` reflects the votes only, not overrides."""
 
     total: int = 0
     living: int = 0
@@ -155,75 +160,81 @@ class SiteCounts(NamedTuple):
 
 
 class SiteView(NamedTuple):
-    """One site in ``names`` load balancers. ``override``: an order on it in all of them."""
+    """The status of one site across all load balancers."""
 
     name: str
     names: int
+    """The number of load balancers with endpoints at the site."""
     counts: SiteCounts
     override: Override | None
+    """The override that applies to the site in all load balancers, if any."""
 
 
 class Death(NamedTuple):
-    """An address that the agents' verdicts alone call dead. ``endpoints``: how many publish it.
-    ``at_mono``: when it last lived; -inf: never since it is watched. ``published``: in DNS."""
+    """An address that is down according to the agents' votes, regardless of overrides."""
 
     address: str
     site: str
     endpoints: int
+    """The number of endpoints that have this address."""
     at_mono: float
+    """When the address was last up; -inf if it has been down since monitoring began."""
     published: bool
+    """Whether the address is still in DNS."""
 
 
 @dataclass(frozen=True, eq=False)
 class LoadBalancerView:
-    """``published``: what the provider holds as last read or written; None while never read.
-
-    ``living`` of ``total`` endpoints count as living. ``disputed``: endpoints on which fresh
-    agents contradict each other without a majority. ``history``: earlier decisions, newest last,
-    bounded. ``ttl`` (seconds) is that of the records in DNS; as configured, like
-    ``min_published``, where there are none. The endpoints' views are
-    drawn from ``draw`` when somebody first looks at them: of ten thousand that turn at once, few
-    are ever looked at.
-    ``families_lost``: "IPv4" or "IPv6" where all of its addresses are dead and only the other one
-    is in DNS. ``awaited``: new addresses that have had no verdict for too long, while others that
-    left the configuration stay for them. ``unserved``: nobody finds what is published here, as
-    ``sentence`` says. ``deaths``: addresses that the agents' verdicts alone call dead, ``dead``:
-    how many endpoints they have. ``down_since``: all addresses with the verdict "down", whatever
-    people ordered, and when it came (wall). ``sites``: as far as they are configured. ``sources``:
-    places where endpoints are found that the configuration does not list.
-    """
+    """The status of one load balancer."""
 
     name: str
     zone: str | None
     state: LoadBalancerState
     living: int
+    """How many of the ``total`` endpoints count as healthy."""
     total: int
     disputed: tuple[str, ...]
+    """The endpoints on which reporting agents disagree without reaching a majority."""
     desired: tuple[str, ...]
     published: tuple[str, ...] | None
+    """The addresses at the provider, as last read or written; None before the first read."""
     rule: str
     sentence: str
     frozen: str | None
     history: tuple[Decision, ...]
+    """A bounded list of earlier decisions, oldest first."""
     ttl: int
+    """The TTL of the records in DNS, in seconds; the configured TTL if there are no records."""
     min_published: int
     draw: Callable[[], tuple[EndpointView, ...]] = field(repr=False)
+    """Builds `endpoints` on first access. When thousands change at once, few are ever displayed."""
     families_lost: tuple[str, ...] = ()
+    """"IPv4" or "IPv6" if all addresses of that family are down and only the other one is in DNS.
+    """
     awaited: tuple[str, ...] = ()
+    """New addresses whose health has been unknown for too long; removed ones stay in DNS meanwhile.
+    """
     unserved: bool = False
+    """Whether clients cannot resolve the records published here; ``sentence`` explains why."""
     dead: int = 0
+    """The number of endpoints that the addresses in ``deaths`` have."""
     sites: Mapping[str, SiteCounts] = field(default_factory=dict)
     sources: tuple[str, ...] = ()
+    """The load balancer's discovery sources."""
     deaths: tuple[Death, ...] = ()
+    """The addresses that are down according to the agents' votes, regardless of overrides."""
     down_since: Mapping[str, float] = field(default_factory=dict)
+    """The wall-clock time at which each address that is voted down went down, regardless of
+    overrides.
+    """
     ttl_is_minimum: bool = False
     """Whether the provider stored ``ttl`` when dnslb asked for a lower one."""
 
     @cached_property
     def endpoints(self) -> tuple[EndpointView, ...]:
-        """In the order of the configuration; the same objects at each look."""
+        """The endpoint views in configuration order, built on first access and then cached."""
         drawn = self.draw()
-        # What it was drawn from includes the votes on all other endpoints.
+        # Drop the original closure, which keeps the votes on all other endpoints in memory.
         object.__setattr__(self, "draw", lambda: drawn)
         return drawn
 
@@ -231,9 +242,9 @@ class LoadBalancerView:
 def renewed(
     views: Mapping[str, LoadBalancerView], before: Mapping[str, LoadBalancerView]
 ) -> list[LoadBalancerView]:
-    """Those of ``views`` that are not in ``before``, in their order."""
-    # Both are mostly in the same order. So thousands that did not change are passed over without a
-    # look-up of each.
+    """Return the views that are new or have changed compared with ``before``, in order."""
+    # Both mappings usually have the same order, so a pairwise comparison skips thousands of
+    # unchanged views without a dictionary lookup for each.
     is_other = map(is_not, views.values(), chain(before.values(), repeat(None)))
     found = compress(views.values(), is_other)
     return [view for view in found if before.get(view.name) is not view]
@@ -241,52 +252,59 @@ def renewed(
 
 @dataclass(frozen=True, slots=True)
 class AgentView:
-    """``seen_mono``: when it last saw anything, on our monotonic clock; None: never. ``votes``:
-    those that count now, by monitor of the status; b"" if none does. ``is_disregarded``: its
-    reports arrive, but do not count, as ``sentence`` says."""
+    """The status of one health agent."""
 
     name: str
     fresh: bool
     suspect: bool
     seen_mono: float | None
+    """When the agent's latest report was produced, on the local monotonic clock; None if never."""
     report: Report | None
     healthy: int
     skew_s: float | None
     sentence: str
     votes: bytes = b""
+    """The votes that currently count, one byte per monitor in `Status.monitors`; empty if none do.
+    """
     is_disregarded: bool = False
+    """Whether the agent's reports arrive but are ignored; ``sentence`` explains why."""
 
 
 @dataclass(frozen=True, slots=True)
 class ZoneView:
-    """``blocked``: why nothing is written now (back-off, pause, refused), or None. ``error``: what
-    the newest of ``failures`` in a row said, at ``failed_wall``; ``refused``: the only names that
-    it concerns, none where it concerns all. ``lagging``, ``unasked``, ``unverified``: how
-    publication goes, as in `records.Sighting`. ``provider``: the name of the provider that it
-    belongs to, where there are several. ``is_verified``: whether some name servers must answer.
-    ``is_answered``: those that can be asked have answered all that stands in the zone.
-    ``answered``: the addresses that people get at names where a server answers others. ``silent``:
-    no name server gives an answer that counts. ``unsure``: names with a write whose result is not
-    known, so that they may soon have other records."""
+    """The status of one DNS zone."""
 
     name: str
     last_read_wall: float | None
     last_success_wall: float | None
     in_flight: bool
     failures: int
+    """The number of consecutive failed provider requests."""
     error: str | None
+    """The message of the latest failure, which occurred at ``failed_wall``."""
     blocked: str | None
+    """Why writes are currently blocked (back-off, pause or rejection); None if they are not."""
     lagging: tuple[Lag, ...] = ()
+    """See `Sighting.lagging`."""
     unasked: tuple[str, ...] = ()
+    """See `Sighting.unasked`."""
     unverified: str | None = None
+    """See `Sighting.unverified`."""
     failed_wall: float | None = None
     refused: tuple[str, ...] = ()
+    """The names that ``error`` affects; empty if it affects the whole zone."""
     provider: str = ""
+    """The name of the zone's provider, if there are several."""
     is_verified: bool = True
+    """Whether changes to the zone are verified against its name servers."""
     is_answered: bool = False
+    """Whether the reachable name servers have confirmed all current records."""
     answered: Mapping[RRsetKey, tuple[str, ...]] = field(default_factory=dict)
+    """For RRsets where a name server returns other records, the addresses that clients receive."""
     silent: bool = False
+    """Whether no name server gives a usable response."""
     unsure: frozenset[str] = frozenset()
+    """The names with a write whose outcome is unknown, so that their records may still change."""
     proxied: frozenset[str] = frozenset()
     """See `ZoneReading.proxied`."""
     not_serving: tuple[str, ...] = ()
@@ -296,14 +314,13 @@ class ZoneView:
 
     @property
     def is_observed(self) -> bool:
-        """Whether at least one name server was asked, and answered."""
+        """Whether at least one name server was queried and responded."""
         return self.unverified is None and not self.silent
 
 
 @dataclass(frozen=True, slots=True)
 class ChangeView:
-    """One change to one RRset through its life; wall instants. ``dropped``: held, and a person
-    decided to leave it. ``ttl_before``: of what stood there (seconds)."""
+    """The progress of one RRset change, from the decision to its publication."""
 
     id: str
     zone: str
@@ -323,28 +340,34 @@ class ChangeView:
     published_wall: float | None = None
     decided_to_applied_s: float | None = None
     dropped: bool = False
+    """Whether the change was held and the operator rejected it."""
     ttl_before: int = 0
+    """The TTL of the previous records, in seconds."""
     failed_to_applied_s: float | None = None
-    """From the first failed check of an address that it withdraws; None if it is no failover."""
+    """Seconds from a withdrawn address's first failed check until the write; None if not a
+    failover.
+    """
 
     @property
     def failover_s(self) -> float | None:
-        """Return the time from the first failed check until the name servers answered the change.
+        """The failover time: from the first failed check until the name servers returned the
+        change.
 
-        Until they do, or if none is queried, the time ends when the provider accepted it."""
+        Until they do, or if none is queried, it ends when the provider accepted the change.
+        """
         if self.failed_to_applied_s is None or self.applied_wall is None:
             return None
         return self.failed_to_applied_s + max(0.0, self.ended_wall - self.applied_wall)
 
     @property
     def cached_until_wall(self) -> float | None:
-        """Return when the previous answer expires from the resolvers' caches, once applied."""
+        """When the previous records expire from resolver caches; None if none were replaced yet."""
         is_replaced = self.applied_wall is not None and self.before
         return self.ended_wall + self.ttl_before if is_replaced else None
 
     @property
     def ended_wall(self) -> float:
-        """When its state last changed, as far as that is known."""
+        """The latest known time at which the change was created, applied or published."""
         return self.published_wall or self.applied_wall or self.created_wall
 
     @property
@@ -354,13 +377,15 @@ class ChangeView:
 
     @property
     def is_elsewhere(self) -> bool:
-        """Whether another instance wrote it, and only the stored state tells of it."""
+        """Whether another instance wrote the change, so that it is known only from the stored
+        state.
+        """
         return self.state == "applied" and self.plan_id is None
 
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """``gate``: why no write may go out yet (cold start, waiting out a predecessor), or None."""
+    """A snapshot of everything that the controller reports about itself."""
 
     revision: int
     at: Now
@@ -371,6 +396,9 @@ class Status:
     changes: tuple[ChangeView, ...]
     lease: Lease | None
     gate: str | None
+    """Why writes must still wait (cold start, or the previous leader's writes); None if they may
+    go.
+    """
     operator: OperatorState
     released: tuple[str, ...]
     attention: tuple[Attention, ...]
@@ -378,25 +406,27 @@ class Status:
     counters: Mapping[str, float]
     """Monotonic totals since the start, by name: writes, failures, withdrawals held, ..."""
     verdicts: Mapping[VerdictState, int] | None = None
-    """How many monitors have each verdict; None while nobody has counted."""
+    """The number of monitors in each health state; None until votes have been counted."""
     sites: tuple[SiteView, ...] = ()
     recent: RecentVotes = field(default_factory=RecentVotes, repr=False)
 
     def provider_of(self, name: str) -> str:
-        """Of a zone or load balancer; "" if it has no name, or the zone is not known."""
+        """Return the provider name of a zone or load balancer; "" if it is unnamed or unknown."""
         view = self.loadbalancers.get(name)
         zone = self.zones.get(name if view is None else view.zone or "")
         return "" if zone is None else zone.provider
 
     def meant(self, said: str, names: Iterable[str]) -> list[str]:
-        """Those of these zones or load balancers that an operator means; a plain name stands for
-        all its providers."""
+        """Return those of ``names`` that the operator's input ``said`` selects.
+
+        A name without ``@provider`` selects that name at all providers.
+        """
         plain = plain_name(said)
         alike = (name for name in names if plain_name(name) == plain)
         return [name for name in alike if said in ways_to_say(name, self.provider_of(name))]
 
     def pauses_on(self, zone: str | None, lb: str) -> list[Pause]:
-        """The widest first."""
+        """Return the pauses that cover a load balancer, widest scope first."""
         pauses = self.operator.pauses
         scopes = scopes_over(self.provider_of(zone or ""), zone, lb) if pauses else ()
         return [pauses[scope] for scope in dict.fromkeys(scopes) if scope in pauses]

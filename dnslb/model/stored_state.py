@@ -1,7 +1,7 @@
-"""The stored state that survives restarts and changes of leader.
+"""The persistent state that survives restarts and leader changes.
 
-It has ages instead of monotonic instants, which mean nothing to another process. Who loads it adds
-the time that has passed since it was composed (`safety.md` 5.6).
+It holds ages instead of monotonic instants, which are meaningless in another process. The loader
+adds the time that has passed since the state was composed (`safety.md` 5.6).
 """
 
 from __future__ import annotations
@@ -19,24 +19,26 @@ from dnslb.model.records import RRsetKey
 from dnslb.model.zone_holder import Holder, Naming
 
 EARLIER_MAX = 4
-"""How many older intentions of one RRset are kept beside the newest."""
+"""The maximum number of earlier unconfirmed writes that are remembered per RRset."""
 Member = tuple[str, str]
 """A published address: (load balancer, address)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Owned:
-    """An RRset that is ours. ``values``: what we last wrote or adopted. ``intended``: what we were
-    about to write. ``earlier``: what older writes with an unknown outcome may have left.
+    """The stored state of an RRset that dnslb manages.
 
-    Empty values mean that the RRset is known to be absent.
+    An empty tuple of addresses means that the RRset is known not to exist.
     """
 
     zone: str
     ttl: int
     values: tuple[str, ...]
+    """The addresses that were last written or adopted."""
     intended: tuple[str, ...] | None = None
+    """The addresses of a write that was about to be sent and is not yet confirmed."""
     earlier: tuple[tuple[str, ...], ...] = ()
+    """The addresses that earlier writes with an unknown outcome may have left in DNS."""
     asked_ttl: int | UnsetType = UNSET
     """The TTL that our write asked for, if the provider stored ``ttl`` instead. Otherwise it is
     left out of the stored state. Releases before 0.4.0 ignore it."""
@@ -46,100 +48,107 @@ class Owned:
 
     @property
     def newest(self) -> tuple[str, ...]:
-        """What is in DNS if the last write was done."""
+        """The addresses in DNS, assuming that the latest write succeeded."""
         return self.values if self.intended is None else self.intended
 
     @property
     def may_show(self) -> tuple[tuple[str, ...], ...]:
-        """All values that our own writes may have left in DNS."""
+        """Every set of addresses that our own writes may have left in DNS."""
         intended = () if self.intended is None else (self.intended,)
         return (self.values, *intended, *self.earlier)
 
 
 @dataclass(frozen=True, slots=True)
 class Window:
-    """The withdrawal window: addresses published when it opened, and those withdrawn since."""
+    """The current time window of the withdrawal limit."""
 
     age_s: float
     base: Mapping[str, int]
+    """The number of addresses that each load balancer had published when the window opened."""
     withdrawn: frozenset[Member] = frozenset()
+    """The addresses withdrawn since the window opened."""
 
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """Withdrawals from one RRset that wait for a person; an episode ends when none is left."""
+    """The withdrawals from one RRset that are held for approval."""
 
     episode: int
+    """The number of this hold. An episode ends when no withdrawal is held any more."""
     age_s: float
     addresses: frozenset[str]
 
 
 @dataclass(frozen=True, slots=True)
 class Flaps:
-    """What flap damping remembers of one address."""
+    """The flap damping state of one address."""
 
     count: int
-    """The flaps that still lengthen the wait."""
+    """The number of flaps that still lengthen the wait before the address is republished."""
     returned_age_s: float | None
     """Seconds since the last recovery."""
     changed_age_s: float
-    """Seconds since the last halving, flap or failure."""
+    """Seconds since the last flap, failure or halving of ``count``."""
     failures: int = 0
     """The failures within the last hour. Set only while ``count`` is 0."""
 
 
 @dataclass(frozen=True, slots=True)
 class GuardMemory:
-    """What the withdrawal guard has to remember. ``lost``: seconds since a verdict withdrew an
-    address. ``kept_out``: addresses that verdicts withdrew, and that return only when a person
-    approves it."""
+    """The persistent state of the withdrawal limit, flap damping and manual failback."""
 
     window: Window | None = None
     held: Mapping[RRsetKey, Held] = field(default_factory=dict)
     flaps: Mapping[Member, Flaps] = field(default_factory=dict)
     episodes: int = 0
     lost: Mapping[Member, float] = field(default_factory=dict)
+    """Seconds since each address was withdrawn for failing its health checks."""
     kept_out: frozenset[Member] = frozenset()
+    """The addresses that were withdrawn as unhealthy and need approval to be republished."""
 
 
 @dataclass(frozen=True, slots=True)
 class Precedent:
-    """The configuration by which the last writer decided. ``digest``: of all of it; "" if nobody
-    has written yet. ``prints``: digests of each load balancer, made and read by
-    `dnslb.decide.state.active_config`."""
+    """Digests of the configuration that the last DNS writer used."""
 
     digest: str = ""
+    """The digest of the whole configuration; "" if no instance has written yet."""
     prints: Mapping[str, bytes] = field(default_factory=dict)
+    """The digests of each load balancer, in the format of `dnslb.decide.state.active_config`."""
 
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """``places``: for each zone, a digest of the place (provider, server, owner id) where the
-    RRsets in ``owned`` are ours. Empty if an older release stored it; then they are ours where DNS
-    is written now. ``found``:
-    endpoints that the configuration does not list. ``ways``: what was learned of names with plain
-    addresses."""
+    """The controller's persistent state."""
 
     owned: Mapping[RRsetKey, Owned] = field(default_factory=dict)
     guard: GuardMemory = field(default_factory=GuardMemory)
     precedent: Precedent = field(default_factory=Precedent)
     places: Mapping[str, str] = field(default_factory=dict)
+    """By zone, a digest of the provider, server and owner id for which ``owned`` is valid.
+
+    Empty if an older release stored the state; ``owned`` then applies to the current provider.
+    """
     found: Found = field(default_factory=dict)
+    """The discovered endpoints, by discovery source."""
     ways: Ways = field(default_factory=dict)
+    """The auto-detected checks, by load balancer name."""
     naming: Naming = field(default_factory=dict)
-    """Which provider has the plain names of each zone."""
+    """The provider that owns the unqualified names of each zone."""
 
 
 @dataclass(frozen=True, slots=True)
 class RecordDecisions:
-    """What the lease holder stores before and after a write: RRsets that changed (None: not ours
-    any more), the whole state of the guard, and the places that changed ("": to be removed)."""
+    """The state change that the lease holder stores before and after each DNS write."""
 
     owned: Mapping[RRsetKey, Owned | None]
+    """The RRsets that changed; None removes one that is no longer managed."""
     guard: GuardMemory
+    """The complete guard state, which replaces the stored one."""
     places: Mapping[str, str] = field(default_factory=dict)
+    """The changed entries of `Checkpoint.places`; "" removes one."""
     naming: Mapping[str, Holder | None] = field(default_factory=dict)
-    """The holders that changed; None removes one."""
+    """The changed entries of `Checkpoint.naming`; None removes one."""
 
     def apply(self, checkpoint: Checkpoint) -> Checkpoint:
         kept = dict(checkpoint.owned)
@@ -159,7 +168,7 @@ class RecordDecisions:
 
 @dataclass(frozen=True, slots=True)
 class PutInForce:
-    """This configuration is in force from now on."""
+    """A state change that makes the given configuration the active one."""
 
     precedent: Precedent
 
@@ -169,14 +178,14 @@ class PutInForce:
 
 @dataclass(frozen=True, slots=True)
 class RecordIncidents:
-    """People know of these incidents, and of no others."""
+    """A state change that replaces the list of incidents for which notifications were sent."""
 
     incidents: tuple[Incident, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class RecordFound:
-    """These places have these endpoints from now on; None: the place is not configured any more."""
+    """A state change that sets the endpoints of discovery sources; None removes a source."""
 
     found: Mapping[str, tuple[Target, ...] | None]
 
@@ -187,7 +196,7 @@ class RecordFound:
 
 @dataclass(frozen=True, slots=True)
 class RecordWays:
-    """This is known of these names from now on; None: nothing any more."""
+    """A state change that sets the auto-detected checks of names; None removes a name's entry."""
 
     ways: Mapping[str, Known | None]
 
@@ -203,11 +212,12 @@ StateChange = (
 
 @dataclass(frozen=True, slots=True)
 class StoredState:
-    """Everything that a state store keeps. ``incidents``: those that people know of."""
+    """Everything that a state store persists."""
 
     operator: OperatorState = field(default_factory=OperatorState)
     checkpoint: Checkpoint = field(default_factory=Checkpoint)
     incidents: tuple[Incident, ...] = ()
+    """The open incidents for which notifications were sent."""
 
     def apply(self, change: StateChange) -> StoredState:
         if isinstance(change, RecordDecisions | PutInForce | RecordFound | RecordWays):

@@ -1,4 +1,4 @@
-"""Which names a wildcard answers for, and what creating such a name ends (RFC 4592)."""
+"""Finds the wildcard records that cover a name and that creating it would mask (RFC 4592)."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from dnslb.model.names import ancestors
 
 SIGNING_TYPES = frozenset({"RRSIG", "NSEC", "NSEC3"})
-"""A name server maintains these by itself, so they are never lost."""
+"""DNSSEC record types. The name server maintains them itself, so masking them loses nothing."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -16,7 +16,7 @@ class Wildcard:
     """A wildcard that answers for a name which does not exist."""
 
     owner: str
-    """Its own name, such as ``*.example.org``."""
+    """The wildcard's own name, such as ``*.example.org``."""
     rtypes: tuple[str, ...]
     """The types of its records, sorted; never empty."""
 

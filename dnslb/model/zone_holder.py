@@ -1,8 +1,8 @@
-"""Which provider has the plain names of a zone.
+"""Decides which provider owns a zone's unqualified names when several providers host the zone.
 
-All that is stored is stored by name, so a name must never pass from one provider to another while
-both may matter. A zone with one provider has plain names. Once it has several, the plain names stay
-with the provider that had them, and at all others they are ``name@provider``, for good.
+Stored state is keyed by name, so a name must never move from one provider to another while both are
+in use. A zone with one provider uses unqualified names. When more providers are added, the original
+one keeps those names, and the others permanently use ``name@provider``.
 """
 
 from __future__ import annotations
@@ -13,22 +13,25 @@ from typing import NamedTuple, Protocol
 from dnslb.model.names import of_closest_zone, provider_in
 
 PLACE_OF_ALL = ""
-"""In `Checkpoint.places`: stands for all zones that are not named there."""
+"""The key in `Checkpoint.places` that covers all zones without an entry of their own."""
 
 
 class Holder(NamedTuple):
-    """``provider``: has the plain names of a zone; "": none has. ``is_final``: the zone has had
-    several providers, so no other one will get them."""
+    """The provider that owns the unqualified names of a zone."""
 
     provider: str
+    """The provider's name; "" if no provider owns them."""
     is_final: bool = False
+    """Whether the assignment is permanent, because the zone has had several providers."""
 
 
 Naming = Mapping[str, Holder]
-"""By zone, with all below it; "" stands for all others. Empty without tables of providers."""
+"""The holder of each zone and its subzones; "" is the default. Empty without named providers."""
 
 
 class Keeper(Protocol):
+    """The attributes of a configured provider that `naming_for` needs."""
+
     @property
     def name(self) -> str: ...
 
@@ -57,5 +60,5 @@ def _holder(before: Holder | None, keepers: Sequence[Keeper], place: str | None)
         return Holder(keepers[0].name)
     if before is not None and any(one.name == before.provider for one in keepers):
         return Holder(before.provider, is_final=True)
-    # Older releases, and a provider without a table, leave only the place where they wrote.
+    # Older releases and unnamed providers store no holder, so match on their write destination.
     return Holder(next((one.name for one in keepers if one.place == place), ""), is_final=True)
