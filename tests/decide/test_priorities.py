@@ -35,7 +35,7 @@ def roles(**states: str) -> dict[str, str]:
     }
 
 
-def test_a_primary_is_the_reserve_of_its_replicas() -> None:
+def test_database_primary_is_the_standby_for_its_replicas() -> None:
     world = World(settings(replicas_then_primary())).start()
     world.vote_all(roles(a="primary", b="replica", c="replica"))
     world.wait(5)
@@ -59,7 +59,7 @@ def test_a_primary_is_the_reserve_of_its_replicas() -> None:
     assert world.status.loadbalancers[DB].state == "healthy"
 
 
-def test_after_a_failover_the_servers_change_their_places() -> None:
+def test_dns_follows_the_new_roles_after_a_database_failover() -> None:
     world = World(settings(replicas_then_primary())).start()
     world.vote_all(roles(a="primary", b="replica", c="replica"))
     world.wait(5)
@@ -71,7 +71,7 @@ def test_after_a_failover_the_servers_change_their_places() -> None:
     assert world.status.loadbalancers[DB].state == "healthy"
 
 
-def test_who_may_still_be_a_replica_is_not_made_a_reserve() -> None:
+def test_replicas_with_unknown_health_are_not_demoted_to_standby() -> None:
     world = World(settings(replicas_then_primary())).start()
     world.vote_all(roles(a="primary", b="replica", c="replica"))
     world.wait(5)
@@ -80,7 +80,7 @@ def test_who_may_still_be_a_replica_is_not_made_a_reserve() -> None:
     assert world.dns(DB) == (B, C)
 
 
-def test_an_order_on_the_address_holds_in_each_role() -> None:
+def test_drain_of_an_address_applies_at_each_of_its_priorities() -> None:
     world = World(settings(replicas_then_primary())).start()
     world.vote_all(roles(a="primary", b="replica", c="replica"))
     world.wait(5)
@@ -92,7 +92,9 @@ def test_an_order_on_the_address_holds_in_each_role() -> None:
 
 
 @pytest.mark.parametrize("swapped", [False, True])
-def test_which_check_has_which_priority_is_part_of_the_configuration(swapped: bool) -> None:
+def test_swapping_the_priorities_of_two_checks_changes_the_config_fingerprint(
+    swapped: bool,
+) -> None:
     one, two = ("replica", "primary") if swapped else ("primary", "replica")
     lb = balancer(
         DB, endpoint(f"http://{A}:8008/{one}"), endpoint(f"http://{A}:8008/{two}", priority=1)
@@ -103,7 +105,7 @@ def test_which_check_has_which_priority_is_part_of_the_configuration(swapped: bo
     assert (prints_of(lb)[5:] == prints_of(first)[5:]) is not swapped
 
 
-def test_where_one_address_is_enough_the_others_are_not_missed() -> None:
+def test_enough_1_reports_healthy_while_one_address_is_up() -> None:
     """Only the primary of a database answers at /primary, and after a failover only the new one."""
     lb = balancer(DB, A, B, C, enough=1)
     world = World(settings(lb)).start()
@@ -124,7 +126,7 @@ def test_where_one_address_is_enough_the_others_are_not_missed() -> None:
     assert world.status.loadbalancers[DB].state == "healthy"
 
 
-def test_where_all_are_expected_the_others_stay_a_while_after_an_outage() -> None:
+def test_without_enough_a_down_address_stays_published_briefly_after_an_outage() -> None:
     world = World(settings(balancer(DB, A, B, C))).start()
     world.vote_all({A: "up", B: "down", C: "down"})
     world.wait(5)

@@ -41,7 +41,7 @@ def test_more_than_half_of_all_configured_agents_decide(agents: int) -> None:
 
 
 @given(st.lists(st.tuples(*[st.sampled_from((UNKNOWN, UP, DOWN))] * 4)))
-def test_a_monitor_changed_if_its_votes_are_counted_otherwise(monitors) -> None:
+def test_changed_since_lists_exactly_the_monitors_whose_vote_result_differs(monitors) -> None:
     """Each monitor has two votes from before, and two of now."""
     columns = [bytes(m[i] for m in monitors) for i in range(4)]
     before, now = (count_votes(votes, len(monitors), 2) for votes in (columns[:2], columns[2:]))
@@ -50,7 +50,7 @@ def test_a_monitor_changed_if_its_votes_are_counted_otherwise(monitors) -> None:
 
 
 @pytest.mark.parametrize("agents", range(1, 8))
-def test_losing_an_agent_never_makes_a_verdict_of_down(agents: int) -> None:
+def test_losing_an_agent_never_turns_an_endpoint_down(agents: int) -> None:
     for votes in itertools.product((UNKNOWN, UP, DOWN), repeat=agents):
         for lost in range(agents):
             silent = (*votes[:lost], UNKNOWN, *votes[lost + 1 :])
@@ -67,7 +67,7 @@ def test_one_agent_of_three_or_more_never_decides_alone(agents: int) -> None:
 
 
 @pytest.mark.parametrize("agents", [3, 4, 5, 7])
-def test_silence_alone_never_changes_dns(agents: int) -> None:
+def test_agents_that_stop_reporting_never_change_dns(agents: int) -> None:
     names = tuple(f"a{i}" for i in range(agents))
     for silent in range(1, agents + 1):
         world = World(settings(balancer(NAME, *ADDRESSES), agents=names)).start()
@@ -163,7 +163,7 @@ class Walk:
 
 @WALKS
 @given(walks())
-def test_no_walk_touches_what_is_foreign_or_empties_the_name(
+def test_no_event_sequence_changes_foreign_records_or_empties_the_name(
     steps: list[tuple[object, ...]],
 ) -> None:
     walk = Walk()
@@ -173,7 +173,9 @@ def test_no_walk_touches_what_is_foreign_or_empties_the_name(
 
 @WALKS
 @given(walks())
-def test_after_any_walk_life_is_published_again(steps: list[tuple[object, ...]]) -> None:
+def test_healthy_addresses_are_republished_after_any_event_sequence(
+    steps: list[tuple[object, ...]],
+) -> None:
     walk = Walk()
     for step in steps:
         walk.take(step)
@@ -195,7 +197,9 @@ def test_after_any_walk_life_is_published_again(steps: list[tuple[object, ...]])
 
 @WALKS
 @given(st.permutations(range(3)), st.permutations(range(4)))
-def test_order_changes_nothing(agents: list[int], addresses: list[int]) -> None:
+def test_result_is_independent_of_the_order_of_agents_and_addresses(
+    agents: list[int], addresses: list[int]
+) -> None:
     ends = []
     for order, places in ((range(3), range(4)), (agents, addresses)):
         shuffled = [ADDRESSES[i] for i in places]
@@ -215,7 +219,7 @@ def test_order_changes_nothing(agents: list[int], addresses: list[int]) -> None:
 
 @WALKS
 @given(st.sets(st.integers(1, 20)), st.sampled_from([0.0, 0.25, 0.5, 0.9]))
-def test_no_window_loses_more_than_its_share(dead: set[int], share: float) -> None:
+def test_withdrawals_per_window_never_exceed_the_limit(dead: set[int], share: float) -> None:
     addresses = [f"192.0.2.{i}" for i in range(1, 21)]
     given_settings = settings(balancer(NAME, *addresses))
     guard = replace(given_settings.guard, max_withdraw_total=share)

@@ -51,7 +51,7 @@ def run(world: Divided, *down: str) -> Divided:
     return world
 
 
-def test_each_zone_is_written_as_its_provider_needs_it() -> None:
+def test_each_zone_is_written_according_to_its_provider_capabilities() -> None:
     world = divided()
     world.start()
     run(world)
@@ -63,7 +63,7 @@ def test_each_zone_is_written_as_its_provider_needs_it() -> None:
     }
 
 
-def test_a_silent_provider_delays_nothing_at_the_others() -> None:
+def test_unresponsive_provider_does_not_delay_other_providers() -> None:
     world = divided(silent=("example.org",))
     world.start()
     world.vote_all("up")
@@ -76,7 +76,7 @@ def test_a_silent_provider_delays_nothing_at_the_others() -> None:
     assert world.dns(WWW) == ()
 
 
-def test_what_is_ours_is_known_at_each_place_after_a_restart() -> None:
+def test_record_ownership_at_each_provider_survives_a_restart() -> None:
     world = divided()
     world.start()
     state = run(world).state
@@ -89,7 +89,7 @@ def test_what_is_ours_is_known_at_each_place_after_a_restart() -> None:
     assert (again.dns(WWW), again.dns(CORP), again.held()) == (TWO[1:], TWO[1:], [])
 
 
-def test_another_place_of_one_provider_is_a_first_contact_there_only() -> None:
+def test_changing_the_location_of_one_provider_makes_only_its_records_unmanaged() -> None:
     world = divided()
     world.start()
     run(world)
@@ -115,7 +115,7 @@ def test_a_zone_that_goes_to_another_provider_is_left_alone_at_the_old_one() -> 
     assert len(world.held()) == 1
 
 
-def test_no_provider_writes_to_a_zone_of_another() -> None:
+def test_provider_never_writes_to_a_zone_assigned_to_another_provider() -> None:
     """`internal` has all of corp.example, but is only to have a part of it."""
     world = divided(PUBLIC, replace(INTERNAL, zones=(CORP,)))
     world.start()
@@ -131,7 +131,7 @@ def test_no_provider_writes_to_a_zone_of_another() -> None:
     assert view.sentence.endswith("; 2 of 2 addresses healthy")
 
 
-def test_a_write_that_ends_after_the_zone_went_elsewhere_makes_nothing_ours() -> None:
+def test_write_finishing_after_its_zone_changed_provider_grants_no_ownership() -> None:
     world = divided()
     world.start()
     run(world)

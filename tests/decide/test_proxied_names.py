@@ -78,7 +78,7 @@ def test_proxy_setting_of_a_deleted_name_survives_a_restart(last_seen: set[str])
         (balancer(WWW, A, B, when_all_down="none"), "could expose the origin server"),
     ],
 )
-def test_configuration_that_the_proxy_rules_out_is_critical(
+def test_config_incompatible_with_the_proxy_raises_a_critical_alert(
     www: LoadBalancer, cause: str | None
 ) -> None:
     alerts = [row for row in started(www).status.attention if row.kind == "not-ready"]

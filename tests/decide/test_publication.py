@@ -51,7 +51,7 @@ def lag(server: str = "ns2", overdue: bool = True, silent: bool = False) -> Lag:
 # ------------------------------------------------------------------------ applied and published
 
 
-def test_what_was_applied_is_expected_of_the_servers() -> None:
+def test_applied_change_is_queued_for_verification_on_the_name_servers() -> None:
     world = applied()
     expected = world.expected[ZONE][KEY]
     assert expected.rrset == RRset(KEY, 60, (A, B))
@@ -62,7 +62,7 @@ def test_what_was_applied_is_expected_of_the_servers() -> None:
     )
 
 
-def test_what_all_servers_answer_is_published() -> None:
+def test_change_is_marked_published_once_all_name_servers_return_it() -> None:
     world = applied()
     world.wait(1)
     see(world, KEY)
@@ -71,7 +71,7 @@ def test_what_all_servers_answer_is_published() -> None:
     assert ("published", f"{KEY}: verified on all queried name servers after 0.25 s") in world.log
 
 
-def test_an_answer_to_what_was_expected_before_proves_nothing() -> None:
+def test_verification_of_an_earlier_change_does_not_publish_a_later_one() -> None:
     """The same set can be applied twice: only the second time counts, when it is wanted."""
     world = applied()
     before = Seen(world.expected[ZONE][KEY], 0.5)
@@ -104,7 +104,7 @@ def test_verification_changes_nothing_that_is_written() -> None:
     assert world.dns(WWW) == (A, B)
 
 
-def test_a_server_that_may_show_another_view_has_a_row_that_speaks_of_views() -> None:
+def test_alert_mentions_views_only_for_a_server_that_may_serve_another_view() -> None:
     world = applied()
     lags = replace(lag(), other_view=True), lag("ns3")
     world.feed(PublicationChecked(Sighting(ZONE, lagging=lags)))
@@ -118,21 +118,21 @@ def test_a_server_that_may_show_another_view_has_a_row_that_speaks_of_views() ->
 # -------------------------------------------------------------------- what is expected no longer
 
 
-def test_what_somebody_else_wrote_is_not_expected_to_be_ours() -> None:
+def test_externally_changed_record_is_not_verified() -> None:
     world = applied(drift="report")
     world.publish(WWW, "192.0.2.99")
     world.command("sync")
     assert world.expected[ZONE].keys() == {RRsetKey(API, "A")}
 
 
-def test_names_that_left_the_configuration_are_expected_no_longer() -> None:
+def test_names_removed_from_the_config_are_no_longer_verified() -> None:
     world = applied()
     world.settings = replace(world.settings, loadbalancers=world.settings.loadbalancers[:1])
     world.feed(SettingsChanged(world.settings))
     assert world.expected[ZONE].keys() == {KEY}
 
 
-def test_without_the_right_to_write_nothing_is_expected() -> None:
+def test_verification_and_its_alerts_stop_when_the_lease_is_lost() -> None:
     world = applied()
     world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(),), unverified="why not")))
     assert world.kinds() == ["not-published", "not-verified"]
@@ -153,7 +153,7 @@ def restarted(world: World, **options: object) -> World:
     return World(settings_, records=world.records, now=world.now, state=world.state).start()
 
 
-def test_what_stands_as_we_left_it_is_asked_for_once_a_lease_begins() -> None:
+def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     """A server that lagged before a restart lags after it, and somebody has to say so."""
     world = restarted(applied())
     assert world.expected[ZONE].keys() == {KEY, RRsetKey(API, "A")}
@@ -171,7 +171,7 @@ def test_what_stands_as_we_left_it_is_asked_for_once_a_lease_begins() -> None:
     assert world.expected == {}
 
 
-def test_what_was_right_before_the_first_start_is_asked_for_too() -> None:
+def test_records_already_correct_at_first_start_are_verified() -> None:
     """Nothing is written then, and the name servers may still answer something else."""
     before = applied()
     world = restarted(World(before.settings, records=before.records))
@@ -184,7 +184,7 @@ def test_what_was_right_before_the_first_start_is_asked_for_too() -> None:
     assert "not-published" in world.kinds()
 
 
-def test_each_lease_begins_so_and_a_change_takes_the_place_of_what_stood() -> None:
+def test_each_lease_restarts_verification_and_a_change_replaces_the_expectation() -> None:
     world = restarted(applied())
     before = world.expected[ZONE][KEY]
     world.feed(LeaseChanged(None))
@@ -200,7 +200,7 @@ def test_each_lease_begins_so_and_a_change_takes_the_place_of_what_stood() -> No
     assert expected.rrset == RRset(KEY, 60, (A,))
 
 
-def test_what_is_not_ours_is_expected_of_nobody() -> None:
+def test_nothing_is_verified_at_startup_for_drifted_records_or_when_disabled() -> None:
     world = applied()
     world.publish(WWW, "192.0.2.99")
     assert restarted(world, drift="report").expected[ZONE].keys() == {RRsetKey(API, "A")}
@@ -211,7 +211,7 @@ def test_what_is_not_ours_is_expected_of_nobody() -> None:
 # ----------------------------------------------------------------------------- what people see
 
 
-def test_a_server_that_is_overdue_is_named_until_it_catches_up() -> None:
+def test_overdue_name_server_raises_an_alert_until_it_catches_up() -> None:
     world = applied()
     world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(overdue=False),))))
     assert world.status.zones[ZONE].lagging == (lag(overdue=False),)
@@ -229,7 +229,7 @@ def test_a_server_that_is_overdue_is_named_until_it_catches_up() -> None:
     assert told == ["not-published", "caught-up"]
 
 
-def test_a_server_that_goes_on_lagging_is_not_said_to_have_caught_up() -> None:
+def test_name_server_that_still_lags_is_not_logged_as_caught_up() -> None:
     """After another change it is not overdue for a moment."""
     world = applied()
     for overdue in (True, False, True):
@@ -239,7 +239,7 @@ def test_a_server_that_goes_on_lagging_is_not_said_to_have_caught_up() -> None:
     assert [kind for kind, _ in world.log][-1] == "caught-up"
 
 
-def test_a_silent_server_is_not_said_to_answer_something_else() -> None:
+def test_unresponsive_name_server_is_not_reported_as_returning_wrong_data() -> None:
     world = applied()
     world.feed(PublicationChecked(Sighting(ZONE, lagging=(lag(silent=True),))))
     (row,) = world.status.attention
@@ -249,14 +249,14 @@ def test_a_silent_server_is_not_said_to_answer_something_else() -> None:
     )
 
 
-def test_a_server_on_this_machine_that_lost_the_zone_may_stand_in_no_ns_record() -> None:
+def test_advice_for_a_local_server_that_refuses_the_zone_omits_ns_records() -> None:
     refuses = replace(lag(silent=True), rcode="REFUSED")
     there = phrases.way_to_the_newest(refuses, "file")
     here = phrases.way_to_the_newest(replace(refuses, is_here=True), "file")
     assert ("NS records" in there, "NS records" in here) == (True, False)
 
 
-def test_where_nobody_can_be_asked_the_changes_stay_applied_and_a_row_says_why() -> None:
+def test_unverifiable_change_stays_applied_and_an_alert_gives_the_reason() -> None:
     world = applied()
     world.feed(PublicationChecked(Sighting(ZONE, unverified="ns9.example.org has no address")))
     (row,) = world.status.attention
@@ -266,7 +266,7 @@ def test_where_nobody_can_be_asked_the_changes_stay_applied_and_a_row_says_why()
     assert newest(world).state == "applied"
 
 
-def test_where_nobody_asks_nothing_is_expected_and_the_zone_says_why() -> None:
+def test_disabled_verification_is_shown_in_the_zone_status_without_an_alert() -> None:
     world = applied(unverified="-verify-servers is off")
     assert world.expected == {}
     assert world.status.zones[ZONE].unverified == "-verify-servers is off"
@@ -277,7 +277,7 @@ def test_where_nobody_asks_nothing_is_expected_and_the_zone_says_why() -> None:
 # -------------------------------------------------------------------------------------- values
 
 
-def test_order_and_a_lower_ttl_are_as_good_and_anything_else_is_not() -> None:
+def test_response_may_differ_from_the_expected_only_by_order_or_a_lower_ttl() -> None:
     expected = Expected(KEY, RRset(KEY, 60, (A, B)), "p", 0.0, 0.0)
     assert expected.is_met_by((B, A), 60)
     assert expected.is_met_by((A, B), 5)
@@ -318,7 +318,7 @@ def finish(world: World, count: int) -> None:
     world.waiting += rest
 
 
-def test_while_many_writes_wait_nothing_is_verified() -> None:
+def test_verification_is_deferred_while_many_writes_are_pending() -> None:
     world = many()
     finish(world, 10)
     assert world.expected == {}
@@ -328,7 +328,7 @@ def test_while_many_writes_wait_nothing_is_verified() -> None:
     assert len(world.expected) == 40
 
 
-def test_writes_that_do_not_end_put_verification_off_for_seconds_only() -> None:
+def test_stuck_writes_defer_verification_for_only_five_seconds() -> None:
     world = many()
     finish(world, 10)
     world.wait(4.5)
@@ -337,7 +337,7 @@ def test_writes_that_do_not_end_put_verification_off_for_seconds_only() -> None:
     assert len(world.expected) == 10
 
 
-def test_the_verifier_is_told_of_many_zones_bit_by_bit() -> None:
+def test_verification_of_many_zones_starts_in_batches() -> None:
     """Each begins tasks in the event loop."""
     world = many(120)
     written = ZonesAnswered(tuple(world._write(plan) for plan in world.waiting))
@@ -350,7 +350,7 @@ def test_the_verifier_is_told_of_many_zones_bit_by_bit() -> None:
     assert len(world.expected) == 120
 
 
-def test_what_is_asked_for_already_is_corrected_at_once() -> None:
+def test_running_verification_is_updated_immediately_on_reload() -> None:
     world = many()
     finish(world, 10)
     world.wait(5.5)
@@ -363,7 +363,7 @@ def test_what_is_asked_for_already_is_corrected_at_once() -> None:
     assert world.expected[zone] == {}
 
 
-def test_a_loopback_address_in_dns_needs_a_person() -> None:
+def test_published_loopback_address_raises_a_warning() -> None:
     lb = balancer(
         "www.example.org",
         endpoint("http://127.0.0.1:80"),

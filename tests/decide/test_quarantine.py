@@ -64,7 +64,7 @@ def test_one_refused_name_does_not_hold_up_the_others(bad: str) -> None:
 
 
 @pytest.mark.parametrize("bad", [NAMES[:1], NAMES[1:3], NAMES[2:]])
-def test_where_others_are_accepted_they_need_not_wait(bad: list[str]) -> None:
+def test_accepted_names_fail_over_within_seconds_despite_refused_names(bad: list[str]) -> None:
     """With other providers than BIND, a refusal would delay the failover by half a minute."""
     world = picky(*bad)
     turn(world, "down")
@@ -72,7 +72,7 @@ def test_where_others_are_accepted_they_need_not_wait(bad: list[str]) -> None:
     assert shown(world) == [2 if name in bad else 1 for name in NAMES]
 
 
-def test_one_among_many_is_found_by_halves() -> None:
+def test_one_refused_name_among_many_is_isolated_by_bisection() -> None:
     names = [f"w{i}.example.org" for i in range(250)]
     world = Picky(settings(*[balancer(name, "192.0.2.1") for name in names]))
     world.bad = (names[170],)
@@ -83,7 +83,7 @@ def test_one_among_many_is_found_by_halves() -> None:
     assert world.asked <= 21
 
 
-def test_while_one_is_refused_others_change_at_once() -> None:
+def test_other_names_change_immediately_while_one_is_quarantined() -> None:
     world = picky(NAMES[0])
     turn(world, "down")
     world.wait(300)
@@ -95,7 +95,7 @@ def test_while_one_is_refused_others_change_at_once() -> None:
         assert len(world.dns(NAMES[i])) == 1
 
 
-def test_all_refused_are_tried_ever_more_slowly() -> None:
+def test_retries_back_off_when_all_names_are_refused() -> None:
     """Wrong credentials are not the fault of a name: no storm of single tries."""
     world = picky(*NAMES)
     turn(world, "down")
@@ -111,7 +111,7 @@ def test_all_refused_are_tried_ever_more_slowly() -> None:
     assert "zone-error" not in world.kinds()
 
 
-def test_a_person_can_have_it_tried_again_at_once() -> None:
+def test_sync_retries_a_refused_name_immediately() -> None:
     world = picky(NAMES[2])
     turn(world, "down")
     world.wait(120)
@@ -122,7 +122,7 @@ def test_a_person_can_have_it_tried_again_at_once() -> None:
     assert "zone-error" not in world.kinds()
 
 
-def test_two_refused_names_stay_aside() -> None:
+def test_two_refused_names_stay_quarantined_until_they_are_accepted() -> None:
     world = picky(NAMES[1], NAMES[3])
     turn(world, "down")
     world.wait(400)
@@ -153,7 +153,7 @@ def failed(world: World) -> list[str]:
 
 
 @pytest.mark.parametrize("count", [1, 2, 5])
-def test_where_asking_costs_little_a_cause_that_is_gone_is_noticed_within_seconds(
+def test_refused_names_are_retried_within_seconds_if_provider_calls_are_cheap(
     count: int,
 ) -> None:
     """Nothing tells that a zone was thawed, or that the server has another policy."""
@@ -172,7 +172,7 @@ def test_where_asking_costs_little_a_cause_that_is_gone_is_noticed_within_second
     assert "zone-error" not in world.kinds()
 
 
-def test_each_refused_name_has_its_turn() -> None:
+def test_every_refused_name_is_eventually_retried() -> None:
     world = picky(*NAMES, kind=Cheap)
     turn(world, "down")
     world.wait(900)
@@ -233,7 +233,7 @@ def test_a_name_keeps_its_only_family_while_the_other_is_refused() -> None:
     assert world.dns(name) == (first,)
 
 
-def test_two_families_that_are_refused_cause_no_storm() -> None:
+def test_refusal_of_both_address_families_causes_no_retry_storm() -> None:
     """A frozen zone: each try costs, and none helps."""
     both = [balancer(name, *pair(i), f"2001:db8::{i}") for i, name in enumerate(NAMES)]
     world = Picky(settings(*both))

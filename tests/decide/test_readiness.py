@@ -107,7 +107,7 @@ def test_alert_ends_with_the_lease() -> None:
     assert world.alerts() == []
 
 
-def test_failed_check_is_repeated_sooner_only_where_reading_is_cheap() -> None:
+def test_failed_readiness_check_is_retried_sooner_only_if_reads_are_cheap() -> None:
     cheap = started({NAMES[0]: INCLUDED}, capabilities=Capabilities(refused_s_max=10.0))
     costly = started({NAMES[0]: INCLUDED})
     for world in (cheap, costly):
@@ -128,7 +128,7 @@ def test_blocked_names_do_not_delay_the_others(blocked: list[str]) -> None:
     assert (len(world.applied), world.attempts) == (1, 2)
 
 
-def test_blocked_name_whose_writes_end_unknown_does_not_delay_a_later_failover() -> None:
+def test_blocked_name_with_unknown_write_outcomes_does_not_delay_a_later_failover() -> None:
     world = started({NAMES[0]: INCLUDED})
     world.failure = Failure("unknown", "no signed response")
     world.vote_all({pair(0)[0]: "down"})

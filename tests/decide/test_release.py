@@ -32,7 +32,7 @@ def test_released_records_stay_and_are_listed() -> None:
     assert world.kinds() == ["released"]
 
 
-def test_records_that_are_gone_are_not_said_to_stay() -> None:
+def test_alert_for_a_released_name_without_records_reports_no_addresses() -> None:
     world = released()
     world.publish(OLD)
     world.publish(OLD, rtype="AAAA")
@@ -44,7 +44,7 @@ def test_records_that_are_gone_are_not_said_to_stay() -> None:
     assert world.status.attention == ()
 
 
-def test_a_deletion_is_done_once() -> None:
+def test_completed_deletion_does_not_apply_when_the_name_is_released_again() -> None:
     """It ends with the deletion: a name that returns and leaves again is released, not deleted."""
     world = released()
     assert world.command("release", OLD, delete=True).ok
@@ -63,7 +63,7 @@ def test_a_deletion_is_done_once() -> None:
     assert world.status.released == (OLD,)
 
 
-def test_a_name_that_returns_before_its_deletion_is_not_deleted() -> None:
+def test_pending_deletion_is_cancelled_if_the_name_is_configured_again() -> None:
     world = released()
     assert world.command("pause").ok
     assert world.command("release", OLD, delete=True).ok
@@ -77,7 +77,7 @@ def test_a_name_that_returns_before_its_deletion_is_not_deleted() -> None:
     assert world.dns(OLD) == ("192.0.2.2",)
 
 
-def test_a_name_with_a_mistake_in_its_configuration_is_not_released() -> None:
+def test_name_with_a_config_error_is_not_released() -> None:
     """Its records stay as they are, whatever is known of them (`safety.md` 3.4)."""
     faulty = LoadBalancer(OLD, (), fault="its configuration has a mistake: x")
     world = World(settings(KEPT, GONE)).start()
@@ -113,7 +113,7 @@ def test_a_pause_holds_a_deletion_back() -> None:
     assert world.dns(OLD) == ()
 
 
-def test_what_somebody_else_changed_is_not_deleted() -> None:
+def test_externally_changed_record_is_not_deleted() -> None:
     world = released()
     world.publish(OLD, "203.0.113.9")
     assert world.command("release", OLD, delete=True).ok
@@ -130,7 +130,7 @@ def test_a_released_name_can_be_forgotten() -> None:
     assert not [key for key in world.state.checkpoint.owned if key.name == OLD]
 
 
-def test_a_deletion_in_a_zone_that_is_gone_can_be_called_off() -> None:
+def test_pending_deletion_in_a_zone_that_no_longer_exists_can_be_cancelled() -> None:
     """The domain was given up, and with it its zone."""
     world = released()
     world.refuse_reads("there is no such zone")

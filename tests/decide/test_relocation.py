@@ -42,7 +42,7 @@ def run(world: World, *down: str) -> World:
     return world
 
 
-def test_at_the_same_place_what_was_ours_is_ours() -> None:
+def test_records_stay_owned_if_the_provider_location_is_unchanged() -> None:
     world = world_at("a", left_at("a"), capabilities=MARKED)
     world.publish(NAME, FOREIGN)
     run(world.start())
@@ -50,7 +50,7 @@ def test_at_the_same_place_what_was_ours_is_ours() -> None:
 
 
 @pytest.mark.parametrize("capabilities", [Capabilities(), SHARED, MARKED])
-def test_another_place_is_a_first_contact(capabilities: Capabilities) -> None:
+def test_records_at_a_new_provider_location_are_unmanaged(capabilities: Capabilities) -> None:
     world = world_at("b", left_at("a"), capabilities=capabilities)
     world.publish(NAME, FOREIGN)
     run(world.start())
@@ -72,7 +72,7 @@ def test_another_place_is_a_first_contact(capabilities: Capabilities) -> None:
         (None, THREE),
     ],
 )
-def test_a_marker_of_ours_says_that_the_new_server_has_our_zone(
+def test_records_stay_owned_at_a_new_server_that_has_our_ownership_marker(
     marker: FencingToken | None, after: tuple[str, ...]
 ) -> None:
     """A standby primary, at a moment when an address has to go."""
@@ -85,7 +85,7 @@ def test_a_marker_of_ours_says_that_the_new_server_has_our_zone(
     assert len(world.held()) == (after == THREE)
 
 
-def test_each_zone_is_judged_by_itself() -> None:
+def test_ownership_after_relocation_is_decided_per_zone() -> None:
     world = world_at("b", left_at("a", NAME, OTHER), NAME, OTHER, capabilities=MARKED)
     world.markers["example.net"] = OURS
     world.publish(NAME, FOREIGN)
@@ -95,7 +95,7 @@ def test_each_zone_is_judged_by_itself() -> None:
     assert world.state.checkpoint.places == {PLACE_OF_ALL: "b"}
 
 
-def test_the_answer_is_durable_before_the_marker_names_us() -> None:
+def test_relocation_result_is_stored_before_the_ownership_marker_is_written() -> None:
     """A crash between the two must not turn a first contact into a zone of ours."""
     world = world_at("b", left_at("a"), capabilities=MARKED)
     world.publish(NAME, FOREIGN)
@@ -112,7 +112,7 @@ def test_the_answer_is_durable_before_the_marker_names_us() -> None:
     assert again.dns(NAME) == (FOREIGN,)
 
 
-def test_what_an_older_release_stored_belongs_to_the_first_place_it_is_loaded_at() -> None:
+def test_state_of_an_older_release_is_bound_to_the_first_provider_location() -> None:
     state = left_at("a")
     state = replace(state, checkpoint=replace(state.checkpoint, places={}))
     upgraded = world_at("a", state, capabilities=MARKED)
@@ -125,7 +125,7 @@ def test_what_an_older_release_stored_belongs_to_the_first_place_it_is_loaded_at
     assert moved.dns(NAME) == (FOREIGN,)
 
 
-def test_a_change_with_nothing_to_write_in_between_is_remembered_too() -> None:
+def test_provider_location_is_stored_even_if_dns_needs_no_write() -> None:
     state = left_at("a")
     state = replace(state, checkpoint=replace(state.checkpoint, places={}))
     upgraded = world_at("a", state, capabilities=MARKED)
@@ -136,7 +136,7 @@ def test_a_change_with_nothing_to_write_in_between_is_remembered_too() -> None:
 
 
 @pytest.mark.parametrize("ours", [True, False])
-def test_released_names_follow_their_zone(ours: bool) -> None:
+def test_released_names_stay_owned_only_if_the_relocated_zone_has_our_marker(ours: bool) -> None:
     world = world_at("b", left_at("a", NAME, GONE), capabilities=MARKED)
     if ours:
         world.markers["example.org"] = OURS
@@ -147,7 +147,7 @@ def test_released_names_follow_their_zone(ours: bool) -> None:
     assert world.dns(GONE) == (() if ours else THREE)
 
 
-def test_a_marker_that_cannot_be_read_leaves_the_zone_alone_until_it_can() -> None:
+def test_relocated_zone_is_not_written_until_its_marker_is_readable() -> None:
     world = world_at("b", left_at("a"), capabilities=MARKED)
     world.markers["example.org"] = OURS
     world.publish(NAME, FOREIGN)
@@ -161,7 +161,9 @@ def test_a_marker_that_cannot_be_read_leaves_the_zone_alone_until_it_can() -> No
 
 
 @pytest.mark.parametrize("stands", [THREE, (*THREE[:2], FOREIGN)])
-def test_a_shared_directory_may_have_another_name_on_each_member(stands: tuple[str, ...]) -> None:
+def test_shared_directory_at_another_path_is_recognized_by_its_records(
+    stands: tuple[str, ...],
+) -> None:
     """No marker tells, but what stands there does: an address that died is withdrawn."""
     world = world_at("b", left_at("a", capabilities=SHARED), capabilities=SHARED)
     world.publish(NAME, *stands)
@@ -169,7 +171,7 @@ def test_a_shared_directory_may_have_another_name_on_each_member(stands: tuple[s
     assert world.dns(NAME) == (THREE[1:] if stands == THREE else stands)
 
 
-def test_a_follower_knows_what_a_member_with_another_place_published() -> None:
+def test_follower_shows_records_published_by_a_member_with_another_location() -> None:
     """Members of one cluster may have keys and mount paths of their own."""
     world = world_at("b", left_at("a"), capabilities=MARKED)
     run(world.start(lease=False))
@@ -180,7 +182,7 @@ def test_a_follower_knows_what_a_member_with_another_place_published() -> None:
     assert world.status.loadbalancers[NAME].published == THREE
 
 
-def test_members_with_places_of_their_own_hand_over_without_a_question() -> None:
+def test_leader_change_between_different_provider_locations_needs_no_approval() -> None:
     state, markers = left_at("a", NAME, GONE), {"example.org": OURS}
     for term, place in enumerate("bab", 1):
         world = world_at(place, state, capabilities=MARKED)
@@ -194,7 +196,7 @@ def test_members_with_places_of_their_own_hand_over_without_a_question() -> None
         state, markers = world.state, world.markers
 
 
-def test_without_a_marker_a_hand_edit_concerns_its_own_name_only() -> None:
+def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> None:
     """A shared directory that is mounted elsewhere on this member."""
     other = "api.example.org"
     state = left_at("a", NAME, other, GONE, capabilities=SHARED)
@@ -208,7 +210,7 @@ def test_without_a_marker_a_hand_edit_concerns_its_own_name_only() -> None:
     assert world.status.released == (GONE,)
 
 
-def test_a_name_that_lives_in_another_zone_there_is_a_first_contact() -> None:
+def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
     world = world_at("b", left_at("a"), capabilities=MARKED)
     world.zones = ("www.example.org", "example.org")
     world.markers["www.example.org"] = OURS
@@ -217,7 +219,7 @@ def test_a_name_that_lives_in_another_zone_there_is_a_first_contact() -> None:
     assert world.dns(NAME) == (FOREIGN,)
 
 
-def test_a_place_that_changes_while_we_write_is_taken_over_like_a_new_one() -> None:
+def test_location_change_at_runtime_makes_existing_records_unmanaged() -> None:
     world = world_at("a", StoredState(), capabilities=MARKED).start()
     run(world)
     world.markers.clear()
@@ -230,7 +232,7 @@ def test_a_place_that_changes_while_we_write_is_taken_over_like_a_new_one() -> N
     assert not world.state.checkpoint.owned.keys() & {RRsetKey(NAME, "A")}
 
 
-def test_a_dry_run_shows_the_question_and_stores_nothing() -> None:
+def test_dry_run_shows_the_held_adoption_and_stores_nothing() -> None:
     state = left_at("a")
     world = world_at("b", state, capabilities=MARKED, dry_run=True)
     world.publish(NAME, FOREIGN)
@@ -257,7 +259,7 @@ def test_a_new_state_directory_finds_released_names_by_the_marker() -> None:
     assert (again.status.released, again.dns(GONE)) == ((), THREE)
 
 
-def test_what_the_marker_lists_makes_no_configured_name_ours() -> None:
+def test_listing_in_the_marker_does_not_make_a_configured_name_owned() -> None:
     old = world_at("a", StoredState(), capabilities=MARKED).start()
     run(old)
     world = world_at("a", StoredState(), capabilities=MARKED)

@@ -41,7 +41,7 @@ def fenced(**options: object) -> World:
     return started(capabilities=FENCED, **options)
 
 
-def test_rule_2_1_a_deposed_writer_resigns_and_changes_nothing() -> None:
+def test_rule_2_1_deposed_writer_is_fenced_out_and_changes_nothing() -> None:
     world = fenced()
     world.markers["example.org"] = world.token._replace(term=1, nonce="n2")
     world.vote_all({"192.0.2.1": "down"})
@@ -58,7 +58,7 @@ def test_rule_2_1_a_deposed_writer_resigns_and_changes_nothing() -> None:
     assert "resigned" not in world.kinds()
 
 
-def test_rule_2_2_the_marker_is_taken_once_for_a_lease() -> None:
+def test_rule_2_2_marker_is_acquired_once_per_lease() -> None:
     world = fenced()
     assert world.markers == {"example.org": world.token}
     world.wait(900)
@@ -78,7 +78,7 @@ def test_rule_2_2_the_marker_is_taken_once_for_a_lease() -> None:
     [None, FencingToken("owner", 0, 0, "a person's"), FencingToken("owner", 1, 0, "r1.before")],
     ids=["gone", "adopted", "restored"],
 )
-def test_rule_2_2_a_marker_that_is_no_newer_writer_s_is_taken_again(
+def test_rule_2_2_missing_or_older_marker_is_reacquired(
     stands: FencingToken | None,
 ) -> None:
     """A zone that was remade or restored concerns that zone alone, and no person."""
@@ -96,7 +96,7 @@ def test_rule_2_2_a_marker_that_is_no_newer_writer_s_is_taken_again(
     assert {*world.kinds()} == {"drift-restored", "outage", "degraded"}
 
 
-def test_rule_2_2_a_copy_of_the_state_directory_is_no_earlier_run() -> None:
+def test_rule_2_2_marker_from_a_cloned_state_directory_fences_this_instance_out() -> None:
     """It took the marker under our epoch and term, so one of the two has to stop."""
     world = two_zones()
     world.runs = frozenset({"r1.before", world.token.nonce})
@@ -111,7 +111,7 @@ def test_rule_2_2_a_copy_of_the_state_directory_is_no_earlier_run() -> None:
     assert "dnslb fence reset ZONE --config FILE" in row.next
 
 
-def test_rule_2_3_a_foreign_owner_who_takes_a_zone_closes_that_zone_only() -> None:
+def test_rule_2_3_foreign_marker_blocks_writes_only_in_its_zone() -> None:
     world = two_zones()
     world.markers["example.org"] = THEIRS
     world.vote_all({"192.0.2.1": "down"})
@@ -135,7 +135,7 @@ def test_rule_2_3_a_foreign_marker_is_noticed_before_a_failover() -> None:
 
 
 @pytest.mark.parametrize("stands", [THEIRS, None], ids=["foreign", "gone"])
-def test_rule_2_2_a_comparison_shows_the_marker_where_writes_do_not_compare_it(
+def test_rule_2_2_periodic_read_checks_the_marker_if_writes_are_not_fenced(
     stands: FencingToken | None,
 ) -> None:
     world = two_zones(Capabilities(marked=True, shared=True))
@@ -174,7 +174,7 @@ def test_rule_2_2_a_marker_that_cannot_be_read_or_is_still_ours_changes_nothing(
     assert (world.dns(NAME), world.fences) == (THREE[1:], 2)
 
 
-def test_rule_2_2_who_loses_the_marker_while_taking_it_resigns_and_does_not_take_again() -> None:
+def test_rule_2_2_newer_marker_found_during_acquisition_fences_out_without_retry() -> None:
     world = World(settings(balancer(NAME, *THREE), capabilities=FENCED))
     world.markers["example.org"] = FencingToken("owner", 1, 5, "n9")
     world.start()
@@ -183,7 +183,7 @@ def test_rule_2_2_who_loses_the_marker_while_taking_it_resigns_and_does_not_take
     assert (world.applied, world.fences, len(world.resigned)) == ([], 1, 1)
 
 
-def test_rule_2_2_a_take_whose_end_is_unknown_is_repeated() -> None:
+def test_rule_2_2_marker_acquisition_with_unknown_outcome_is_retried() -> None:
     world = World(settings(balancer(NAME, *THREE), capabilities=FENCED))
     world.fail_fence.append(Failure("unknown", "sent, and no answer came"))
     world.start()
@@ -192,7 +192,7 @@ def test_rule_2_2_a_take_whose_end_is_unknown_is_repeated() -> None:
     assert (world.dns(NAME), world.fences) == (THREE, 2)
 
 
-def test_rule_2_3_a_foreign_owner_is_refused_and_hinders_no_other_zone() -> None:
+def test_rule_2_3_foreign_marker_at_startup_is_kept_and_blocks_no_other_zone() -> None:
     balancers = balancer(NAME, *THREE), balancer("www.example.net", "192.0.2.9")
     world = World(settings(*balancers, capabilities=FENCED), ("example.org", "example.net"))
     world.markers["example.org"] = THEIRS
@@ -223,7 +223,7 @@ def test_rule_3_1_the_marker_is_taken_before_the_zone_is_read() -> None:
     assert world.dns(NAME) == THREE
 
 
-def test_rule_3_1_what_was_read_before_the_marker_was_ours_is_read_again() -> None:
+def test_rule_3_1_zone_read_before_the_marker_was_acquired_is_read_again() -> None:
     world = fenced()
     world.hold_reads = True
     world.command("sync")
@@ -273,7 +273,7 @@ class SlowFence(World):
         return []
 
 
-def test_rule_2_2_a_marker_that_takes_long_is_asked_for_once_for_a_lease() -> None:
+def test_rule_2_2_slow_marker_acquisition_is_requested_once_per_lease() -> None:
     """The answer to an older lease's question is none to the newer one's."""
     world = SlowFence(settings(balancer(NAME, *THREE), capabilities=FENCED))
     world.start()
@@ -308,7 +308,7 @@ def test_rule_3_1_nothing_is_written_while_the_marker_is_being_taken_again() -> 
     assert world.dns(NAME) == THREE[1:]
 
 
-def test_the_marker_lists_all_names_also_if_their_zone_is_found_one_by_one() -> None:
+def test_marker_lists_all_names_even_if_their_zone_lookups_finish_separately() -> None:
     names = ("old.example.org", "www.example.org")
     marked = ProviderSettings("bind", capabilities=Capabilities(fenced=True, marked=True))
     lbs = [balancer(name, "192.0.2.1") for name in names]

@@ -80,13 +80,13 @@ def grown() -> World:
     return run(reload(started(OUT), OUT, IN))
 
 
-def test_a_zone_that_begins_with_two_providers_has_no_plain_names() -> None:
+def test_zone_that_starts_with_two_providers_qualifies_every_name() -> None:
     assert names(started(OUT, IN)) == {"out": f"{WWW}@out", "in": f"{WWW}@in"}
 
 
 @each_change
 @pytest.mark.parametrize("tables", [(OUT, IN), (IN, OUT)], ids=["behind", "in front"])
-def test_a_provider_that_joins_takes_nothing_from_the_one_that_is_there(
+def test_added_provider_leaves_the_state_of_the_existing_one_unchanged(
     change: Change, tables: tuple[ProviderSettings, ...]
 ) -> None:
     world = started(OUT)
@@ -128,7 +128,7 @@ def test_drains_and_held_changes_stay_with_their_provider(
 
 
 @each_change
-def test_a_provider_that_returns_has_what_it_had(change: Change) -> None:
+def test_readded_provider_keeps_its_drains_and_record_ownership(change: Change) -> None:
     world = grown()
     assert world.command("drain", ALL[0], lb=f"{WWW}@out").ok
     world = run(change(world, IN), ALL[1])
@@ -148,7 +148,7 @@ def test_a_pause_stays_with_its_provider(change: Change) -> None:
 
 
 @pytest.mark.parametrize("before", [OUT, replace(OUT, name="")], ids=["a table", "no table"])
-def test_state_that_names_no_provider_belongs_to_the_one_at_its_place(
+def test_state_without_a_provider_name_is_assigned_by_provider_location(
     before: ProviderSettings,
 ) -> None:
     """As release 0.2.0 stores it."""
@@ -161,7 +161,7 @@ def test_state_that_names_no_provider_belongs_to_the_one_at_its_place(
     assert (world.dns(WWW), world.held()) == (ALL[1:], [])
 
 
-def test_nothing_more_is_stored_without_tables() -> None:
+def test_unnamed_provider_stores_only_the_default_location() -> None:
     assert started(replace(OUT, name="")).state.checkpoint.places == {PLACE_OF_ALL: OUT.place}
 
 
@@ -171,7 +171,7 @@ def test_a_zone_that_moves_from_one_provider_to_another_keeps_its_names(change: 
 
 
 @each_change
-def test_a_provider_that_joins_does_not_publish_a_drained_server(change: Change) -> None:
+def test_added_provider_does_not_publish_a_drained_server(change: Change) -> None:
     world = started(OUT)
     assert world.command("drain", ALL[0]).ok
     world.applied.clear()
@@ -195,7 +195,7 @@ def viewed(*providers: ProviderSettings) -> Settings:
 
 
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
-def test_a_view_that_joins_does_not_publish_its_own_addresses_of_a_drained_server(
+def test_added_view_does_not_publish_its_own_addresses_of_a_drained_server(
     kind: str,
 ) -> None:
     world = started(OUT)
@@ -210,7 +210,7 @@ def test_a_view_that_joins_does_not_publish_its_own_addresses_of_a_drained_serve
     assert "10.0.0.1" in run(world).dns(f"{WWW}@in")
 
 
-def test_an_address_that_was_not_drained_with_its_server_is_published_where_it_joins() -> None:
+def test_drain_of_one_view_address_is_inherited_for_that_address_only() -> None:
     world = started(OUT, IN)
     world.settings = viewed(OUT, IN)
     world.feed(SettingsChanged(world.settings))
@@ -231,7 +231,7 @@ each_way_out = pytest.mark.parametrize("leave", [reload, restart, hand_over])
 
 @each_way_out
 @each_change
-def test_a_provider_that_returns_gets_the_drains_given_while_it_was_away(
+def test_readded_provider_inherits_drains_created_while_it_was_removed(
     leave: Change, change: Change
 ) -> None:
     world = run(started(OUT, IN), ALL[0])
@@ -246,7 +246,7 @@ def test_a_provider_that_returns_gets_the_drains_given_while_it_was_away(
 
 @each_way_out
 @each_change
-def test_a_provider_that_returns_does_not_get_drains_that_left_it_out(
+def test_readded_provider_does_not_inherit_drains_that_excluded_it(
     leave: Change, change: Change
 ) -> None:
     world = started(OUT, IN)
@@ -293,7 +293,7 @@ def test_drain_of_an_older_release_extends_only_to_a_provider_absent_at_the_upgr
     assert world.dns(f"{WWW}@in") == inside
 
 
-def test_the_step_for_a_forgotten_order_ends_it_at_one_provider() -> None:
+def test_advice_for_a_stale_override_clears_it_at_its_provider_only() -> None:
     world = grown()
     assert world.command("force-down", ALL[0], lb=f"{WWW}@out").ok
     world.wait(3601)
@@ -301,7 +301,7 @@ def test_the_step_for_a_forgotten_order_ends_it_at_one_provider() -> None:
     assert f"--lb {WWW}@out clear" in row.next
 
 
-def test_a_dry_run_shows_no_drained_server_at_a_provider_that_joins() -> None:
+def test_dry_run_shows_no_drained_server_at_an_added_provider() -> None:
     world = started(OUT)
     assert world.command("drain", ALL[0]).ok
     dry = _other(world, IN, OUT)
@@ -310,7 +310,7 @@ def test_a_dry_run_shows_no_drained_server_at_a_provider_that_joins() -> None:
     assert [(c.key.name, c.after) for c in dry.status.changes] == [(f"{WWW}@in", ALL[1:])]
 
 
-def test_a_dry_run_knows_that_also_of_servers_that_are_found() -> None:
+def test_dry_run_shows_no_drained_discovered_server_at_an_added_provider() -> None:
     def finding(*providers: ProviderSettings) -> Settings:
         listed = configured(*providers)
         lbs = tuple(replace(following(), name=lb.name) for lb in listed.loadbalancers)
@@ -325,14 +325,14 @@ def test_a_dry_run_knows_that_also_of_servers_that_are_found() -> None:
     assert [(c.key.name, c.after) for c in dry.status.changes] == [(f"{WWW}@in", ALL[1:])]
 
 
-def test_it_gets_the_drain_also_if_that_cannot_be_stored_at_first() -> None:
+def test_added_provider_inherits_the_drain_despite_store_failures() -> None:
     world = started(OUT)
     assert world.command("drain", ALL[0]).ok
     world.fail_commit.extend(["the disk is full"] * 2)
     assert run(reload(world, IN, OUT)).dns(f"{WWW}@in") == ALL[1:]
 
 
-def test_state_without_places_belongs_to_neither_of_two_but_its_drains_hold_at_both() -> None:
+def test_state_without_locations_grants_no_ownership_but_drains_at_both_providers() -> None:
     """As release 0.1.0 stores it."""
     world = started(replace(OUT, name=""))
     assert world.command("drain", ALL[0]).ok
@@ -344,7 +344,7 @@ def test_state_without_places_belongs_to_neither_of_two_but_its_drains_hold_at_b
 
 
 @pytest.mark.parametrize("name", ["", "renamed"])
-def test_no_drained_server_returns_where_a_table_loses_its_name(name: str) -> None:
+def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> None:
     world = grown()
     assert world.command("drain", ALL[0], lb=f"{WWW}@in").ok
     now = f"@{name}" if name else ""
@@ -357,7 +357,7 @@ def test_no_drained_server_returns_where_a_table_loses_its_name(name: str) -> No
 
 
 @pytest.mark.parametrize("only_at", ["", "in"])
-def test_commands_take_a_plain_name_for_all_providers_that_have_it(only_at: str) -> None:
+def test_command_with_an_unqualified_name_applies_to_all_its_providers(only_at: str) -> None:
     world = started(OUT, IN, only_at=only_at)
     called = list(names(world).values())
     assert world.command("drain", ALL[0], lb=WWW).ok
@@ -375,7 +375,7 @@ def test_commands_take_a_plain_name_for_all_providers_that_have_it(only_at: str)
     assert {world.dns(name) for name in called} == {ALL}
 
 
-def test_the_provider_with_the_plain_names_can_be_named_alone() -> None:
+def test_command_can_target_only_the_provider_with_unqualified_names() -> None:
     world = grown()
     assert world.command("drain", ALL[0], lb=WWW).ok
     assert world.command("clear", ALL[0], lb=f"{WWW}@out").ok
@@ -388,7 +388,7 @@ def test_the_provider_with_the_plain_names_can_be_named_alone() -> None:
     assert run(world, ALL[1]).dns(WWW) == (ALL[0], *ALL[2:])
 
 
-def test_a_provider_that_does_not_have_the_name_is_refused() -> None:
+def test_command_for_a_provider_that_lacks_the_name_is_refused() -> None:
     world = started(OUT, IN, only_at="in")
     assert not world.command("pause", f"{WWW}@out").ok
     assert not world.command("drain", ALL[0], lb=f"{WWW}@nowhere").ok

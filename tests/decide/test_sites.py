@@ -26,7 +26,7 @@ def live(*loadbalancers: LoadBalancer) -> World:
     return world
 
 
-def test_a_drained_site_leaves_all_names_and_later_ones_do_not_use_it() -> None:
+def test_drained_site_is_withdrawn_from_all_names_including_later_ones() -> None:
     www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
     world = live(www, balancer(API, at("fra", FRA_2), at("ams", AMS_2)))
     answer = world.command("drain", "site:FRA")
@@ -45,7 +45,7 @@ def test_a_drained_site_leaves_all_names_and_later_ones_do_not_use_it() -> None:
     assert world.dns(WWW) == (FRA_1, AMS_1)
 
 
-def test_a_drained_site_serves_names_for_which_nothing_else_lives() -> None:
+def test_drained_site_still_serves_names_with_no_other_healthy_address() -> None:
     www = balancer(WWW, at("fra", FRA_1), at("ams", AMS_1))
     world = live(www, balancer(API, at("fra", FRA_2)))
     answer = world.command("drain", "site:fra")
@@ -61,7 +61,7 @@ def test_a_drained_site_serves_names_for_which_nothing_else_lives() -> None:
     assert world.dns(WWW) == (AMS_1,)
 
 
-def test_a_drained_site_stays_while_nothing_is_known_of_the_others() -> None:
+def test_drained_site_stays_published_while_the_health_of_the_others_is_unknown() -> None:
     """Unknown is not down, but it is no reason to rely on an address alone either."""
     world = live(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
     world.vote_all({AMS_1: "unknown"})
@@ -76,7 +76,7 @@ def test_a_drained_site_stays_while_nothing_is_known_of_the_others() -> None:
     assert world.dns(WWW) == (AMS_1,)
 
 
-def test_an_order_on_an_endpoint_comes_before_that_on_its_site() -> None:
+def test_endpoint_override_takes_precedence_over_its_site_override() -> None:
     world = live(balancer(WWW, at("fra", FRA_1), at("fra", FRA_2), at("ams", AMS_1)))
     assert world.command("force-up", FRA_1).ok
     assert world.command("drain", "site:fra").ok
@@ -97,7 +97,7 @@ def test_a_site_can_be_drained_in_one_name_alone() -> None:
     assert world.dns(WWW) == (FRA_1, AMS_1)
 
 
-def test_min_published_holds_for_sites_unless_the_operator_insists() -> None:
+def test_site_drain_below_min_published_is_refused_unless_the_operator_insists() -> None:
     ends = (at("fra", FRA_1), at("ams", AMS_1))
     world = live(balancer(WWW, *ends, min_published=2))
     answer = world.command("drain", "site:fra")
@@ -107,7 +107,7 @@ def test_min_published_holds_for_sites_unless_the_operator_insists() -> None:
     assert world.dns(WWW) == (AMS_1,)
 
 
-def test_a_site_without_life_can_be_drained_whatever_the_minimum() -> None:
+def test_site_that_is_down_can_be_drained_despite_min_published() -> None:
     world = live(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1), min_published=2))
     world.vote_all({FRA_1: "down"})
     world.wait(5)
@@ -120,7 +120,7 @@ def test_an_unknown_site_is_refused(subject: str) -> None:
     assert not world.command("drain", subject).ok
 
 
-def test_an_endless_order_on_a_site_becomes_a_row_that_ends_it() -> None:
+def test_site_drain_without_expiry_raises_an_alert_with_the_clear_command() -> None:
     world = live(balancer(WWW, at("fra", FRA_1), at("ams", AMS_1)))
     assert world.command("drain", "site:fra").ok
     world.now = world.now.later(7 * 86400)
@@ -140,7 +140,7 @@ def fail(world: World, endpoints: list[Endpoint]) -> None:
     world.vote_all({e.address: "down" for e in endpoints})
 
 
-def test_one_site_may_leave_as_a_whole() -> None:
+def test_failure_of_one_whole_site_is_exempt_from_the_withdrawal_limit() -> None:
     """8 of 12 addresses are more than the guard lets go without sites."""
     world = live(balancer(WWW, *FRA, *AMS))
     fail(world, FRA)
@@ -162,14 +162,14 @@ def test_two_sites_that_fail_at_once_are_held(pause_s: float) -> None:
     assert len(world.held()) == 1
 
 
-def test_a_site_whose_names_have_no_other_is_limited_as_before() -> None:
+def test_withdrawal_limit_applies_to_a_name_with_only_one_site() -> None:
     world = live(balancer(WWW, *FRA, *many("fra", "198.51.100", 4)))
     fail(world, FRA)
     assert len(world.dns(WWW)) == 6
     assert len(world.held()) == 1
 
 
-def test_a_standby_site_takes_over_and_gives_back_within_one_window() -> None:
+def test_failover_to_a_standby_site_and_back_in_one_window_needs_no_approval() -> None:
     standby = many("ams", "198.51.100", 8, priority=1)
     world = live(balancer(WWW, *FRA, *standby))
     fail(world, FRA)
@@ -181,13 +181,13 @@ def test_a_standby_site_takes_over_and_gives_back_within_one_window() -> None:
     assert not world.held()
 
 
-def test_a_limit_of_nothing_holds_for_sites_too() -> None:
+def test_zero_max_withdraw_also_applies_to_a_whole_site() -> None:
     world = live(balancer(WWW, *FRA, *AMS, max_withdraw=0.0))
     fail(world, FRA)
     assert len(world.dns(WWW)) == 12
 
 
-def test_rule_4_4_a_total_limit_of_nothing_holds_for_sites_too() -> None:
+def test_rule_4_4_zero_total_limit_also_applies_to_a_whole_site() -> None:
     world = World(settings(balancer(WWW, *FRA, *AMS), guard=GuardSettings(0.0))).start()
     world.vote_all("up")
     world.wait(5)
@@ -195,7 +195,7 @@ def test_rule_4_4_a_total_limit_of_nothing_holds_for_sites_too() -> None:
     assert len(world.dns(WWW)) == 12
 
 
-def test_each_site_is_counted_and_one_that_is_down_has_one_row() -> None:
+def test_status_counts_endpoints_per_site_and_a_down_site_raises_one_alert() -> None:
     names = [balancer(name, *FRA[:2], *AMS[:1]) for name in (WWW, API)]
     world = live(*names)
     assert [(s.name, s.names, *s.counts) for s in world.status.sites] == [

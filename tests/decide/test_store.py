@@ -58,7 +58,7 @@ def test_a_new_lease_does_not_reset_flaps() -> None:
     assert world.status.loadbalancers[WWW].endpoints[0].flaps == flaps + 1
 
 
-def test_a_disk_that_stays_full_ends_nothing() -> None:
+def test_full_disk_blocks_writes_without_a_crash_until_space_is_available() -> None:
     """No write to DNS meanwhile, no crash after a thousand failures; then it goes on by itself."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
@@ -76,7 +76,7 @@ def test_a_disk_that_stays_full_ends_nothing() -> None:
     assert "state-store" not in world.kinds()
 
 
-def test_any_commit_that_succeeds_ends_the_row() -> None:
+def test_any_successful_commit_resolves_the_store_alert() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)
@@ -89,7 +89,7 @@ def test_any_commit_that_succeeds_ends_the_row() -> None:
     assert "state-store" not in world.kinds()
 
 
-def test_what_failed_under_another_lease_is_no_trouble_and_holds_nothing_up() -> None:
+def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() -> None:
     """In a cluster every commit under way fails with the lease, disk or no disk."""
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
@@ -111,7 +111,7 @@ def test_what_failed_under_another_lease_is_no_trouble_and_holds_nothing_up() ->
     assert world.dns(WWW) == (B,)
 
 
-def test_a_take_over_waits_for_what_this_instance_stored_last() -> None:
+def test_new_lease_waits_for_the_pending_commit_of_this_instance() -> None:
     """A slow disk, and the lease lost and gained meanwhile: what was held stays held."""
     c, d = "192.0.2.3", "192.0.2.4"
     world = World(settings(balancer(WWW, A, B, c, d, max_withdraw=0.5))).start()
@@ -133,7 +133,7 @@ def test_a_take_over_waits_for_what_this_instance_stored_last() -> None:
     assert world.held() == held
 
 
-def test_a_command_whose_commit_is_uncertain_is_not_called_undone() -> None:
+def test_command_with_an_uncertain_commit_reports_an_unknown_outcome() -> None:
     world = World(settings(balancer(WWW, A, B))).start()
     world.vote_all("up")
     world.wait(5)
@@ -143,7 +143,7 @@ def test_a_command_whose_commit_is_uncertain_is_not_called_undone() -> None:
     assert (told.ok, told.sentence) == (False, "it may or may not be in force")
 
 
-def test_records_that_no_write_waits_for_leave_a_slow_store_most_of_the_time() -> None:
+def test_commits_that_no_write_awaits_are_throttled_on_a_slow_store() -> None:
     """With thousands of zones each takes long, and the same processor is needed for DNS."""
     store, now = Store(), Now(1000.0, 1000.0, 1_700_000_000.0)
     store.load(StoredState(), 0.0, now, force=True)
@@ -164,7 +164,7 @@ def test_records_that_no_write_waits_for_leave_a_slow_store_most_of_the_time() -
     assert store.propose_record((), now.later(due - now.mono), awaited=False) is not None
 
 
-def test_what_a_write_waits_for_is_recorded_at_once() -> None:
+def test_commit_that_a_write_awaits_is_not_throttled() -> None:
     store, now = Store(), Now(1000.0, 1000.0, 1_700_000_000.0)
     store.load(StoredState(), 0.0, now, force=True)
     for value in (A, B):

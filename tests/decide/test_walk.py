@@ -28,12 +28,12 @@ def walk(seed: int, steps: int) -> Walk:
 @pytest.mark.parametrize(
     "part", [*range(2), *(pytest.param(part, marks=pytest.mark.long) for part in range(2, 9))]
 )
-def test_walks(part: int) -> None:
+def test_invariants_hold_over_random_event_sequences(part: int) -> None:
     for seed in range(part * 6, part * 6 + 6):
         assert walk(seed, STEPS).records, "all that lives is published in the end"
 
 
 @pytest.mark.long
-def test_long_walks() -> None:
+def test_invariants_hold_over_many_long_random_event_sequences() -> None:
     for seed in range(1000, 3000):
         assert walk(seed, 600).records

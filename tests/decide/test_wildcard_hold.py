@@ -49,7 +49,7 @@ def test_adding_a_record_at_the_name_ends_the_hold() -> None:
     assert (world.dns(SHOP), world.held()) == ((A,), [])
 
 
-def test_name_is_not_held_once_a_sibling_has_ended_the_wildcard() -> None:
+def test_name_is_not_held_once_a_sibling_record_stops_the_wildcard_matching() -> None:
     world = started(balancer(f"a.{SHOP}", A), balancer(f"b.{SHOP}", A))
     world.command("approve", world.held()[0])
     world.wait(2)

@@ -22,7 +22,7 @@ def published(*addresses: str) -> World:
 
 
 @pytest.mark.parametrize("kind", ["conflict", "temporary", "unknown", "refused"])
-def test_a_zone_that_reads_well_and_writes_badly_is_tried_ever_more_slowly(kind: str) -> None:
+def test_failing_writes_back_off_even_if_reads_succeed(kind: str) -> None:
     world = published(A, B)
     world.refuse_writes(Failure(kind, "no"))  # type: ignore[arg-type]
     world.vote_all({A: "down"})
@@ -43,7 +43,7 @@ def test_a_zone_that_reads_well_and_writes_badly_is_tried_ever_more_slowly(kind:
 
 @pytest.mark.parametrize("kind", ["conflict", "temporary", "unknown", "refused"])
 @pytest.mark.parametrize("late", [False, True])
-def test_a_write_that_failed_wants_nobody_once_another_one_writes(kind: str, late: bool) -> None:
+def test_write_failure_alert_resolves_when_the_lease_is_lost(kind: str, late: bool) -> None:
     """Also when it ends after the right to write is gone, as one that was cut off does."""
     world = published(A, B)
     world.refuse_writes(Failure(kind, "no"))  # type: ignore[arg-type]
@@ -56,7 +56,7 @@ def test_a_write_that_failed_wants_nobody_once_another_one_writes(kind: str, lat
     assert world.status.zones["example.org"].error is None
 
 
-def test_a_first_conflict_is_answered_at_once() -> None:
+def test_first_write_conflict_is_retried_immediately() -> None:
     """Somebody else was quicker: read again and decide again."""
     world = published(A, B)
     world.fail_write.append(Failure("conflict", "the RRset is not as it was read"))
@@ -65,7 +65,7 @@ def test_a_first_conflict_is_answered_at_once() -> None:
     assert "zone-error" not in world.kinds()
 
 
-def test_a_reload_tries_again_at_once() -> None:
+def test_reload_retries_a_failed_write_immediately() -> None:
     """Whoever reloads may have put right what went wrong: a password, a policy."""
     world = published(A, B)
     world.refuse_writes(Failure("refused", "not authorised"))
@@ -78,7 +78,7 @@ def test_a_reload_tries_again_at_once() -> None:
     assert world.dns(WWW) == (B,)
 
 
-def test_what_is_wanted_no_more_is_no_trouble() -> None:
+def test_write_failure_alert_resolves_when_the_change_is_no_longer_needed() -> None:
     world = published(A, B)
     world.refuse_writes(Failure("refused", "not authorised"))
     world.vote_all({A: "down"})
@@ -89,7 +89,7 @@ def test_what_is_wanted_no_more_is_no_trouble() -> None:
     assert "zone-error" not in world.kinds()
 
 
-def test_the_provider_says_when() -> None:
+def test_write_retry_honors_retry_after() -> None:
     world = published(A, B)
     world.fail_write.append(Failure("temporary", "429 Too Many Requests", retry_after_s=120.0))
     world.vote_all({A: "down"})
@@ -112,7 +112,7 @@ def test_back_off_grows_and_is_bounded(kind: FailureKind, longest_s: float) -> N
     assert backoff_s(1, Failure(kind, "no", retry_after_s=900.0)) == 900.0
 
 
-def test_a_reading_of_an_older_lease_is_no_basis() -> None:
+def test_zone_read_from_an_older_lease_is_not_used_for_writes() -> None:
     """It may show what stood before the other writer's last word."""
     world = published(A, B)
     world.hold_reads = True
@@ -132,7 +132,7 @@ def test_a_reading_of_an_older_lease_is_no_basis() -> None:
 
 
 @pytest.mark.parametrize("kind", ["conflict", "temporary", "refused"])
-def test_a_write_that_fails_when_nobody_wants_it_any_more_is_no_trouble(kind: str) -> None:
+def test_failure_of_an_obsolete_write_raises_no_alert(kind: str) -> None:
     """Life returned while it was under way, and the zone is as wanted."""
     world = published(A, B)
     world.slow = True
@@ -145,7 +145,7 @@ def test_a_write_that_fails_when_nobody_wants_it_any_more_is_no_trouble(kind: st
     assert world.kinds() == []
 
 
-def test_a_plan_that_nobody_wants_any_more_is_recalled() -> None:
+def test_obsolete_queued_plan_is_cancelled() -> None:
     """A slow provider need not carry out what is over, only to have it undone."""
     world = published(A, B)
     world.slow = True
@@ -161,7 +161,7 @@ def test_a_plan_that_nobody_wants_any_more_is_recalled() -> None:
     assert world.kinds() == []
 
 
-def test_while_a_zone_cannot_be_read_nothing_rests_on_what_was_read_before() -> None:
+def test_stale_zone_data_is_not_used_for_writes_while_the_zone_is_unreadable() -> None:
     world = published(A, B)
     world.refuse_reads("503")
     world.wait(400)
@@ -181,7 +181,7 @@ def test_after_a_refusal_the_zone_is_read_again() -> None:
     assert len(world.reads_held) == 1
 
 
-def test_of_a_name_that_was_not_read_nothing_is_said() -> None:
+def test_published_addresses_of_an_unread_name_are_unknown_not_empty() -> None:
     """Others of its zone were: that is no reason to call it empty."""
     world = published(A, B)
     world.hold_reads = True

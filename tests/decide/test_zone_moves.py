@@ -63,7 +63,7 @@ def assert_all_well(world: Moving) -> None:
     assert set(world.status.zones) == set(world.zones)
 
 
-def test_a_part_that_became_a_zone_of_its_own_is_found() -> None:
+def test_subdomain_that_became_its_own_zone_is_detected() -> None:
     world = moving(ORG)
     world.cut(ORG, SUB)
     world.wait(900)
@@ -71,7 +71,7 @@ def test_a_part_that_became_a_zone_of_its_own_is_found() -> None:
     assert_all_well(world)
 
 
-def test_a_new_zone_that_refuses_us_is_said_to_hide_the_name() -> None:
+def test_alert_for_a_new_child_zone_that_refuses_writes_reports_the_moved_name() -> None:
     """What the server refuses there is only half of the story."""
     world = moving(ORG)
     world.cut(ORG, SUB)
@@ -100,7 +100,7 @@ def hide(world: World, *names: str) -> dict[RRsetKey, tuple[int, tuple[str, ...]
     return left
 
 
-def test_a_name_that_a_new_zone_hides_does_not_count_as_served() -> None:
+def test_name_shadowed_by_a_new_zone_is_not_reported_as_published() -> None:
     world = moving(ORG)
     hide(world, ONE, TWO)
     views = world.status.loadbalancers
@@ -135,7 +135,7 @@ def test_a_name_that_cannot_be_published_is_not_healthy(
     assert view.sentence == f"{sentence}; 1 of 1 addresses healthy"
 
 
-def test_what_a_zone_hid_for_a_while_is_withdrawn_as_usual() -> None:
+def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> None:
     """An endpoint of all names died meanwhile. The guard counts the hidden names as published: for
     those it saw alone, this would be too many withdrawals at once."""
     shared = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
@@ -159,14 +159,14 @@ def test_what_a_zone_hid_for_a_while_is_withdrawn_as_usual() -> None:
     assert not world.held()
 
 
-def test_a_part_that_was_taken_back_is_found() -> None:
+def test_child_zone_merged_into_its_parent_is_detected() -> None:
     world = moving(ORG, SUB)
     world.cut(ORG)
     world.wait(900)
     assert_all_well(world)
 
 
-def test_a_zone_that_is_gone_comes_back() -> None:
+def test_names_recover_when_a_missing_zone_reappears() -> None:
     """Nobody serves it for a while: names stay where they are, and no other zone is bothered."""
     world = moving(ORG, SUB)
     world.cut(ORG)
@@ -200,7 +200,7 @@ def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     assert world.dns("www.example.net") == ("192.0.2.2",)
 
 
-def test_a_start_with_a_memory_of_the_old_zone_finds_the_new_one() -> None:
+def test_startup_with_a_stale_stored_zone_finds_the_new_zone() -> None:
     before = moving(ORG)
     before.cut(ORG, SUB)
     world = Moving(before.settings, before.zones, before.records, state=before.state)
@@ -210,7 +210,7 @@ def test_a_start_with_a_memory_of_the_old_zone_finds_the_new_one() -> None:
     assert_all_well(world)
 
 
-def test_what_stands_in_the_new_zone_is_not_ours_for_that() -> None:
+def test_existing_record_in_the_new_zone_is_unmanaged() -> None:
     """Neither drift to be put right nor an old possession: a first contact."""
     world = moving(ORG)
     world.cut(ORG, SUB)
@@ -221,7 +221,7 @@ def test_what_stands_in_the_new_zone_is_not_ours_for_that() -> None:
     assert len(world.dns(TWO)) == 2
 
 
-def test_a_person_who_asks_is_answered_at_once_whatever_the_drift_policy() -> None:
+def test_sync_detects_a_zone_move_immediately_under_the_report_drift_policy() -> None:
     world = moving(ORG, drift="report")
     world.cut(ORG, SUB)
     assert world.command("sync").ok

@@ -51,7 +51,7 @@ def reads_in(intents: list[Action]) -> list[ReadZone]:
     return [intent for intent in intents if isinstance(intent, ReadZone)]
 
 
-def test_a_quick_search_leads_to_one_reading() -> None:
+def test_fast_zone_lookups_cause_one_zone_read() -> None:
     world = seeker()
     (read,) = reads_in(world.find(0.001))
     assert len(read.names) == COUNT
@@ -59,14 +59,14 @@ def test_a_quick_search_leads_to_one_reading() -> None:
     assert all(world.dns(name) for name in world.asked)
 
 
-def test_a_slow_search_leads_to_a_reading_a_second() -> None:
+def test_slow_zone_lookups_cause_at_most_one_zone_read_per_second() -> None:
     world = seeker()
     reads = reads_in(world.find(0.02))
     assert 2 <= len(reads) <= COUNT * 0.02 + 1
     assert len(reads[-1].names) == COUNT
 
 
-def test_a_search_that_never_ends_does_not_hold_up_what_was_found() -> None:
+def test_stuck_zone_lookup_does_not_block_other_names() -> None:
     world = seeker()
     last, world.asked = world.asked[-1], world.asked[:-1]
     assert reads_in(world.find(0.001)) == []
@@ -76,7 +76,7 @@ def test_a_search_that_never_ends_does_not_hold_up_what_was_found() -> None:
     assert world.dns(last) == ()
 
 
-def test_what_is_read_again_for_a_reason_does_not_wait_for_a_search() -> None:
+def test_reread_after_a_conflict_does_not_wait_for_a_pending_zone_lookup() -> None:
     world = seeker()
     last, world.asked = world.asked[-1], world.asked[:-1]
     world.find(0.001)
@@ -87,7 +87,7 @@ def test_what_is_read_again_for_a_reason_does_not_wait_for_a_search() -> None:
     assert world.dns(last) == ()
 
 
-def test_who_may_not_write_any_more_shows_what_others_wrote_since() -> None:
+def test_former_leader_shows_the_records_written_by_the_new_leader() -> None:
     """It does not read; the others' writes reach it with the stored state."""
     made = settings(balancer("www.example.org", "192.0.2.1", "192.0.2.2"))
     other, this = World(made).start(), World(made).start()
@@ -131,7 +131,7 @@ def test_a_zone_that_the_provider_saw_change_is_read_at_once() -> None:
     assert world.dns("www.example.org") == ("192.0.2.1", "192.0.2.2")
 
 
-def test_a_change_during_a_reading_leads_to_another_one() -> None:
+def test_change_notification_during_a_zone_read_causes_one_more_read() -> None:
     world = published()
     world.hold_reads = True
     for _ in range(3):
@@ -143,7 +143,7 @@ def test_a_change_during_a_reading_leads_to_another_one() -> None:
     assert world.reads_held == []
 
 
-def test_a_change_does_not_keep_a_withdrawal_waiting() -> None:
+def test_change_notification_does_not_delay_a_withdrawal() -> None:
     world = published()
     world.hold_reads = True
     world.feed(ZonesTouched(("example.org",)))
@@ -175,7 +175,7 @@ def test_a_refused_change_is_tried_at_once_when_somebody_changes_the_zone() -> N
     assert world.dns("www.example.org") == ("192.0.2.2",)
 
 
-def test_a_zone_need_not_wait_once_another_one_has_reached_the_server() -> None:
+def test_zone_read_back_off_ends_once_another_zone_reaches_the_server() -> None:
     one, other = "a.example", "b.example"
     lbs = [balancer(f"www.{zone}", "192.0.2.1") for zone in (one, other)]
     world = World(settings(*lbs), zones=(one, other))

@@ -38,7 +38,7 @@ async def test_a_voter_is_added_once_it_has_the_log(autojump_clock: Clock) -> No
         assert made.places["b"].member.journal.last >= 50
 
 
-async def test_adding_it_again_changes_nothing(autojump_clock: Clock) -> None:
+async def test_adding_an_existing_voter_changes_nothing(autojump_clock: Clock) -> None:
     async with node_cluster() as (made, leader):
         index = await add(made, leader, "b")
         last = leader.member.journal.last
@@ -47,7 +47,7 @@ async def test_adding_it_again_changes_nothing(autojump_clock: Clock) -> None:
         assert leader.member.journal.last == last
 
 
-async def test_who_does_not_answer_is_not_added(autojump_clock: Clock) -> None:
+async def test_unreachable_node_is_not_added(autojump_clock: Clock) -> None:
     async with node_cluster() as (_, leader):
         last = leader.member.journal.last
         with pytest.raises(CommandRefused, match="cannot be reached"):
@@ -55,7 +55,7 @@ async def test_who_does_not_answer_is_not_added(autojump_clock: Clock) -> None:
         assert leader.member.journal.last == last
 
 
-async def test_who_does_not_catch_up_is_taken_out_again(
+async def test_node_that_does_not_catch_up_is_removed_again(
     autojump_clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with node_cluster("b") as (made, leader):
@@ -77,7 +77,7 @@ async def test_who_does_not_catch_up_is_taken_out_again(
         ("z", "c:1", "This is c, not z"),
     ],
 )
-async def test_a_name_or_an_address_that_does_not_fit_is_refused(
+async def test_add_with_a_mismatched_id_or_address_is_refused(
     member_id: str, address: str, sentence: str, autojump_clock: Clock
 ) -> None:
     async with node_cluster("b") as (made, leader):
@@ -86,7 +86,9 @@ async def test_a_name_or_an_address_that_does_not_fit_is_refused(
             await administration(leader).add(member_id, address, "voter")
 
 
-async def test_another_directory_under_a_members_name_is_refused(autojump_clock: Clock) -> None:
+async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refused(
+    autojump_clock: Clock,
+) -> None:
     async with node_cluster("b", "c") as (made, leader):
         await made.stop("c")
         made.places["c"] = RunningNode("c", MemoryStore("ee"))
@@ -119,7 +121,9 @@ async def test_a_member_of_an_older_version_is_refused(autojump_clock: Clock) ->
             await administration(leader).add("z", "z:1", "voter")
 
 
-async def test_the_index_of_the_configuration_is_compared(autojump_clock: Clock) -> None:
+async def test_membership_change_with_a_stale_previous_index_is_refused(
+    autojump_clock: Clock,
+) -> None:
     async with node_cluster("b", "c") as (_, leader):
         await trio.sleep(1)
         admin, now = administration(leader), leader.member.journal.configuration_index
@@ -130,7 +134,7 @@ async def test_the_index_of_the_configuration_is_compared(autojump_clock: Clock)
         assert await admin.demote("b", previous_index=index) == index
 
 
-async def test_what_would_cost_the_quorum_is_refused_with_the_arithmetic(
+async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
     autojump_clock: Clock,
 ) -> None:
     async with node_cluster("b", "c", "d") as (made, leader):
@@ -150,7 +154,7 @@ async def test_what_would_cost_the_quorum_is_refused_with_the_arithmetic(
             await admin.remove("a")
 
 
-async def test_who_does_not_lead_refuses_at_once(autojump_clock: Clock) -> None:
+async def test_follower_refuses_a_membership_change_immediately(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (made, _):
         await trio.sleep(1)
         began = trio.current_time()
@@ -159,7 +163,7 @@ async def test_who_does_not_lead_refuses_at_once(autojump_clock: Clock) -> None:
         assert trio.current_time() == began
 
 
-def test_the_arithmetic_of_quorums() -> None:
+def test_quorum_check_reports_voters_quorum_and_reachable_members() -> None:
     assert why_not_electable("abc", "ab") is None
     assert why_not_electable("a", "a") is None
     refusal = why_not_electable("abcd", "ab")

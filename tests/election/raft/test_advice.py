@@ -24,7 +24,7 @@ async def follow(daemon: RaftDaemon, step: str) -> None:
 
 
 @pytest.mark.parametrize("suffrage", ["voter", "nonvoter"])
-async def test_a_successor_at_the_address_of_a_dead_member(
+async def test_advice_for_a_new_node_at_the_address_of_a_failed_member_works(
     autojump_clock: Clock, tmp_path: Path, suffrage: str
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a):
@@ -44,7 +44,7 @@ async def test_a_successor_at_the_address_of_a_dead_member(
         assert not a.rows
 
 
-async def test_a_successor_with_the_same_id_and_an_empty_directory(
+async def test_advice_for_a_member_restarted_with_an_empty_directory_works(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -59,7 +59,7 @@ async def test_a_successor_with_the_same_id_and_an_empty_directory(
         assert not a.rows
 
 
-def test_no_leader_names_whom_to_start() -> None:
+def test_no_leader_advice_names_the_members_to_restart() -> None:
     def step(reached: int, voters: int, *missing: str) -> str:
         needed = voters // 2 + 1
         return message_text.no_leader("a", reached, voters, needed, dict.fromkeys(missing, "")).step
@@ -83,7 +83,7 @@ def test_no_leader_names_whom_to_start() -> None:
     assert lost.startswith("start 2 of b, c, d, e with their original state directories")
 
 
-def test_what_was_found_at_an_address_comes_first() -> None:
+def test_advice_starts_with_the_problem_detected_at_the_peer_address() -> None:
     """A proxy whose member is down ends connections just as a member without TLS does."""
     found = message_text.without_tls("b", "b:1")
     row = message_text.silent("b", "b:1", "x", "a", heard_by=(), copy_runs=False, known_step=found)
@@ -91,7 +91,7 @@ def test_what_was_found_at_an_address_comes_first() -> None:
 
 
 @pytest.mark.parametrize("late_s", [0.15, 0.25])
-async def test_a_leader_that_hears_the_others_too_late_cannot_write(
+async def test_leader_with_slow_acknowledgements_alerts_that_it_cannot_keep_its_lease(
     autojump_clock: Clock, tmp_path: Path, late_s: float
 ) -> None:
     def leader() -> RaftDaemon:
@@ -118,7 +118,7 @@ async def test_a_leader_that_hears_the_others_too_late_cannot_write(
         assert not any(kind == "raft-slow" for kind, _ in leader().rows)
 
 
-async def test_members_that_elect_all_the_time_say_so(
+async def test_frequent_elections_raise_an_alert_that_recommends_the_wan_profile(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """There is a leader at most moments, but none that could write."""
@@ -138,7 +138,7 @@ async def test_members_that_elect_all_the_time_say_so(
         assert not a.rows
 
 
-async def test_a_member_that_others_hear_is_not_to_be_started(
+async def test_advice_does_not_suggest_starting_a_member_that_others_can_reach(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -155,12 +155,12 @@ async def test_a_member_that_others_hear_is_not_to_be_started(
         assert a.steps[row].startswith("start b, or fix the network between it and a; only if")
 
 
-def test_a_cluster_that_is_slow_already_is_not_told_to_be_slow() -> None:
+def test_advice_omits_the_wan_profile_if_it_is_already_set() -> None:
     assert "raft-profile" not in message_text.no_leader("a", 3, 3, 2, {}, is_wan=True).step
     assert "raft-profile" not in message_text.no_steady_lease("a", 1.0, is_wan=True).step
 
 
-async def test_nobody_brings_an_old_cluster_to_life_beside_a_new_one(
+async def test_no_leader_advice_warns_if_a_peer_belongs_to_another_cluster(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):

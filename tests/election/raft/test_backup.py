@@ -18,7 +18,7 @@ async def backup(daemon: RaftDaemon) -> tuple[set[str], str | None]:
     return set(from_bytes(data, "backup").state.operator.pauses), stale
 
 
-async def test_follower_waits_for_what_was_just_acknowledged(
+async def test_backup_on_a_follower_includes_the_latest_acknowledged_command(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (cluster, a):

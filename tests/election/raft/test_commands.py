@@ -37,9 +37,7 @@ async def refused(daemon: RaftDaemon, *words: str) -> str:
 # ------------------------------------------------------------------------------------------ coming
 
 
-async def test_a_voter_is_added_in_stages_and_again_changes_nothing(
-    autojump_clock: Clock, tmp_path: Path
-) -> None:
+async def test_add_voter_is_staged_and_idempotent(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path) as (made, a):
         b = await made.open("b")
         added = index(await a.raft("add_voter", "b", "b:1", "0", by="eve"))
@@ -71,7 +69,7 @@ async def test_a_nonvoter_is_added_promoted_and_demoted(
         assert index(await a.raft("demote_voter", "c", "0")) == first
 
 
-async def test_who_is_not_reached_or_is_somebody_else_is_not_added(
+async def test_unreachable_or_misidentified_node_is_not_added(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a):
@@ -90,7 +88,7 @@ async def test_who_is_not_reached_or_is_somebody_else_is_not_added(
         assert all(kind != "membership" for kind, _ in a.events[-6:])
 
 
-async def test_another_directory_under_a_members_name_is_refused(
+async def test_add_of_an_existing_member_id_with_a_new_state_directory_is_refused(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -106,7 +104,7 @@ async def test_another_directory_under_a_members_name_is_refused(
         assert suffrages(a)["c"] == "voter"
 
 
-async def test_a_namesake_elsewhere_is_no_reason_to_remove_a_living_member(
+async def test_duplicate_id_error_advises_a_new_id_if_the_member_is_running(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -118,7 +116,7 @@ async def test_a_namesake_elsewhere_is_no_reason_to_remove_a_living_member(
         )
 
 
-async def test_who_does_not_catch_up_is_taken_back(
+async def test_node_that_does_not_catch_up_is_removed_again(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a):
@@ -134,7 +132,9 @@ async def test_who_does_not_catch_up_is_taken_back(
         assert c.member.view().role in ("waiting", "follower")
 
 
-async def test_a_new_address_is_a_staged_change(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_add_voter_changes_the_address_of_an_existing_member(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a):
         made.daemons["b2"] = made.daemons["b"]
         assert "b2" not in suffrages(a)
@@ -147,7 +147,7 @@ async def test_a_new_address_is_a_staged_change(autojump_clock: Clock, tmp_path:
 # ------------------------------------------------------------------------------------------- going
 
 
-async def test_what_would_cost_the_quorum_is_refused_with_the_arithmetic(
+async def test_change_that_would_lose_quorum_is_refused_with_the_voter_counts(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -176,7 +176,7 @@ async def test_what_would_cost_the_quorum_is_refused_with_the_arithmetic(
         assert "only voter: without it" in await refused(a, "demote_voter", "a", "0")
 
 
-async def test_the_leader_itself_is_removed_by_the_next_one(
+async def test_removing_the_leader_is_completed_by_its_successor(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -190,7 +190,7 @@ async def test_the_leader_itself_is_removed_by_the_next_one(
         assert leader.member.view().term == 2
 
 
-async def test_a_leader_that_is_removed_hears_so_over_a_stream_of_its_successor(
+async def test_removed_leader_gets_the_response_over_a_stream_its_successor_opened(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """The founder dialled the member that it added. Its stream must outlast the answer."""
@@ -205,7 +205,7 @@ async def test_a_leader_that_is_removed_hears_so_over_a_stream_of_its_successor(
 # ------------------------------------------------------------------------------------ leadership
 
 
-async def test_the_leadership_is_transferred_and_told(
+async def test_leadership_transfer_reports_and_logs_the_new_leader(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -248,7 +248,9 @@ async def test_async_gives_a_token_that_can_be_awaited_and_forgotten(
 # ---------------------------------------------------------------------------------------- telling
 
 
-async def test_each_member_tells_of_itself(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_each_member_reports_its_own_indexes_and_stats(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(1)
         b = made.daemons["b"]
@@ -273,7 +275,9 @@ async def test_each_member_tells_of_itself(autojump_clock: Clock, tmp_path: Path
         assert (stats["last_snapshot_index"], stats["num_peers"]) == (last, 2)
 
 
-async def test_shutdown_asks_this_daemon_to_end(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_shutdown_stops_only_the_addressed_daemon(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a):
         b = made.daemons["b"]
         assert (await b.raft("shutdown")).lines == ("ok",)
@@ -282,7 +286,9 @@ async def test_shutdown_asks_this_daemon_to_end(autojump_clock: Clock, tmp_path:
         assert (a.stopped, b.stopped) == (False, True)
 
 
-async def test_what_is_no_command_is_refused(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_unknown_command_or_wrong_argument_count_is_refused(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path) as (_, a):
         assert "unknown raft command 'elect'" in await refused(a, "elect")
         assert "add_voter takes 3 arguments, not 1" in await refused(a, "add_voter", "b")

@@ -80,7 +80,7 @@ def started(guard: GuardMemory) -> DecisionMachine:
     return machine
 
 
-def test_time_alone_is_no_change() -> None:
+def test_delta_for_elapsed_time_alone_is_under_100_bytes() -> None:
     machine = started(memory())
     step = machine.by_changes(RecordDecisions({}, memory(7.0)))
     assert step == DecisionStep(50.0, 7.0, 4, 8.0, published=503)
@@ -105,7 +105,7 @@ def test_time_alone_is_no_change() -> None:
     ],
 )
 @pytest.mark.parametrize("rows", [1, 7, 2000])
-def test_what_changed_gives_the_new_memory(
+def test_applying_the_delta_yields_the_new_guard_state(
     monkeypatch: pytest.MonkeyPatch, new: GuardMemory, rows: int
 ) -> None:
     monkeypatch.setattr(state_diff, "ROWS_MAX", rows)
@@ -116,7 +116,7 @@ def test_what_changed_gives_the_new_memory(
     assert now(machine) == memory(9.0)
 
 
-def test_a_decision_costs_what_is_new_whatever_is_remembered() -> None:
+def test_delta_size_depends_on_the_change_not_on_the_stored_state() -> None:
     machine = started(memory())
     lost = replace(memory(7), lost={A: 12.0, B: 0.0})
     owned = {KEY: Owned("example.org", 60, ("192.0.2.1", "192.0.2.2"), ("192.0.2.2",))}
@@ -124,7 +124,7 @@ def test_a_decision_costs_what_is_new_whatever_is_remembered() -> None:
     assert len(to_bytes((RecordDecisions(owned, lost),), by="a", wall=57.0)) > 10_000
 
 
-def test_no_step_of_the_largest_decision_is_long() -> None:
+def test_largest_decision_is_split_into_steps_below_the_command_size_limit() -> None:
     machine, record = DecisionMachine(), all_withdrawn(20_000)
     sizes = recorded(machine, record, 50.0)
     assert sum(sizes) > 4 * COMMAND_BYTES_MAX
@@ -133,7 +133,7 @@ def test_no_step_of_the_largest_decision_is_long() -> None:
     assert machine.state.checkpoint.owned == record.owned
 
 
-def test_a_snapshot_in_between_makes_no_difference() -> None:
+def test_delta_gives_the_same_state_after_a_snapshot_restore() -> None:
     machine, other = started(memory()), DecisionMachine()
     recorded(machine, RecordDecisions({}, memory(7)), 57.0)
     other.load(machine.save()())
@@ -143,7 +143,7 @@ def test_a_snapshot_in_between_makes_no_difference() -> None:
     assert other.save()() == machine.save()()
 
 
-def test_changes_of_another_decision_are_refused() -> None:
+def test_delta_based_on_an_outdated_decision_is_refused() -> None:
     machine = started(memory())
     late = machine.by_changes(RecordDecisions({}, memory(9)))
     recorded(machine, RecordDecisions({}, memory(8)), 58.0)
@@ -152,7 +152,7 @@ def test_changes_of_another_decision_are_refused() -> None:
     assert now(machine) == memory(8)
 
 
-def test_no_zone_passes_for_being_here_before_it_is_known_to_be(
+def test_no_intermediate_step_assigns_an_unverified_zone_to_the_new_location(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Its foreign records would be taken for ours after a change of leader."""
@@ -179,7 +179,7 @@ def test_no_zone_passes_for_being_here_before_it_is_known_to_be(
     assert ours("new") == {"x"}
 
 
-def test_whoever_takes_over_after_any_step_withdraws_as_much_as_the_one_before(
+def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Nothing was written yet, so all of it is asked for again; the budget is spent once."""

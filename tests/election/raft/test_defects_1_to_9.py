@@ -26,7 +26,7 @@ from tests.election.raft.stage import Stage, configuration, entry, filled, membe
 # ------------------------------------------------------------------------------------------- 1
 
 
-def test_1_one_change_of_members_at_a_time() -> None:
+def test_1_only_one_membership_change_can_be_in_progress() -> None:
     stage = Stage("abc")
     stage.lead("b")
     change = stage.member.change
@@ -40,7 +40,7 @@ def test_1_one_change_of_members_at_a_time() -> None:
     stage.took(change(configuration("abcd"), stage.now)[1])
 
 
-def test_1_a_change_is_held_against_what_is_in_force() -> None:
+def test_1_membership_change_may_differ_by_only_one_voter() -> None:
     stage = Stage("abc")
     stage.lead("b")
     stage.answer("b")
@@ -52,7 +52,7 @@ def test_1_a_change_is_held_against_what_is_in_force() -> None:
 # ------------------------------------------------------------------------------------------- 2
 
 
-def test_2_a_shorter_message_sent_again_takes_nothing_back() -> None:
+def test_2_resent_shorter_append_does_not_truncate_the_log() -> None:
     stage = Stage("abcde")
     filled(stage, 20)
     again = stage.call("b", 1, 2, 0, *(entry(i, 1) for i in range(3, 6)), commit=20)
@@ -62,7 +62,7 @@ def test_2_a_shorter_message_sent_again_takes_nothing_back() -> None:
     assert stage.member.commit == 5
 
 
-def test_2_only_what_contradicts_is_taken_back() -> None:
+def test_2_only_conflicting_entries_are_truncated() -> None:
     stage = Stage("abcde")
     filled(stage, 8)
     stage.connect("c")
@@ -73,7 +73,7 @@ def test_2_only_what_contradicts_is_taken_back() -> None:
 # ------------------------------------------------------------------------------------------- 3
 
 
-def test_2_entries_that_are_no_log_are_no_entries() -> None:
+def test_2_noncontiguous_entries_are_ignored() -> None:
     stage = Stage("abc")
     filled(stage, 4)
     assert stage.call("b", 1, 4, 1, entry(5, 1), entry(7, 1)) is None
@@ -82,7 +82,7 @@ def test_2_entries_that_are_no_log_are_no_entries() -> None:
     assert filled(stage, 6).next_index == 7
 
 
-def test_3_an_answer_counts_only_in_its_term() -> None:
+def test_3_reply_from_an_older_term_does_not_advance_the_commit_index() -> None:
     stage = Stage("abc")
     term = stage.lead("b")
     stage.propose(b"x")
@@ -93,7 +93,7 @@ def test_3_an_answer_counts_only_in_its_term() -> None:
     assert stage.member.commit == last
 
 
-def test_3_an_answer_of_a_newer_term_ends_the_leadership() -> None:
+def test_3_leader_steps_down_on_a_reply_from_a_newer_term() -> None:
     stage = Stage("abc")
     term = stage.lead("b")
     stage.answer("b", term=term + 3)
@@ -104,7 +104,7 @@ def test_3_an_answer_of_a_newer_term_ends_the_leadership() -> None:
 # --------------------------------------------------------------------------------------- 4, 5
 
 
-def test_4_a_snapshot_and_its_cut_are_one_batch() -> None:
+def test_4_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     stage = Stage("a", settings=Settings(LAN, compact_every=10**6, keep=2))
     stage.wait(1)
     for i in range(9):
@@ -133,7 +133,9 @@ def propose_alone(stage: Stage) -> None:
 @pytest.mark.parametrize(
     ("voters", "act"), [("abc", ask_for_a_vote), ("abc", send_an_entry), ("a", propose_alone)]
 )
-def test_5_nothing_leaves_before_it_is_durable(voters: str, act: Callable[[Stage], None]) -> None:
+def test_5_no_message_or_outcome_is_emitted_before_it_is_durable(
+    voters: str, act: Callable[[Stage], None]
+) -> None:
     """Votes, acknowledgements and outcomes: with a disk that takes nothing, none gets out."""
     stage = Stage(voters)
     stage.wait(0 if len(voters) > 1 else 1)
@@ -158,7 +160,7 @@ def test_5_term_and_vote_outlive_a_crash() -> None:
     assert stage.said(RequestVoteReply, "c") == []
 
 
-def test_5_the_longest_lease_outlives_a_crash() -> None:
+def test_5_longest_acknowledged_lease_duration_survives_a_crash() -> None:
     stage = Stage("abc")
     stage.connect("b")
     stage.call("b", 1, 2, 0, lease_s=5.0)
@@ -167,7 +169,7 @@ def test_5_the_longest_lease_outlives_a_crash() -> None:
     assert stage.said(RequestVoteReply, "c")[-1].left_s == pytest.approx(5.5)
 
 
-def test_5_so_does_a_leaders_own_also_where_it_starts_with_a_shorter_one() -> None:
+def test_5_leader_remembers_its_lease_duration_after_restarting_with_a_shorter_one() -> None:
     stage = Stage("abc", settings=Settings(WAN))
     stage.lead("b")
     stage.settings = Settings(LAN)
@@ -179,7 +181,7 @@ def test_5_so_does_a_leaders_own_also_where_it_starts_with_a_shorter_one() -> No
 # ------------------------------------------------------------------------------------------- 6
 
 
-def test_6_what_was_not_held_against_the_leader_is_not_committed() -> None:
+def test_6_entries_not_matched_against_the_leader_are_not_committed() -> None:
     stage = Stage("abcde")
     filled(stage, 6)
     stage.connect("c")
@@ -194,7 +196,7 @@ def test_6_what_was_not_held_against_the_leader_is_not_committed() -> None:
 # ------------------------------------------------------------------------------------------- 7
 
 
-def test_7_a_restart_knows_the_newest_members_committed_or_not() -> None:
+def test_7_restart_uses_the_latest_membership_even_if_uncommitted() -> None:
     stage = Stage("a")
     stage.wait(1)
     ticket = 0
@@ -213,7 +215,7 @@ def test_7_a_restart_knows_the_newest_members_committed_or_not() -> None:
     assert stage.member.term == 1
 
 
-def test_7_a_change_that_is_taken_back_is_not_in_force() -> None:
+def test_7_truncated_membership_change_is_reverted() -> None:
     stage = Stage("abc")
     stage.connect("b", "c")
     change = ConfigurationChange(configuration("abc"), configuration("abcd"))
@@ -226,7 +228,7 @@ def test_7_a_change_that_is_taken_back_is_not_in_force() -> None:
 # ------------------------------------------------------------------------------------------- 8
 
 
-def test_8_a_vote_counts_once_and_of_a_voter() -> None:
+def test_8_duplicate_votes_and_votes_of_nonvoters_do_not_count() -> None:
     stage = Stage("abcde", nonvoters="f")
     stage.connect(*"bcdef")
     stage.wait(10)
@@ -252,7 +254,7 @@ def test_8_a_vote_of_another_term_does_not_count() -> None:
 # ------------------------------------------------------------------------------------------- 9
 
 
-def test_9_without_encouragement_no_term_rises() -> None:
+def test_9_term_does_not_increase_without_granted_pre_votes() -> None:
     stage = Stage("abc")
     stage.connect("b", "c")
     for _ in range(20):
@@ -262,7 +264,7 @@ def test_9_without_encouragement_no_term_rises() -> None:
     assert stage.said(RequestVote) == []
 
 
-def test_9_an_encouragement_for_another_term_does_not_count() -> None:
+def test_9_pre_vote_for_another_term_does_not_count() -> None:
     stage = Stage("abc")
     stage.connect("b")
     stage.wait(10)
@@ -272,7 +274,7 @@ def test_9_an_encouragement_for_another_term_does_not_count() -> None:
     assert stage.said(RequestVote) == []
 
 
-def test_9_nobody_is_encouraged_against_a_leader_that_lives() -> None:
+def test_9_pre_vote_is_denied_while_the_leader_is_active() -> None:
     stage = Stage("abc")
     stage.connect("b", "c")
     stage.call("b", 1, 2, 0)
@@ -287,7 +289,7 @@ def test_9_nobody_is_encouraged_against_a_leader_that_lives() -> None:
     assert not stage.said(PreVoteReply, "c")[-1].granted
 
 
-def test_9_a_leader_encourages_nobody() -> None:
+def test_9_leader_denies_pre_votes() -> None:
     stage = Stage("abc")
     term = stage.lead("b")
     stage.mono += 0.3
@@ -295,7 +297,7 @@ def test_9_a_leader_encourages_nobody() -> None:
     assert stage.said(PreVoteReply, "c") == [PreVoteReply(term + 1, term, granted=False)]
 
 
-def test_9_an_encouragement_ends_with_the_term_it_was_for() -> None:
+def test_9_pre_votes_are_discarded_when_the_term_changes() -> None:
     stage = Stage("abcde")
     stage.connect("b", "c")
     stage.wait(10)
@@ -307,7 +309,7 @@ def test_9_an_encouragement_ends_with_the_term_it_was_for() -> None:
     assert stage.said(PreVote, "b")[-1].term == 5
 
 
-def test_9_an_old_leader_is_told_so() -> None:
+def test_9_stale_leader_gets_a_stale_term_reply_and_steps_down() -> None:
     stage = Stage("abc")
     stage.connect("b", "c")
     stage.call("b", 5, 2, 0)

@@ -98,7 +98,7 @@ async def test_cluster_restarts_after_all_directories_were_removed(
         assert [pauses(one) for one in cluster.daemons.values()] == [{"kept", "new"}] * 3
 
 
-async def test_leader_refuses_commands_while_it_cannot_rewrite(
+async def test_leader_refuses_commands_until_it_can_recreate_its_state_directory(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):
@@ -125,7 +125,7 @@ async def test_leader_hands_over_if_another_process_has_its_directory(
             assert not (a.directory / "raft.sqlite").exists()
 
 
-async def test_only_member_has_no_lease_while_its_directory_is_taken(
+async def test_single_member_has_no_lease_while_another_process_locks_its_directory(
     autojump_clock: MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (cluster, a):

@@ -49,7 +49,7 @@ def published(daemon: RaftDaemon) -> StoredState:
 # ------------------------------------------------------------------------------ the right to write
 
 
-async def test_a_founder_may_write_and_its_lease_is_prolonged(
+async def test_bootstrap_member_acquires_and_renews_the_lease(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):
@@ -64,7 +64,7 @@ async def test_a_founder_may_write_and_its_lease_is_prolonged(
         assert a.events[0][0] == "membership"
 
 
-async def test_a_founder_waits_out_what_it_may_have_promised_before(
+async def test_restarted_bootstrap_member_waits_for_any_earlier_lease_to_expire(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """A directory may have been lost: a first start counts as a promise, too."""
@@ -89,7 +89,9 @@ async def test_bootstrap_that_was_left_in_a_unit_file_changes_nothing(
         assert "-raft-bootstrap is ignored" in a.events[-1][1]
 
 
-async def test_who_waits_elects_nobody(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_node_waiting_to_be_added_starts_no_election(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path) as (made, _):
         b = await made.open("b")
         await trio.sleep(60)
@@ -100,7 +102,7 @@ async def test_who_waits_elects_nobody(autojump_clock: Clock, tmp_path: Path) ->
             await b.raft("leader")
 
 
-async def test_the_leader_that_is_cut_off_knows_that_its_lease_is_over_before_another_has_one(
+async def test_isolated_leader_loses_its_lease_before_a_successor_gets_one(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -138,9 +140,7 @@ async def test_a_round_that_stored_the_decision_also_confirms_the_leader(
         assert await a.member.elector.confirm(stored_boot) is not None
 
 
-async def test_a_lease_that_is_not_prolonged_ends_by_itself(
-    autojump_clock: Clock, tmp_path: Path
-) -> None:
+async def test_lease_expires_unless_it_is_renewed(autojump_clock: Clock, tmp_path: Path) -> None:
     """Not when the leader notices that nobody answers, which is later."""
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(1)
@@ -156,9 +156,7 @@ async def test_a_lease_that_is_not_prolonged_ends_by_itself(
         assert a.member.view().role == "leader"
 
 
-async def test_events_are_told_to_whoever_waits_also_where_only_time_passes(
-    autojump_clock: Clock, tmp_path: Path
-) -> None:
+async def test_wait_event_also_wakes_on_timer_ticks(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path) as (_, a):
         for _ in range(5):
             with trio.fail_after(2):
@@ -166,7 +164,7 @@ async def test_events_are_told_to_whoever_waits_also_where_only_time_passes(
         assert a.member.view().role == "leader", "nothing happened but time"
 
 
-async def test_the_state_is_told_before_the_right_to_write_on_it(
+async def test_state_is_published_before_the_lease(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):
@@ -177,7 +175,9 @@ async def test_the_state_is_told_before_the_right_to_write_on_it(
         assert told == ["state", "lease"]
 
 
-async def test_a_dead_leader_is_succeeded(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_new_leader_is_elected_after_the_leader_fails(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(1)
         old = a.lease
@@ -193,7 +193,7 @@ async def test_a_dead_leader_is_succeeded(autojump_clock: Clock, tmp_path: Path)
 # ------------------------------------------------------------------------------------ handing over
 
 
-async def test_writers_are_at_rest_before_the_leadership_goes_over(
+async def test_writers_are_stopped_before_leadership_is_transferred(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -210,7 +210,7 @@ async def test_writers_are_at_rest_before_the_leadership_goes_over(
         assert (await made.wait_lease()).name == successor
 
 
-async def test_a_hand_over_to_who_is_not_there_leaves_the_lease(
+async def test_transfer_to_an_unreachable_member_fails_and_keeps_the_lease(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -224,7 +224,7 @@ async def test_a_hand_over_to_who_is_not_there_leaves_the_lease(
         await a.member.store.propose((decisions("1"),))
 
 
-async def test_who_stops_hands_over_and_who_is_alone_just_stops(
+async def test_stopping_leader_transfers_leadership_unless_it_is_alone(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -242,7 +242,7 @@ async def test_who_stops_hands_over_and_who_is_alone_just_stops(
         assert successor.lease is None
 
 
-async def test_a_lease_that_was_given_up_stays_so_in_its_term_and_is_tried_again_later(
+async def test_given_up_lease_is_not_reacquired_in_its_term_but_is_retried_later(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -275,7 +275,7 @@ async def test_a_wall_clock_that_is_set_drops_the_lease_for_a_moment(
 # ------------------------------------------------------------------------------ what is replicated
 
 
-async def test_what_the_leader_decides_is_published_by_the_others(
+async def test_followers_publish_the_state_that_the_leader_committed(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -295,7 +295,7 @@ async def test_a_follower_proposes_nothing(autojump_clock: Clock, tmp_path: Path
             await made.daemons["b"].member.store.propose((decisions("1"),))
 
 
-async def test_a_proposal_of_who_is_cut_off_may_or_may_not_be_in_force(
+async def test_proposal_of_an_isolated_leader_has_an_uncertain_outcome(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -314,7 +314,7 @@ async def test_a_proposal_of_who_is_cut_off_may_or_may_not_be_in_force(
         assert published(a).checkpoint.owned[KEY].values == ("2",)
 
 
-async def test_what_comes_later_of_a_proposal_is_published_since_nobody_waits_for_it(
+async def test_uncertain_proposal_that_commits_later_is_published(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The others have it; this one hears no answer."""
@@ -330,7 +330,7 @@ async def test_what_comes_later_of_a_proposal_is_published_since_nobody_waits_fo
         assert published(a).checkpoint.owned[KEY].values == ("1",)
 
 
-async def test_an_heir_knows_the_state_before_it_has_the_lease(
+async def test_new_leader_publishes_the_state_before_it_gets_the_lease(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -340,7 +340,7 @@ async def test_an_heir_knows_the_state_before_it_has_the_lease(
         assert published(successor) == state
 
 
-async def test_a_member_that_is_down_keeps_nobody_from_deciding_who_started_since(
+async def test_down_member_does_not_block_new_command_versions_after_others_restart(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """It announced its version to processes that are gone."""
@@ -357,7 +357,7 @@ async def test_a_member_that_is_down_keeps_nobody_from_deciding_who_started_sinc
         assert state.checkpoint.precedent.digest == "d2"
 
 
-async def test_a_member_of_an_older_release_keeps_nobody_from_deciding(
+async def test_member_of_an_older_release_does_not_block_commits(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Decisions go without what it does not know, until it is upgraded."""
@@ -372,7 +372,7 @@ async def test_a_member_of_an_older_release_keeps_nobody_from_deciding(
         assert state.checkpoint.places == {"example.org": "p1"}
 
 
-async def test_all_of_it_outlives_a_restart_of_all_and_a_snapshot(
+async def test_state_survives_a_snapshot_and_a_full_cluster_restart(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -391,7 +391,7 @@ async def test_all_of_it_outlives_a_restart_of_all_and_a_snapshot(
         assert not leader.member.knows_marker("example.net")
 
 
-async def test_who_is_alone_knows_which_terms_were_its_own(
+async def test_single_member_tracks_the_term_since_which_it_has_been_alone(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (made, a):
@@ -409,7 +409,7 @@ async def test_who_is_alone_knows_which_terms_were_its_own(
         assert a.member.alone_since() is None
 
 
-async def test_the_guards_memory_ages_here_and_by_the_wall_while_nobody_looked(
+async def test_guard_state_ages_by_the_local_clock_and_by_wall_time_during_downtime(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -452,7 +452,7 @@ async def test_a_command_waits_until_a_new_leader_may_write(
         assert successor.lease is not None
 
 
-async def test_large_decisions_keep_the_log_short_and_the_leader(
+async def test_large_decisions_neither_bloat_the_log_nor_cause_an_election(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):

@@ -15,7 +15,9 @@ from tests.election.raft.daemons import raft_cluster
 Clock = trio.testing.MockClock
 
 
-async def test_an_epoch_is_raised_for_the_next_term(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_raised_epoch_takes_effect_in_the_next_term(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     """Above a marker that was seen, and no less than the wall clock; tokens do not change within a
     term, whoever leads next has the new one, and a restart keeps it."""
     async with raft_cluster(tmp_path, "b", "c") as (made, a):

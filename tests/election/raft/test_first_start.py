@@ -41,7 +41,7 @@ def writers(made: RaftCluster) -> set[str]:
 
 
 @pytest.mark.parametrize("order", list(permutations("abc")))
-async def test_it_begins_once_all_are_there(
+async def test_bootstrap_waits_until_all_members_are_reachable(
     autojump_clock: Clock, tmp_path: Path, order: tuple[str, ...]
 ) -> None:
     async with hosts(tmp_path) as made:
@@ -86,7 +86,9 @@ async def test_rule_5_3_the_first_lease_begins_after_any_of_an_older_cluster(
         assert trio.current_time() > complete + WAN.lease_s
 
 
-async def test_who_lost_its_disk_waits_to_be_added(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_member_that_lost_its_disk_waits_to_be_added(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     """Also the founder, which would found a cluster if the others were new."""
     async with hosts(tmp_path) as made:
         for name in "abc":
@@ -118,7 +120,7 @@ async def test_who_lost_its_disk_waits_to_be_added(autojump_clock: Clock, tmp_pa
 
 
 @pytest.mark.parametrize("waits", [True, False])
-async def test_of_two_founders_at_most_one_writes(
+async def test_at_most_one_of_two_duplicate_bootstrap_members_writes(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, waits: bool
 ) -> None:
     """The same configuration runs on two machines, and both find the others new. Without the wait
@@ -139,7 +141,7 @@ async def test_of_two_founders_at_most_one_writes(
         assert len(writing) <= 1 if waits else len(writing) == 2
 
 
-async def test_a_host_that_dies_meanwhile_can_be_left_out(
+async def test_host_that_fails_during_bootstrap_can_be_left_out(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with hosts(tmp_path) as made:
@@ -157,7 +159,9 @@ async def test_a_host_that_dies_meanwhile_can_be_left_out(
         assert (await made.wait_lease()).name in {"a", "b"}
 
 
-async def test_all_disks_lost_is_another_cluster(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_bootstrap_after_losing_all_disks_creates_a_new_epoch(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     """So the markers of the first cluster refuse the second one (`safety.md` 5.3)."""
     async with hosts(tmp_path) as made:
         epochs = set()
@@ -241,11 +245,13 @@ async def begin_in_trouble(directory: Path, seed: int) -> None:
 @pytest.mark.parametrize(
     "seed", [2, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(3, 100))]
 )
-async def test_there_is_one_writer(autojump_clock: Clock, tmp_path: Path, seed: int) -> None:
+async def test_bootstrap_under_random_faults_yields_one_writer(
+    autojump_clock: Clock, tmp_path: Path, seed: int
+) -> None:
     await begin_in_trouble(tmp_path, seed)
 
 
-async def test_a_member_leaves_the_streams_of_other_clusters(
+async def test_member_closes_connections_to_other_clusters_after_joining_one(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Two clusters add the same host. Its vote and its log are those of one of them only."""

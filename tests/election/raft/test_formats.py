@@ -227,18 +227,18 @@ COMMAND = (
 
 
 @pytest.mark.parametrize(("message", "data"), RAFT)
-def test_raft_messages(message: Message, data: bytes) -> None:
+def test_raft_message_encoding_is_stable(message: Message, data: bytes) -> None:
     assert messages.to_bytes(message) == data
     assert messages.from_bytes(data) == message
 
 
 @pytest.mark.parametrize(("greeting", "data"), GREETINGS)
-def test_greetings(greeting: Greeting | RunCheck, data: bytes) -> None:
+def test_greeting_encoding_is_stable(greeting: Greeting | RunCheck, data: bytes) -> None:
     assert greeting_frame(greeting) == data
 
 
 @pytest.mark.parametrize(("message", "data"), BESIDE_RAFT)
-def test_messages_beside_raft(message: PeerMessage, data: bytes) -> None:
+def test_non_raft_peer_message_encoding_is_stable(message: PeerMessage, data: bytes) -> None:
     assert peers.to_bytes(message) == data
     assert peers.from_bytes(data) == message
 
@@ -252,7 +252,7 @@ def test_a_command_of_an_older_member_is_understood() -> None:
     assert peers.from_bytes(data) == OperatorCommandRequest(2, Command("drop", ("h1",), "eve"), 1.5)
 
 
-def test_no_message_is_missing_here() -> None:
+def test_every_message_type_has_an_encoding_sample() -> None:
     for kinds, samples in (
         (Message, RAFT),
         (Greeting | RunCheck, GREETINGS),
@@ -261,12 +261,12 @@ def test_no_message_is_missing_here() -> None:
         assert set(get_args(kinds)) == {type(sample) for sample, _ in samples}
 
 
-def test_commands_of_the_state_machine() -> None:
+def test_state_machine_command_encoding_is_stable() -> None:
     assert state_machine.to_bytes(CHANGES, by="n1", wall=7.0) == COMMAND
     assert state_machine.from_bytes(COMMAND) == ("n1", 7.0, CHANGES)
 
 
-def test_the_store(tmp_path: Path) -> None:
+def test_sqlite_store_format_is_stable(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path)
     store.commit(
         WriteBatch(

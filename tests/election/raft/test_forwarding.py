@@ -46,7 +46,7 @@ async def test_commands_reach_the_leader_from_any_member(
             await b.member.perform(Command("drop", ("x",), "eve"), 5)
 
 
-async def test_questions_reach_the_leader_from_any_member(
+async def test_read_requests_reach_the_leader_from_any_member(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -63,7 +63,7 @@ async def test_questions_reach_the_leader_from_any_member(
             await b.read("/v1/changes", {})
 
 
-async def test_what_the_leader_needs_a_person_for_is_shown_by_all(
+async def test_alerts_of_the_leader_are_shown_by_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -108,7 +108,7 @@ async def test_facts_of_alerts_reach_only_the_members_that_announce_the_feature(
         assert (new.facts["outage", "x"], old.facts["outage", "x"]) == (facts, None)
 
 
-async def test_only_the_one_who_was_asked_answers_and_only_as_the_leader(
+async def test_forwarded_command_is_answered_only_by_its_addressee_while_it_leads(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -139,7 +139,7 @@ async def _shut_later(made: RaftCluster, daemon: RaftDaemon) -> None:
     await made.shut(daemon)
 
 
-async def test_nobody_waits_for_a_leader_that_stands_still_once_another_one_leads(
+async def test_request_to_a_stalled_leader_fails_soon_after_a_new_leader_is_elected(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Its streams stand, and what was asked may be done: that much is said, and soon."""
@@ -163,7 +163,7 @@ async def test_nobody_waits_for_a_leader_that_stands_still_once_another_one_lead
         assert len(a.performed) == 1
 
 
-async def test_commands_that_are_carried_at_once_are_bounded(
+async def test_concurrent_forwarded_commands_are_limited(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(forwarding, "UNDER_WAY_MAX", 2)
@@ -181,7 +181,7 @@ async def test_commands_that_are_carried_at_once_are_bounded(
         assert (await b.perform(Command("sync", (), "eve"), 5)).sentences == ("done by a",)
 
 
-async def test_without_a_leader_nothing_is_carried(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_nothing_is_forwarded_without_a_leader(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         b = made.daemons["b"]
         for daemon in (a, made.daemons["c"]):
@@ -196,7 +196,9 @@ async def test_without_a_leader_nothing_is_carried(autojump_clock: Clock, tmp_pa
         )
 
 
-async def test_a_leader_without_a_stream_is_named(autojump_clock: Clock, tmp_path: Path) -> None:
+async def test_error_names_the_leader_if_there_is_no_connection_to_it(
+    autojump_clock: Clock, tmp_path: Path
+) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(0.5)
         b = made.daemons["b"]

@@ -45,7 +45,7 @@ def journal(upto: int = 5, commit: int = 3) -> tuple[Journal, MemoryStore]:
     return made, store
 
 
-def test_a_first_journal_begins_with_the_entry_of_all_logs() -> None:
+def test_new_log_starts_with_the_fixed_first_entry() -> None:
     store = MemoryStore()
     made = Journal(store)
     assert (made.first, made.last, made.last_term) == (1, 1, 0)
@@ -73,7 +73,7 @@ def test_a_commit_index_waits_for_the_next_batch() -> None:
     assert store.durable.hard_state == HardState(1, "a", 5, 0.4, "cc")
 
 
-def test_entries_that_are_only_taken_back_are_written_too() -> None:
+def test_truncation_without_new_entries_is_persisted() -> None:
     made, store = journal()
     made.cut_from(4)
     made.sync()
@@ -117,7 +117,7 @@ def test_any_sequence_is_read_back_as_it_was() -> None:
 # ------------------------------------------------------------------------------ the laws of Raft
 
 
-def test_a_gap_an_older_term_and_a_committed_entry_taken_back_are_refused() -> None:
+def test_index_gap_older_term_and_truncating_a_committed_entry_are_refused() -> None:
     made, _ = journal()
     with pytest.raises(BrokenLog, match="cannot follow"):
         made.append(entry(7))
@@ -169,7 +169,7 @@ def test_the_newest_configuration_counts_committed_or_not() -> None:
     assert (made.configuration, made.configuration_index) == (ONE, 2)
 
 
-def test_a_directory_belongs_to_one_cluster_for_good() -> None:
+def test_configuration_of_another_cluster_is_refused() -> None:
     made, store = journal()
     assert store.durable.hard_state.cluster_id == "cc"
     other = Configuration("dd", 7, (A,))
@@ -183,7 +183,7 @@ def test_a_directory_belongs_to_one_cluster_for_good() -> None:
 # ---------------------------------------------------------------------------------- snapshots
 
 
-def test_a_snapshot_and_the_cut_that_it_stands_for_are_one_batch() -> None:
+def test_snapshot_and_log_compaction_are_written_in_one_batch() -> None:
     made, store = journal(9, 8)
     made.compact(Snapshot(8, 1, ONE, 2, b"state"), keep=2)
     made.sync()
@@ -210,7 +210,7 @@ def test_an_installed_snapshot_replaces_what_contradicts_it() -> None:
     assert made.hard_state.commit == 8
 
 
-def test_an_installed_snapshot_keeps_what_follows_it() -> None:
+def test_installed_snapshot_keeps_later_entries() -> None:
     made, store = journal(9, 5)
     made.install(Snapshot(8, 1, TWO, 7, b"theirs"))
     made.sync()
@@ -232,7 +232,7 @@ def test_reading_is_bounded_but_gives_one_entry_at_least() -> None:
     assert made.read_from(10, bytes_max=10**6, count_max=2) == ()
 
 
-def test_after_a_failed_sync_the_store_takes_nothing() -> None:
+def test_every_sync_fails_after_one_failed_sync() -> None:
     made, store = journal()
     store.full = True
     made.append(entry(6))
@@ -243,7 +243,7 @@ def test_after_a_failed_sync_the_store_takes_nothing() -> None:
         made.sync()
 
 
-def test_a_mangled_change_of_members_is_an_error_not_a_configuration() -> None:
+def test_corrupt_membership_entry_is_rejected() -> None:
     made, _ = journal()
     with pytest.raises(InvalidValue):
         made.append(Entry(b"\x02garbage", 6, 1))

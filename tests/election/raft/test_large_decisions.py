@@ -32,7 +32,7 @@ async def test_a_decision_for_all_names_is_recorded_by_all_members(
             assert made.daemons[name].states[-1][0] == state
 
 
-async def test_a_member_of_an_older_release_keeps_no_large_decision_from_being_recorded(
+async def test_large_decision_is_stored_despite_a_member_of_an_older_release(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It configures 10,000 endpoints at most, and knows neither steps nor parts. Flaps are left

@@ -56,7 +56,7 @@ def test_1_1_a_jump_of_the_wall_clock_ends_the_lease_until_a_later_round() -> No
     assert ends_at(heard(dropped.begin_round(at=6.0), "b")) == 7.0
 
 
-def test_1_2_counts_from_sending_and_needs_a_majority() -> None:
+def test_1_2_lease_runs_from_send_time_and_needs_a_majority() -> None:
     one = leader().begin_round(at=5.0)
     assert one.span(VOTERS) is None
     assert ends_at(heard(one, "b")) == 5.0 + L
@@ -80,7 +80,7 @@ def test_1_2_only_voters_count_and_the_leader_only_if_it_is_one() -> None:
     assert heard(one, "b", "c").span(("b", "c")) is not None
 
 
-def test_1_2_one_voter_alone_holds_what_it_sends() -> None:
+def test_1_2_single_voter_holds_the_lease_without_acknowledgements() -> None:
     alone = book().stand(1, at=0.0).lead().begin_round(at=2.0)
     span = alone.span(("a",))
     assert span is not None
@@ -95,7 +95,7 @@ def test_1_2_an_acknowledgement_counts_only_for_its_term_and_round(term: int, nu
     assert one.acknowledge("b", term=term, number=number) == one
 
 
-def test_1_2_a_round_carries_its_lease() -> None:
+def test_1_2_heartbeat_round_carries_the_lease_duration() -> None:
     one = leader().begin_round(at=0.0)
     assert one.rounds[-1].lease_s == L
 
@@ -116,7 +116,7 @@ def test_1_2_a_new_term_starts_with_nothing_acknowledged() -> None:
 # ------------------------------------------------------------------------------------------ 1.3
 
 
-def test_1_3_a_promise_lasts_as_the_round_says_and_the_drift() -> None:
+def test_1_3_promise_lasts_the_requested_duration_plus_clock_drift() -> None:
     assert book().promise(at=2.0, lease_s=3.0).promised_until == 2.0 + 3.0 * (1 + DRIFT)
 
 
@@ -127,22 +127,22 @@ def test_1_3_the_longest_promise_stays() -> None:
     assert one.stand(1, at=0.0).lead().begin_round(at=0.0).promised_until == promise_s(10.0)
 
 
-def test_1_3_a_leader_promises_itself_what_it_asks() -> None:
+def test_1_3_leader_is_bound_by_the_promise_that_it_requests() -> None:
     assert leader().begin_round(at=4.0).promised_until == 4.0 + promise_s(L)
 
 
-def test_1_3_a_start_owes_the_longest_lease_ever_acknowledged() -> None:
+def test_1_3_restart_promises_the_longest_lease_ever_acknowledged() -> None:
     again = LeaseBook.started("a", at=7.0, lease_s=1.0, largest_s=2.5)
     assert again.promised_until == 7.0 + promise_s(2.5)
 
 
-def test_1_3_a_first_start_owes_its_own_lease() -> None:
+def test_1_3_first_start_promises_the_configured_lease_duration() -> None:
     first = LeaseBook.started("a", at=7.0, lease_s=1.0, largest_s=0.0)
     assert first.promised_until == 7.0 + promise_s(1.0)
 
 
 @pytest.mark.parametrize("lease_s", [0.0, -1.0, math.nan, math.inf, LEASE_S_MAX * 1.01])
-def test_1_3_nobody_can_ask_for_an_endless_promise(lease_s: float) -> None:
+def test_1_3_promise_with_an_invalid_duration_is_rejected(lease_s: float) -> None:
     with pytest.raises(InvalidValue):
         book().promise(at=0.0, lease_s=lease_s)
 
@@ -156,24 +156,24 @@ def begins_at(one: LeaseBook, *, at: float) -> float:
     return span.begins_at
 
 
-def test_1_4_what_is_left_of_a_promise_shrinks_to_nothing() -> None:
+def test_1_4_remaining_promise_time_decreases_to_zero() -> None:
     one = book().promise(at=0.0, lease_s=L)
     assert one.promise_left_s(0.5) == promise_s(L) - 0.5
     assert one.promise_left_s(9.0) == 0.0
 
 
-def test_1_4_waits_for_the_largest_remainder_whatever_the_order() -> None:
+def test_1_4_new_leader_waits_for_the_longest_promise_among_its_votes() -> None:
     one = book().stand(1, at=0.0)
     one = one.vote(1, left_s=0.9, at=0.1).vote(1, left_s=0.2, at=0.2)
     assert begins_at(one, at=0.2) == 1.0
 
 
-def test_1_4_waits_for_its_own_promise_too() -> None:
+def test_1_4_new_leader_also_waits_for_its_own_promise() -> None:
     one = book(promised_until=3.0).stand(1, at=0.0).vote(1, left_s=0.1, at=0.0)
     assert begins_at(one, at=0.0) == 3.0
 
 
-def test_1_4_counts_from_reading_the_vote() -> None:
+def test_1_4_wait_starts_when_the_vote_is_received() -> None:
     one = book().stand(1, at=0.0).vote(1, left_s=0.9, at=0.5)
     assert begins_at(one, at=0.5) == 1.4
 
@@ -185,7 +185,7 @@ def test_1_4_a_vote_of_another_term_or_after_the_election_changes_nothing() -> N
 
 
 @pytest.mark.parametrize("left_s", [-0.1, math.nan, math.inf, PROMISE_S_MAX * 1.01])
-def test_1_4_a_vote_cannot_owe_more_than_anyone_promises(left_s: float) -> None:
+def test_1_4_vote_with_an_out_of_range_promise_is_rejected(left_s: float) -> None:
     with pytest.raises(InvalidValue):
         book().stand(1, at=0.0).vote(1, left_s=left_s, at=0.0)
 
@@ -207,7 +207,7 @@ def test_1_5_a_released_lease_is_over_for_the_rest_of_the_term() -> None:
     assert heard(again, "b").span(VOTERS) is not None
 
 
-def test_1_5_a_leader_that_still_waits_hands_its_wait_on() -> None:
+def test_1_5_release_passes_the_remaining_wait_to_the_successor() -> None:
     _, release = leader(left_s=0.8).begin_round(at=0.0).release(at=0.3)
     assert release.wait_s == pytest.approx(0.5)
     successor = book("b", promised_until=9.0).stand(2, at=4.0, release=release)
@@ -228,7 +228,7 @@ def test_1_5_a_release_serves_only_the_candidacy_of_the_next_term() -> None:
 # --------------------------------------------------------------------------- misuse and limits
 
 
-def test_terms_only_rise_and_roles_come_in_order() -> None:
+def test_lower_term_and_invalid_role_transitions_are_rejected() -> None:
     with pytest.raises(InvalidValue):
         leader(term=2).stand(2, at=0.0)
     with pytest.raises(InvalidValue):
@@ -239,7 +239,7 @@ def test_terms_only_rise_and_roles_come_in_order() -> None:
         book().release(at=0.0)
 
 
-def test_rounds_are_bounded_and_forgetting_ends_early() -> None:
+def test_round_history_is_bounded_and_dropped_rounds_grant_no_lease() -> None:
     one = leader()
     for _ in range(ROUNDS_MAX + 10):
         one = one.begin_round(at=1.0)
@@ -248,7 +248,7 @@ def test_rounds_are_bounded_and_forgetting_ends_early() -> None:
     assert one.begin_round(at=2.0).rounds == one.begin_round(at=2.0).rounds[-1:]
 
 
-def test_profiles_are_those_of_the_interface() -> None:
+def test_lan_and_wan_profiles_have_the_documented_timings() -> None:
     assert PROFILES == {"lan": LAN, "wan": WAN}
     assert Timings(0.4, 0.8, 0.1, 0.4) == LAN
     assert Timings(1.0, 2.0, 0.25, 1.0) == WAN

@@ -39,13 +39,13 @@ def run(model: type[LeaseModel], seed: int, nodes: int) -> LeaseModel:
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_one_writer(model: type[LeaseModel]) -> None:
+def test_random_histories_never_have_two_writers(model: type[LeaseModel]) -> None:
     leases = sum(run(model, seed, nodes).leases for nodes in STEPS for seed in range(60))
     assert leases > 1000
 
 
 @pytest.mark.parametrize("model", CAUGHT)
-def test_each_rule_is_needed(model: type[LeaseModel]) -> None:
+def test_omitting_any_lease_rule_allows_two_writers(model: type[LeaseModel]) -> None:
     nodes, seed = CAUGHT[model]
     with pytest.raises(Overlap):
         run(model, seed, nodes)
@@ -54,6 +54,8 @@ def test_each_rule_is_needed(model: type[LeaseModel]) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("model", MODELS)
 @pytest.mark.parametrize("nodes", STEPS)
-def test_one_writer_in_many_histories(model: type[LeaseModel], nodes: int) -> None:
+def test_thousands_of_random_histories_never_have_two_writers(
+    model: type[LeaseModel], nodes: int
+) -> None:
     for seed in range(10_000, 16_000):
         run(model, seed, nodes)

@@ -52,7 +52,7 @@ ABLATIONS = {
 
 
 @pytest.mark.parametrize("rule", ABLATIONS)
-def test_each_rule_is_needed(rule: str) -> None:
+def test_omitting_any_lease_rule_allows_two_writers(rule: str) -> None:
     found = search(ABLATIONS[rule], states_max=30_000, terms=2, crashes=int("start" in rule))
     assert found.violation is not None, f"{found.states} states to depth {found.depth}"
 
@@ -74,7 +74,9 @@ def test_no_longer_history_has_two_writers(releases: bool, crashes: int) -> None
 
 @pytest.mark.long
 @pytest.mark.parametrize("releases", [True, False])
-def test_no_history_at_all_of_two_terms_and_two_ticks(releases: bool) -> None:
+def test_exhaustive_search_of_two_terms_and_two_ticks_never_finds_two_writers(
+    releases: bool,
+) -> None:
     found = search(Rules(releases=releases), states_max=200_000, ticks=2, terms=2)
     assert found.exhausted
     assert found.violation is None

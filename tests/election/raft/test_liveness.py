@@ -23,7 +23,7 @@ from tests.election.raft.daemons import RaftDaemon, raft_cluster
 Clock = trio.testing.MockClock
 
 
-async def test_every_member_shows_how_each_stands_with_the_leader(
+async def test_every_member_shows_the_reachability_and_lag_of_all_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -50,7 +50,7 @@ async def test_every_member_shows_how_each_stands_with_the_leader(
         assert [standing(b, name)[0] for name in "abc"] == [False, True, False]
 
 
-async def test_an_open_stream_that_is_silent_reaches_nobody(
+async def test_peer_with_an_open_but_silent_connection_is_not_shown_as_reachable(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A process that was stopped keeps its streams, and nothing comes from them."""
@@ -66,7 +66,7 @@ async def test_an_open_stream_that_is_silent_reaches_nobody(
         assert reached == {"a": None, "b": True, "c": False}
 
 
-async def test_without_any_leader_who_is_heard_is_reached(
+async def test_without_a_leader_responding_peers_are_shown_as_reachable(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c", "d", "e") as (made, _):
@@ -80,7 +80,7 @@ async def test_without_any_leader_who_is_heard_is_reached(
         assert reached == {"a": True, "b": True, "c": False, "d": False, "e": False}
 
 
-async def test_without_the_leader_s_word_who_is_heard_is_shown(
+async def test_without_a_progress_report_from_the_leader_direct_contact_is_shown(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, _):
@@ -99,13 +99,13 @@ async def test_without_the_leader_s_word_who_is_heard_is_shown(
 
 
 @pytest.mark.parametrize("age_s", [-1.0, math.nan, math.inf])
-def test_an_age_in_a_standing_is_a_number_of_seconds(age_s: float) -> None:
+def test_progress_message_with_an_invalid_age_is_rejected(age_s: float) -> None:
     data = peers.to_bytes(ClusterProgress(1, (MemberProgress("a", age_s, 1, True),)))
     with pytest.raises(InvalidValue):
         peers.from_bytes(data)
 
 
-async def test_that_all_reach_the_leader_is_no_reserve(
+async def test_disconnected_followers_raise_a_zero_failure_tolerance_alert(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -144,13 +144,13 @@ async def test_that_all_reach_the_leader_is_no_reserve(
         ("abcde", "ae be ce de ad bd cd", "abc"),
     ],
 )
-def test_who_may_not_be_lost_follows_from_who_reaches_whom(
+def test_irreplaceable_voters_are_derived_from_pairwise_connectivity(
     voters: str, unreached: str, expected: str
 ) -> None:
     assert "".join(irreplaceable_voters(voters, [*map(frozenset, unreached.split())])) == expected
 
 
-def test_one_side_s_word_parts_two_voters_and_silence_does_not() -> None:
+def test_pair_is_disconnected_if_either_side_reports_it_but_not_without_reports() -> None:
     assert disconnected_pairs("abc", {}) == frozenset()
     assert disconnected_pairs("abc", {"a": {"b", "c"}}) == frozenset()
     assert disconnected_pairs("abc", {"b": {"a"}}) == {frozenset("bc")}
