@@ -59,7 +59,7 @@ def run(argv: Sequence[str]) -> int:
     for warning in findings.warnings:
         log.warning("%s", warning)
     if options.tls.key is not None and is_open_to_all(options.tls.key):
-        log.warning("-key: %s", open_to_all(options.tls.key))
+        log.warning("--key: %s", open_to_all(options.tls.key))
     if options.keep_alive_s >= REPORT_MAX_AGE_S:
         log.warning(
             "-keep-alive %g: reports older than %g s count for nothing, so this agent's vote will "

@@ -102,7 +102,7 @@ def read_arguments(
             given = texts.setdefault(name, [])
             if given and flag.kind.split is None:
                 findings.warn(
-                    _origin(argument).place(), "is given more than once: the last one counts"
+                    _origin(argument).place(), "given more than once; the last value is used"
                 )
                 given.clear()
             given.append(value)
@@ -113,16 +113,19 @@ def read_arguments(
 
 def _origin(argument: Argument) -> FromFlag:
     """Return how errors name a flag: ``-name``, or the alias exactly as it was typed."""
-    written = argument.written_name
-    return FromFlag(written[1:] if written.lstrip("-") in _CONFIG_ALIASES else argument.name)
+    written = argument.written_name.lstrip("-")
+    name = written if written in _CONFIG_ALIASES else argument.name
+    return FromFlag(name if len(name) == 1 else f"-{name}")
 
 
 def _refuse_word(text: str, before: Argument | None, findings: Findings) -> None:
     """``before``: the argument before it, which may be a switch that it was meant for."""
     is_switch = before is not None and before.flag is not None and before.flag.kind.is_switch
     if before and is_switch and "=" not in before.written[0] and text.lower() in ("true", "false"):
-        wanted = f"-{before.name}={text.lower()}"
-        findings.error(f"-{before.name}", f"takes its value after '=': write {wanted}")
+        wanted = f"--{before.name}={text.lower()}"
+        findings.error(
+            f"--{before.name}", f"a boolean flag takes its value after '='; use {wanted}"
+        )
     else:
         findings.error("command line", f"expected a flag, {found(text)}{lookalike(text)}")
 

@@ -78,19 +78,22 @@ class Config:
     `ProviderSettings`.
     """
 
-    source: Flag[Path | None] = Flag("cfg", PATH, None, "the TOML file to read", toml_key="")
+    source: Flag[Path | None] = Flag(
+        "cfg", PATH, None, "the configuration file (TOML)", toml_key=""
+    )
     election: Flag[Election] = Flag(
         "election",
         choice("singleton", "k8s", "raft"),
         None,
-        "singleton: this is the only instance; raft, k8s: several elect one that writes",
-        "must be given",
+        "leader election mode: singleton for a single instance; raft or k8s (a Kubernetes "
+        "Lease) for high availability, where only the leader updates DNS",
+        "required",
     )
     instance_id: Flag[str] = Flag(
         "instance-id",
         NAME,
         "",
-        "unique name of this instance",
+        "the unique name of this instance; also its agent name and its Raft member ID",
         "the host name",
         toml_key="instance-identifier",
     )
@@ -98,8 +101,8 @@ class Config:
         "lb",
         listed(LB_ITEM, lb_items),
         (),
-        "a load balancer: www.example.org=http://192.0.2.1:80,tcp://[2001:db8::1]:443; may be "
-        "repeated",
+        "a load balancer, as a DNS name and its endpoints: "
+        "www.example.org=http://192.0.2.1:80,tcp://[2001:db8::1]:443; may be repeated",
         "none",
         live=True,
     )
@@ -107,9 +110,9 @@ class Config:
         "agent",
         listed(AGENT_NAME),
         (),
-        "an agent that has a vote; may be repeated; required with -etcd or -healthd-listen. This "
-        "instance checks the endpoints itself only if it is one of them",
-        "raft: the voters; else this instance",
+        "an agent that votes on endpoint health; may be repeated, and is required with --etcd "
+        "or --healthd-listen. This instance runs health checks only if its own name is listed",
+        "with raft the voters, otherwise this instance",
         live=True,
         toml_key="agents",
     )
@@ -117,71 +120,85 @@ class Config:
         "provider",
         choice("autodns", "bind", "file", "octodns", "powerdns"),
         None,
-        "where DNS is written",
-        "none: nothing is published",
+        "the DNS provider that records are written to",
+        "none; DNS is not updated",
     )
     owner_id: Flag[str | None] = Flag(
         "owner-id",
         NAME,
         None,
-        "who owns the records there; the same on all instances that write these zones",
+        "the owner name in each zone's ownership marker (a TXT record); must be the same on "
+        "all instances of one installation, and differ between installations",
         "required with autodns, bind, octodns, powerdns",
     )
     upload_interval_s: Flag[float | None] = Flag(
         "zone-sync-interval-upload",
         duration(0, INTERVAL_S_MAX),
         None,
-        "shortest time between two writes to one zone; the first change goes out at once",
-        "1s; autodns: as its limit of requests allows; bind, and file without a reload command: "
-        "50ms, growing to 1s while changes go on",
+        "minimum interval between two updates of the same zone; the first change is written "
+        "immediately",
+        "1s; for autodns, derived from its rate limit; for bind, and file without a reload "
+        "command, 50ms, rising to 1s during a burst of changes",
         live=True,
     )
     download_interval_s: Flag[float] = Flag(
         "zone-sync-interval-download",
         duration(1, INTERVAL_S_MAX),
         300.0,
-        "time between full comparisons with the provider",
+        "how often each zone is read in full from the provider to detect drift (external changes)",
         live=True,
     )
     listen: Flag[str] = Flag(
         "listen",
         HOST,
         "127.0.0.1",
-        "where /metrics, /healthz and /readyz answer: read-only, no secrets",
+        "listen address of the read-only HTTP server for Prometheus metrics (/metrics) and "
+        "for liveness and readiness probes (/healthz, /readyz); it exposes no secrets",
     )
     port: Flag[int] = Flag(
         "port",
         integer(0, 65535),
         8080,
-        "their port; 0 takes any free one, as does the default if 8080 is in use",
+        "port of the metrics server; 0 picks a free port. If unset and 8080 is in use, a free "
+        "port is picked too",
     )
     control_socket: Flag[Path] = Flag(
         "control-socket",
         PATH,
         None,
-        "the unix socket for dnslbctl, of mode 0600, or 0660 with -control-group",
-        "/run/dnslb/ID.sock, else below $XDG_RUNTIME_DIR/dnslb/, else below a private directory "
-        "in the temporary directory",
+        "path of the Unix socket that dnslbctl connects to; its mode is 0600, or 0660 with "
+        "--control-group",
+        "/run/dnslb/ID.sock if writable, otherwise in $XDG_RUNTIME_DIR/dnslb/ or a private "
+        "temporary directory",
     )
     control_group: Flag[str | None] = Flag(
-        "control-group", TEXT, None, "the group that may use the control socket", "none"
+        "control-group",
+        TEXT,
+        None,
+        "the Unix group whose members may use the control socket (run dnslbctl)",
+        "none",
     )
     state_dir: Flag[Path] = Flag(
         "state-dir",
         PATH,
         None,
-        "where dnslb stores what it has to remember",
-        "/var/lib/dnslb, else $XDG_STATE_HOME/dnslb; raft: RAFT-DIR/ID",
+        "directory for persistent state, such as overrides, approvals and the journal",
+        "/var/lib/dnslb if writable, otherwise $XDG_STATE_HOME/dnslb; with raft always RAFT-DIR/ID",
     )
     report_max_age_s: Flag[float] = Flag(
-        "report-max-age", duration(1, 3600), 45.0, "how long an agent's report counts", live=True
+        "report-max-age",
+        duration(1, 3600),
+        45.0,
+        "how long an agent's health report is valid; after that it is stale and the agent has "
+        "no vote",
+        live=True,
     )
     anchors: Flag[tuple[Monitor, ...]] = Flag(
         "anchor",
         listed(ANCHOR),
         (),
-        "what every agent can reach unless its own network is broken, such as tcp://192.0.2.1:53; "
-        "an agent that sees none of them has no vote; may be repeated",
+        "a reference target that agents check to detect their own network failure, such as "
+        "tcp://192.0.2.1:53; an agent that reaches no anchor loses its vote; may be repeated",
         "none",
         live=True,
         toml_key="anchors",
@@ -190,62 +207,76 @@ class Config:
         "warn-below",
         number_or_share(0, 1000),
         0,
-        "a dead endpoint is a warning if fewer endpoints of its name live than this; 100%: always",
+        "raise a warning for an unhealthy endpoint if its load balancer has fewer healthy "
+        "endpoints than this number or percentage; 100% always warns, 0 never does",
         live=True,
     )
     adopt_existing: Flag[bool] = Flag(
         "adopt-existing",
         SWITCH,
         False,
-        "change existing records that dnslb did not write, without asking",
+        "take over existing DNS records that dnslb did not create (unmanaged records) without "
+        "waiting for approval",
         live=True,
     )
     drift: Flag[DriftPolicy] = Flag(
         "drift",
         choice("restore", "report", "hold"),
         "restore",
-        "when somebody else changed a record of dnslb: write it again, only report it, or hold "
-        "the change until you approve it",
+        "what to do when a managed record is changed outside dnslb: restore overwrites the "
+        "change, report only raises an alert, and hold waits for your approval before "
+        "restoring",
         live=True,
     )
     verify_servers: Flag[tuple[Address, ...]] = Flag(
         "verify-servers",
         listed(VERIFY_SERVER),
         (),
-        "the name servers that are asked whether they answer a change",
-        "the zone's NS; with -provider file also one on this machine",
+        "the name servers to query to verify that a DNS update has propagated; off disables "
+        "verification",
+        "the zone's NS records; with --provider file also a name server on this machine",
         for_provider=True,
     )
     verify_timeout_s: Flag[float] = Flag(
         "verify-timeout",
         duration(1, 3600),
         60.0,
-        "how long a name server may take to answer a change before this is reported",
+        "how long a DNS update may take to reach a name server before an alert is raised",
     )
     dry_run: Flag[bool] = Flag(
-        "dry-run", SWITCH, False, "decide and show, but write nothing outside the state directory"
+        "dry-run",
+        SWITCH,
+        False,
+        "run health checks and show the planned DNS changes, but write nothing outside the "
+        "state directory",
     )
-    debug: Flag[bool] = Flag("debug", SWITCH, False, "log more", live=True)
-    json_logging: Flag[bool] = Flag("json-logging", SWITCH, False, "log one JSON object a line")
+    debug: Flag[bool] = Flag("debug", SWITCH, False, "enable debug logging", live=True)
+    json_logging: Flag[bool] = Flag(
+        "json-logging", SWITCH, False, "write structured logs, one JSON object per line"
+    )
     dump_http: Flag[bool] = Flag(
-        "dump-http", SWITCH, False, "log HTTP to and from the provider, without secrets"
+        "dump-http",
+        SWITCH,
+        False,
+        "log HTTP requests to the provider and its responses, with secrets redacted",
     )
     endpoint_metrics: Flag[bool | None] = Flag(
         "endpoint-metrics",
         ON_OFF,
         None,
-        "whether /metrics has lines for each endpoint",
-        "on with at most 1,000 endpoints",
+        "whether /metrics includes per-endpoint time series",
+        "on for up to 1,000 endpoints",
     )
     journal_s_max: Flag[float] = Flag(
         "journal-max-age",
         duration(0, 10 * 365 * 86400),
         7 * 86400.0,
-        "how long the journal goes back; 0 keeps none",
-        "7 days; with k8s none, unless -state-dir is given",
+        "retention period of the journal (the history of health reports and decisions); 0 "
+        "disables the journal",
+        "7 days; disabled with k8s unless --state-dir is set",
     )
     journal_mb_max: Flag[int] = Flag(
-        "journal-max-size", integer(1, 1_000_000), 256, "how large the journal may become, in MB"
+        "journal-max-size", integer(1, 1_000_000), 256, "maximum size of the journal on disk, in MB"
     )
     loadbalancers: tuple[LoadBalancer, ...]
     guard: GuardSettings
@@ -402,9 +433,9 @@ class Config:
     def unverified(self, capabilities: Capabilities) -> str | None:
         """Why no server is asked whether changes are published."""
         if not self.verify.enabled:
-            return "-verify-servers is off"
+            return "--verify-servers is off"
         if not self.verify.servers and not capabilities.verifiable:
-            return "it is not known which servers answer; -verify-servers names them"
+            return "the zone's name servers are unknown; set --verify-servers"
         return None
 
 
@@ -430,27 +461,42 @@ class TlsPaths:
 class EtcdConfig:
     needs: ClassVar[Requirement] = ("etcd", "")
     urls: Flag[tuple[str, ...]] = Flag(
-        "etcd", listed(URL), (), "the etcd that healthd writes to; may be repeated", "none"
+        "etcd",
+        listed(URL),
+        (),
+        "URL of the etcd server in which healthd stores the agents' reports; may be repeated",
+        "none",
     )
     api: Flag[str] = Flag(
         "etcd-api",
         choice("auto", "v2", "v3"),
         "auto",
-        "auto: v2 where /v2/keys answers, v3 only where it does not",
+        "the etcd API version; auto uses v2 if the server provides /v2/keys, and v3 otherwise",
     )
     interval_monitoring_s: Flag[float] = Flag(
         "etcd-interval-monitoring",
         duration(1, INTERVAL_S_MAX),
         10.0,
-        "longest time between two checks of the monitor list in etcd; a longer one counts as 10 s",
+        "maximum interval between two checks of the monitor list in etcd; values above 10s "
+        "are treated as 10s",
     )
     ca: Flag[Path | None] = Flag(
-        "etcd-ca", PATH, None, "the CA of etcd's certificate", "the system's"
+        "etcd-ca",
+        PATH,
+        None,
+        "CA certificate file (PEM) for verifying the etcd server",
+        "the system trust store",
     )
-    crt: Flag[Path | None] = Flag("etcd-crt", PATH, None, "our certificate for etcd", "none")
-    key: Flag[Path | None] = Flag("etcd-key", PATH, None, "its key", "none")
-    user: Flag[str | None] = Flag("etcd-user", TEXT, None, "user at etcd", "none")
-    password: Flag[Secret | None] = Flag("etcd-password", SECRET, None, "its password", "none")
+    crt: Flag[Path | None] = Flag(
+        "etcd-crt", PATH, None, "TLS client certificate file (PEM) for etcd", "none"
+    )
+    key: Flag[Path | None] = Flag("etcd-key", PATH, None, "private key file for --etcd-crt", "none")
+    user: Flag[str | None] = Flag(
+        "etcd-user", TEXT, None, "user name for etcd authentication", "none"
+    )
+    password: Flag[Secret | None] = Flag(
+        "etcd-password", SECRET, None, "password for --etcd-user", "none"
+    )
 
     @property
     def tls(self) -> TlsPaths:
@@ -467,67 +513,75 @@ class RaftConfig:
         "raft-address",
         host_port(),
         None,
-        "where the other members reach this one",
+        "the advertised address at which other Raft members reach this one",
         "required with raft",
     )
     bind: Flag[Address] = Flag(
         "raft-listen",
         host_port(),
         None,
-        "the address to listen on, if it is another one",
-        "-raft-address; all addresses if that has a host name",
+        "the address to listen on for Raft, if it differs from --raft-address (such as behind NAT)",
+        "--raft-address; all interfaces if that is a host name",
     )
     directory: Flag[Path] = Flag(
         "raft-dir",
         PATH,
         None,
-        "where dnslb makes the directory of this instance",
+        "the Raft data directory; each instance uses a subdirectory named after its instance ID",
         "required with raft",
     )
     bootstrap: Flag[bool] = Flag(
         "raft-bootstrap",
         SWITCH,
         False,
-        "found a new cluster; does nothing if this instance belongs to one",
+        "bootstrap a new cluster with this instance as its only member; ignored if the "
+        "instance already belongs to a cluster",
     )
     first_members: Flag[tuple[tuple[str, Address], ...]] = Flag(
         "raft-first-members",
         listed(MEMBER),
         (),
-        "the members that begin a new cluster together, as soon as all have met; does nothing if "
-        "this instance belongs to one",
+        "the initial members of a new cluster, which bootstraps once all of them have "
+        "connected; ignored if this instance already belongs to a cluster",
         "none",
     )
     new_epoch: Flag[bool] = Flag(
         "raft-new-epoch",
         SWITCH,
         False,
-        "let a new cluster take zones over from earlier instances with the same owner id",
+        "let a newly bootstrapped cluster take over zones whose ownership marker was written "
+        "by an earlier installation with the same owner ID",
     )
     profile: Flag[str] = Flag(
         "raft-profile",
         choice("lan", "wan"),
         "lan",
-        "lan: election 0.4-0.8 s, heartbeat 0.1 s, lease 0.4 s; wan: 1.0-2.0, 0.25, 1.0",
+        "Raft timing: lan has an election timeout of 0.4-0.8 s, a heartbeat of 0.1 s and a "
+        "leader lease of 0.4 s; wan has 1-2 s, 0.25 s and 1 s",
     )
     ca: Flag[Path | None] = Flag(
         "raft-ca",
         PATH,
         None,
-        "the CA for TLS between members and with operators; without it only loopback addresses "
-        "are allowed, unless -raft-insecure is set",
+        "CA certificate file (PEM) for mutual TLS between members and with remote operators; "
+        "without it, Raft listens only on loopback unless --raft-insecure is set",
         "none",
     )
-    crt: Flag[Path | None] = Flag("raft-crt", PATH, None, "this member's certificate", "none")
-    key: Flag[Path | None] = Flag("raft-key", PATH, None, "its key", "none")
+    crt: Flag[Path | None] = Flag(
+        "raft-crt", PATH, None, "this member's TLS certificate file (PEM)", "none"
+    )
+    key: Flag[Path | None] = Flag("raft-key", PATH, None, "private key file for --raft-crt", "none")
     insecure: Flag[bool] = Flag(
-        "raft-insecure", SWITCH, False, "allow other than loopback addresses without TLS"
+        "raft-insecure",
+        SWITCH,
+        False,
+        "allow Raft without TLS (unencrypted and unauthenticated) on non-loopback addresses",
     )
     moved: Flag[tuple[tuple[Address, Address], ...]] = Flag(
         "raft-moved",
         listed(MOVED),
         (),
-        "the new address of a member that has moved; may be repeated",
+        "the old and new address of a member whose address has changed; may be repeated",
         "none",
     )
 
@@ -541,26 +595,32 @@ class RaftConfig:
 class KubernetesConfig:
     needs: ClassVar[Requirement] = ("election", "k8s")
     kubeconfig: Flag[Path | None] = Flag(
-        "k8s-kubeconfig", PATH, None, "how to reach the API server", "in-cluster"
+        "k8s-kubeconfig",
+        PATH,
+        None,
+        "the kubeconfig file for connecting to the Kubernetes API server",
+        "in-cluster",
     )
-    lock_name: Flag[str] = Flag("k8s-lock-name", SUBDOMAIN, "dnslb", "name of the Lease")
+    lock_name: Flag[str] = Flag(
+        "k8s-lock-name", SUBDOMAIN, "dnslb", "name of the Kubernetes Lease used for leader election"
+    )
     lock_namespace: Flag[str] = Flag(
-        "k8s-lock-namespace", LABEL, None, "its namespace", "required with k8s"
+        "k8s-lock-namespace", LABEL, None, "namespace of the Lease", "required with k8s"
     )
     lease_duration_s: Flag[float] = Flag(
         "k8s-lease-duration",
         duration(1, 3600),
         15.0,
-        "how long after its last renewal another instance may take the Lease",
+        "how long after the leader's last renewal another instance may acquire the Lease",
     )
     renew_deadline_s: Flag[float] = Flag(
         "k8s-renew-deadline",
         duration(1, 3600),
         10.0,
-        "how long after its last renewal the holder may still write",
+        "how long after its last successful renewal the leader may still update DNS",
     )
     retry_period_s: Flag[float] = Flag(
-        "k8s-retry-period", duration(0.1, 3600), 2.0, "time between two renewals"
+        "k8s-retry-period", duration(0.1, 3600), 2.0, "interval between attempts to renew the Lease"
     )
 
 
@@ -573,38 +633,57 @@ class HealthdConfig:
         "healthd-listen",
         host_port(),
         None,
-        "receive the reports of health agents here, with mutual TLS",
+        "the address on which to receive reports from health agents, over HTTPS with mutual TLS",
         "off",
     )
     ca: Flag[Path] = Flag(
         "healthd-ca",
         PATH,
         None,
-        "the CA of the agents' certificates",
-        "required with -healthd-listen",
+        "CA certificate file (PEM) for verifying the agents' client certificates",
+        "required with --healthd-listen",
     )
     crt: Flag[Path] = Flag(
-        "healthd-crt", PATH, None, "the receiver's certificate", "required with -healthd-listen"
+        "healthd-crt",
+        PATH,
+        None,
+        "TLS server certificate file (PEM) presented to the agents",
+        "required with --healthd-listen",
     )
-    key: Flag[Path] = Flag("healthd-key", PATH, None, "its key", "required with -healthd-listen")
+    key: Flag[Path] = Flag(
+        "healthd-key",
+        PATH,
+        None,
+        "private key file for --healthd-crt",
+        "required with --healthd-listen",
+    )
 
 
 @dataclass(frozen=True, kw_only=True)
 class AutodnsConfig:
     needs: ClassVar[Requirement] = ("provider", "autodns")
     username: Flag[str] = Flag(
-        "autodns-username", TEXT, None, "user at AutoDNS", "required with autodns"
+        "autodns-username", TEXT, None, "user name for the AutoDNS API", "required with autodns"
     )
     password: Flag[Secret] = Flag(
-        "autodns-password", SECRET, None, "its password", "required with autodns", live=True
+        "autodns-password",
+        SECRET,
+        None,
+        "password for the AutoDNS API",
+        "required with autodns",
+        live=True,
     )
-    context: Flag[int] = Flag("autodns-context", integer(1, 2**31 - 1), 4, "the user's context")
-    url: Flag[str] = Flag("autodns-url", URL, "https://api.autodns.com/v1", "where the API is")
+    context: Flag[int] = Flag(
+        "autodns-context", integer(1, 2**31 - 1), 4, "the AutoDNS context number of the account"
+    )
+    url: Flag[str] = Flag(
+        "autodns-url", URL, "https://api.autodns.com/v1", "base URL of the AutoDNS API"
+    )
     bulk: Flag[bool] = Flag(
         "autodns-bulk",
         SWITCH,
         False,
-        "change many zones in one call; not yet tried on the live service",
+        "update many zones in one bulk request; not yet tested against the live AutoDNS service",
     )
 
 
@@ -617,7 +696,7 @@ class BindConfig:
         "bind-server",
         host_port(53),
         None,
-        "the primary that takes updates (RFC 2136)",
+        "the primary name server that accepts dynamic updates (RFC 2136)",
         "required with bind",
         live=True,
     )
@@ -625,12 +704,16 @@ class BindConfig:
         "bind-key-file",
         PATH,
         None,
-        "its TSIG key, as tsig-keygen writes it",
+        "file with the TSIG key that signs the updates, in the format of tsig-keygen",
         "required with bind",
         live=True,
     )
     ownership: Flag[bool] = Flag(
-        "bind-ownership", ON_OFF, True, "keep the fencing marker, a TXT record, in each zone", "on"
+        "bind-ownership",
+        ON_OFF,
+        True,
+        "keep the ownership marker (a TXT record) in each zone, which fences out former leaders",
+        "on",
     )
     key: TsigKey = field(repr=False)
 
@@ -642,21 +725,31 @@ class FileConfig:
         "file-dir",
         PATH,
         None,
-        "the directory of the zone files: ZONE.zone, db.ZONE or ZONE.db",
+        "directory of the zone files, which must be named ZONE.zone, db.ZONE or ZONE.db",
         "required with file",
     )
     zones: Flag[tuple[tuple[str, Path], ...]] = Flag(
-        "file-zones", ZONE_FILES, (), "zone files that lie elsewhere or have other names"
+        "file-zones",
+        ZONE_FILES,
+        (),
+        "explicit paths of zone files that are outside --file-dir or are named differently",
     )
     reload_command: Flag[str | None] = Flag(
         "file-reload-command",
         COMMAND,
         None,
-        "command to run after a zone file was changed; {zone} and {file} are filled in",
+        "command that reloads the name server after a zone file has changed; {zone} and "
+        "{file} are replaced with the zone's name and path",
         "none",
         live=True,
     )
-    shared: Flag[bool] = Flag("file-shared", SWITCH, False, "all instances see the same directory")
+    shared: Flag[bool] = Flag(
+        "file-shared",
+        SWITCH,
+        False,
+        "confirm that --file-dir is shared storage that all instances use; required with raft and "
+        "k8s",
+    )
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -668,7 +761,7 @@ class OctodnsConfig:
         "octodns-class",
         CLASS,
         None,
-        "an octoDNS provider class; its settings are in the table [octodns]",
+        "the octoDNS provider class, as module.Class; its arguments go in the [octodns] table",
         "required with octodns",
     )
     table: OctodnsTable
@@ -678,10 +771,10 @@ class OctodnsConfig:
 class PowerdnsConfig:
     needs: ClassVar[Requirement] = ("provider", "powerdns")
     url: Flag[str] = Flag(
-        "powerdns-url", URL, "http://127.0.0.1:8081", "the web server in PowerDNS"
+        "powerdns-url", URL, "http://127.0.0.1:8081", "base URL of the PowerDNS HTTP API"
     )
     key: Flag[Secret] = Flag(
-        "powerdns-key", SECRET, None, "its API key", "required with powerdns", live=True
+        "powerdns-key", SECRET, None, "the PowerDNS API key", "required with powerdns", live=True
     )
 
 

@@ -56,10 +56,10 @@ def read_places(
     if not texts:
         raise InvalidValue(f"expected {EXPECTED_PLACE}, found an empty list")
     if len(texts) > SOURCES_MAX:
-        raise InvalidValue(f"expected at most {SOURCES_MAX} places, found {len(texts)}")
+        raise InvalidValue(f"expected at most {SOURCES_MAX} discovery sources, found {len(texts)}")
     sources = tuple(_read_place(text, plain, http, options) for text in texts)
     if len({source.place for source in sources}) < len(sources):
-        raise InvalidValue("a place is listed twice")
+        raise InvalidValue("a discovery source is listed twice")
     return sources
 
 

@@ -56,7 +56,10 @@ def lookalike(text: str) -> str:
         return ""
     name = unicodedata.name(found[0]).lower()
     name = f"{'an' if name[0] in 'aeiou' else 'a'} {name}"
-    return f"; there is {name} (U+{ord(found[0]):04X}), which looks like another: type it anew"
+    return (
+        f"; the text contains {name} (U+{ord(found[0]):04X}), probably from copy and paste: retype "
+        "it"
+    )
 
 
 class Findings:
@@ -91,7 +94,7 @@ class Findings:
     def problems(self) -> tuple[Problem, ...]:
         """The mistakes of the command line and the environment, then those of the file in its
         order."""
-        more = Problem("", f"and {self._surplus} more problems that are not shown")
+        more = Problem("", f"{self._surplus} more errors are not shown")
         found = sorted(self._problems, key=_line)
         return (*found, more) if self._surplus else tuple(found)
 
@@ -129,8 +132,8 @@ def _relative_paths(paths: Mapping[str, Path]) -> Iterator[str]:
     if paths:
         told = ", ".join(f"{name} is {path.absolute()}" for name, path in paths.items())
         yield (
-            f"relative paths are taken from the directory where dnslb starts: here {told}. A "
-            "service or cron job starts elsewhere, and needs full paths"
+            f"relative paths are resolved against the working directory: here {told}. Use "
+            "absolute paths if dnslb runs as a service or cron job"
         )
 
 
@@ -147,7 +150,7 @@ def found(value: object) -> str:
         case int() if value.bit_length() > 200:
             return "found a number with very many digits"
         case str() if "://" in value and "@" in value:
-            return "found a URL with an @, not repeated here, since it may hold a password"
+            return "found a URL with an @ (not shown, because it may contain a password)"
         case str():
             cut = value[:_FOUND_LENGTH_MAX]
             return f"found {cut!r}" + ("..." if cut != value else "") if value else "found nothing"

@@ -113,7 +113,7 @@ def _on_off(text: str) -> bool:
 SWITCH: Kind[bool] = Kind("", "true or false", _boolean, (bool,), is_switch=True)
 ON_OFF: Kind[bool] = Kind("on|off", "on or off", _on_off, (bool, str))
 SECRET: Kind[Any] = Kind(
-    "SECRET", "a text, env:NAME or file:PATH", lambda text: text, is_secret=True
+    "SECRET", "a string, env:NAME or file:PATH", lambda text: text, is_secret=True
 )
 
 
@@ -282,7 +282,7 @@ def host_port(default_port: int | None = None) -> Kind[Address]:
 
     if default_port is None:
         return Kind("HOST:PORT", "host:port, such as 192.0.2.1:443 or [2001:db8::1]:443", read)
-    return Kind("HOST[:PORT]", f"a host, with :port where it is not {default_port}", read)
+    return Kind("HOST[:PORT]", f"a host or host:port (default port {default_port})", read)
 
 
 def _moved(text: str) -> tuple[Address, Address]:
@@ -298,7 +298,10 @@ MOVED: Kind[tuple[Address, Address]] = Kind("OLD=NEW", "OLD=NEW, each as host:po
 
 def _url(text: str) -> str:
     if "@" in text:
-        raise Unshown("expected a URL without user and password, which have flags of their own")
+        raise Unshown(
+            "expected a URL without credentials; set the user name and password with their own "
+            "flags"
+        )
     text = text.strip()
     protocol, colon, rest = text.partition(":")
     text = f"{protocol.lower()}{colon}{rest}"
@@ -344,7 +347,7 @@ MEMBER: Kind[tuple[str, Address]] = Kind("ID=HOST:PORT", "ID=HOST:PORT of a memb
 # `monitors` is where healthd keeps the list of monitors, beside the agents' own keys.
 AGENT_NAME = word(
     r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?",
-    "the name of an agent: letters, digits, '-', '_' or '.', and not \"monitors\"",
+    "an agent name (letters, digits, '-', '_' or '.'; \"monitors\" is reserved)",
     "NAME",
     refused="monitors",
 )
@@ -503,7 +506,7 @@ class Reader:
         return []
 
     def _read_one(self, raw: object, below: tuple[int, ...] = ()) -> object:
-        shown = "found something else" if self._kind.is_secret and raw else found(raw)
+        shown = "found another value (not shown)" if self._kind.is_secret and raw else found(raw)
         text = self._text(raw)
         if not text:
             self._fail(below, f"expected {self._kind.expected}, {shown}{self._quotes(raw)}")

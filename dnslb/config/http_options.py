@@ -56,7 +56,9 @@ def read_headers(
             except InvalidValue as error:
                 raise InvalidValue(f"{name}: {error}") from error
         elif name.lower() in _SECRET_HEADERS:
-            raise InvalidValue(f"{name} is a secret: write env:NAME or file:PATH")
+            raise InvalidValue(
+                f"the {name} header must not be written in plain text; use env:NAME or file:PATH"
+            )
         else:
             headers.append((name, Sourced(given, given)))
     return tuple(headers)
@@ -84,7 +86,7 @@ def read_login(
         raise InvalidValue(f"expected user and password, found no {'password' if user else 'user'}")
     name = read_secret(user, environ).reveal()
     if ":" in name:
-        raise InvalidValue("user: a name with a colon cannot be sent (RFC 7617)")
+        raise InvalidValue("user must not contain a colon (HTTP Basic authentication, RFC 7617)")
     return f"Basic {b64encode(f'{name}:{password.reveal()}'.encode()).decode()}"
 
 
@@ -128,16 +130,16 @@ def read_ca(path: Path) -> tuple[Sourced, str | None]:
     try:
         content = read_file(path, CA_BYTES_MAX)
     except (OSError, ValueError) as error:
-        why = (error.strerror if isinstance(error, OSError) else None) or "this is no file name"
+        why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
         raise InvalidValue(f"{str(path)!r} cannot be read: {why}") from error
     if len(content) > CA_BYTES_MAX:
         raise InvalidValue(f"{str(path)!r} is larger than {CA_BYTES_MAX} bytes")
     pem = b"\n".join(_CERTIFICATE.findall(content)).decode("ascii")
     if not pem:
-        raise InvalidValue(f"{str(path)!r} contains no certificate in PEM")
+        raise InvalidValue(f"{str(path)!r} contains no PEM certificate")
     try:
         ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=pem)
     except ssl.SSLError as error:
-        raise InvalidValue(f"{str(path)!r} has a damaged certificate") from error
+        raise InvalidValue(f"{str(path)!r} contains a corrupt certificate") from error
     damage = find_damage(content, one_line_is_enough=True)
-    return Sourced(str(path), pem), damage and f"{str(path)!r}, {damage}, and is left out"
+    return Sourced(str(path), pem), damage and f"{str(path)!r}, {damage}, and is ignored"

@@ -65,8 +65,8 @@ def load_config(
     if IN_A_POD in environ and not values.is_given(Config.election):
         findings.warn(
             "",
-            "if the daemon of this pod has its settings as arguments, repeat them here: kubectl "
-            "exec passes on only its variables, such as ELECTION",
+            "if the daemon in this pod is configured with flags, repeat them here: kubectl "
+            "exec inherits only its environment variables, such as ELECTION",
         )
     provider = read_provider(values, octodns, findings)
     findings.raise_if_fatal()
@@ -83,7 +83,7 @@ def _name_instance(values: Values, findings: Findings) -> None:
         name = flag.kind.read(socket.gethostname())
     except ValueError:
         findings.error(
-            f"-{flag.name}", "must be given: the host name is not one that an instance can have"
+            f"--{flag.name}", "required, because the host name is not a valid instance ID"
         )
         return
     values.typed[flag.name] = _earlier_name(values, name, findings) or name
@@ -102,10 +102,10 @@ def _earlier_name(values: Values, name: str, findings: Findings) -> str | None:
             earlier = in_time(partial(earlier_name, directory, str(address)))
     if earlier is not None:
         findings.warn(
-            f"-{Config.instance_id.name}",
-            f"this host is called {name} now, but {directory / earlier} belongs to the member "
-            f"{earlier} at the same address, so this instance goes on as {earlier}: write "
-            f'{Config.instance_id.key} = "{earlier}" into its configuration',
+            f"--{Config.instance_id.name}",
+            f"the host name is now {name}, but {directory / earlier} belongs to member "
+            f"{earlier} at the same address, so this instance keeps the ID {earlier}; add "
+            f'{Config.instance_id.key} = "{earlier}" to its configuration',
         )
     return earlier
 
@@ -124,7 +124,7 @@ def _read_loadbalancers(
         else:
             # They are not used, but their mistakes are reported.
             Reading(findings, environ).add_table(in_file, table)
-            findings.warn(values.place(Config.lb), f"stands instead of all of {table.place()}")
+            findings.warn(values.place(Config.lb), f"overrides all of {table.place()}")
     if (origin := values.origins.get(Config.lb.name)) is not None:
         texts: tuple[str, ...] = values[Config.lb]
         reading.add_texts(texts, origin)

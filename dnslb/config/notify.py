@@ -118,7 +118,7 @@ def read_notify(
         findings.error(origin.place(), str(error))
         return None
     if config.command and config.webhook is not None:
-        findings.error(origin.place(), "expected either a command or a webhook")
+        findings.error(origin.place(), "expected either a command or a webhook, found both")
         return None
     if not config.tells and config.heartbeat is None:
         findings.error(origin.place(), "expected a command, a webhook or a heartbeat")
@@ -166,9 +166,13 @@ def _check_command(config: NotifyConfig, origin: FromFile, findings: Findings) -
     program = config.command[0]
     try:
         if in_time(partial(shutil.which, program)) is None:
-            findings.warn(origin.place("command"), f"there is no program {program!r} to run")
+            findings.warn(
+                origin.place("command"), f"program {program!r} was not found or is not executable"
+            )
     except OSError as error:
-        findings.warn(origin.place("command"), f"{program!r} cannot be found: {error.strerror}")
+        findings.warn(
+            origin.place("command"), f"cannot look up program {program!r}: {error.strerror}"
+        )
 
 
 def _check_url(url: Secret, origin: FromFile, findings: Findings) -> None:
@@ -178,7 +182,7 @@ def _check_url(url: Secret, origin: FromFile, findings: Findings) -> None:
         return
     place = urlsplit(url.reveal())
     if place.scheme == "http" and not is_loopback(place.hostname or ""):
-        sentence = "everybody on the way can read what is sent; https was expected"
+        sentence = "the URL uses plain HTTP, so requests are sent unencrypted; use https"
         findings.warn(origin.place(), sentence)
 
 
@@ -196,8 +200,8 @@ def _check_key(config: NotifyConfig, origin: FromFile, findings: Findings) -> No
     except (binascii.Error, ValueError):
         findings.error(
             origin.place("webhook-secret"),
-            f"expected {KEY_BYTES_MIN} to {KEY_BYTES_MAX} bytes in base64, as `openssl rand "
-            "-base64 32` makes them",
+            f"expected {KEY_BYTES_MIN} to {KEY_BYTES_MAX} bytes in base64; generate a key with "
+            "`openssl rand -base64 32`",
         )
 
 

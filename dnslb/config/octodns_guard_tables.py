@@ -63,7 +63,7 @@ class _Settings:
 
     def convert(self, value: object, path: tuple[str | int, ...]) -> object:
         if len(path) > DEPTH_MAX:
-            sentence = f"is nested more than {DEPTH_MAX} deep"
+            sentence = f"is nested more than {DEPTH_MAX} levels deep"
             self._findings.error(self._origin.place(*path[:1]), sentence)
             return None
         match value:
@@ -76,10 +76,11 @@ class _Settings:
             case str() if named := _OCTODNS_ENV.fullmatch(value):
                 self._findings.warn(
                     self._origin.place(*path),
-                    f'goes to the class as it is; "env:{named[1]}" means the variable',
+                    "is passed to the octoDNS class literally; to read the environment "
+                    f'variable, write "env:{named[1]}"',
                 )
             case datetime.date() | datetime.time():
-                sentence = "expected a text, found a date or time"
+                sentence = "expected a string, found a date or time"
                 self._findings.error(self._origin.place(*path), sentence)
                 return None
         return value
@@ -125,5 +126,5 @@ def read_guard(table: object, origin: FromFile, findings: Findings) -> GuardSett
     if not isinstance(table, dict):
         findings.error(origin.place(), f"expected a table [guard], {found(table)}")
         return GuardSettings()
-    unknown = "the guard has no such key"
+    unknown = "unknown [guard] key"
     return GuardSettings(**read_keys(table, GUARD_KEYS, origin, {}, findings, unknown=unknown))

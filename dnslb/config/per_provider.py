@@ -56,12 +56,15 @@ def mistakes(table: Mapping[str, Any], providers: Sequence[str]) -> Iterator[tup
     for place, addresses in given:
         if not isinstance(addresses, dict):
             continue
-        what = "places by provider" if place == FROM else "addresses by provider"
+        what = "per-provider discovery sources" if place == FROM else "per-provider addresses"
         if not any(providers):
-            yield place, f"{what} need tables such as [provider.inside] whose zones have this name"
+            yield (
+                place,
+                f"{what} require tables such as [provider.inside] whose zones contain this name",
+            )
         elif not addresses:
             yield place, f"expected {what} ({', '.join(providers)}), found none"
         for one in addresses:
             if any(providers) and one not in providers:
-                known = f"this name is kept by {', '.join(providers)}"
+                known = f"expected a provider of this name's zone ({', '.join(providers)})"
                 yield place, f"{known}, {found(one)}{similar(one, providers)}"

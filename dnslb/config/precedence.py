@@ -74,7 +74,9 @@ def _file_flags(document: Document, findings: Findings) -> dict[str, Given]:
         else:
             given[flag.name] = Given((value,), FromFile(document, (key,)))
     for path, value in _misplaced(document):
-        findings.error(document.place(path), "belongs above the first line with a [table]")
+        findings.error(
+            document.place(path), "is a top-level key; move it above the first [table] header"
+        )
         given.setdefault(
             FLAGS_BY_KEY[str(path[-1])].name, Given((value,), FromFile(document, path))
         )
@@ -107,11 +109,11 @@ def _is_foreign(path: KeyPath, key: str, value: object) -> bool:
 
 def _unknown_key(key: str) -> str:
     if key == "cfg":
-        return "a file cannot name another file"
+        return "a configuration file cannot include another file"
     known = FLAGS_BY_NAME.get(key)
     if known is not None:
-        return f"there is no such key; did you mean {known.key}?"
-    return f"there is no such key{hint(key, (*FLAGS_BY_KEY, *DEFAULT_KEYS, *TABLES))}"
+        return f"unknown key; did you mean {known.key}?"
+    return f"unknown key{hint(key, (*FLAGS_BY_KEY, *DEFAULT_KEYS, *TABLES))}"
 
 
 def read_tsig_key(values: Values, findings: Findings) -> TsigKey | None:

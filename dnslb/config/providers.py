@@ -68,7 +68,7 @@ def read_providers(
         if (table := _read(name, given, origin.below(name), values, environ, findings))
     ]
     if values.is_given(Config.provider):
-        findings.warn(values.place(Config.provider), f"stands instead of all of {origin.place()}")
+        findings.warn(values.place(Config.provider), f"overrides all of {origin.place()}")
         return []
     _warn_of_flat_settings(values, findings)
     if not tables:
@@ -112,7 +112,7 @@ def _read(
     try:
         NAME.read(name)
     except ValueError:
-        findings.error(origin.place(), f"expected as the name of a provider {NAME.expected}")
+        findings.error(origin.place(), f"invalid provider name: expected {NAME.expected}")
         return None
     own = values.for_table(origin, _SHARED)
     zones: Any = ()
@@ -128,12 +128,14 @@ def _read(
         elif flag := OWN_FLAGS.get(key):
             read_value(flag, given, own, environ, findings)
         elif key in FLAGS_BY_KEY and key != Config.provider.key:
-            findings.error(origin.place(key), "belongs above the first line with a [table]")
+            findings.error(
+                origin.place(key), "is a top-level key; move it above the first [table] header"
+            )
         else:
             where = hint(key, (TYPE, "zones", OCTODNS, *OWN_FLAGS))
-            findings.error(origin.place(key), f"a provider has no such key{where}")
+            findings.error(origin.place(key), f"unknown provider key{where}")
     if TYPE not in table:
-        sentence = f"must be given: expected {Config.provider.kind.expected}"
+        sentence = f"required: expected {Config.provider.kind.expected}"
         findings.error(origin.place(TYPE), sentence)
     check_table(own, findings)
     _warn_of_other_types(own, OCTODNS in table, findings)
@@ -165,7 +167,7 @@ def _warn_of_other_types(own: Values, has_octodns: bool, findings: Findings) -> 
 
 def _warn_of_flat_settings(values: Values, findings: Findings) -> None:
     """Not of variables, which a table may use by ``env:``."""
-    sentence = "has no effect beside [provider.NAME]: write it into one of these tables"
+    sentence = "has no effect when [provider.NAME] tables are used; move it into one of them"
     for flag in OWN_FLAGS.values():
         if values.is_given(flag) and not isinstance(values.origins[flag.name], FromVariable):
             findings.warn(values.place(flag), sentence)
@@ -238,7 +240,10 @@ def _check_places(
     for one, table in zip(providers, tables, strict=True):
         owner = owners.setdefault(one.place, table.name)
         if owner != table.name and table.values.table is not None:
-            sentence = f"writes where {owner} does: one of them is enough for all zones"
+            sentence = (
+                f"writes to the same destination as provider {owner}; merge them into one table "
+                "with all zones"
+            )
             findings.error(table.values.table.place(), sentence)
     findings.raise_if_fatal()
 
@@ -261,5 +266,5 @@ def _check_names(
         if of_closest_zone(plain_name(lb.name), owners) is None:
             findings.error(
                 _place(("lb", lb.name), values),
-                "is in no zone of any provider: add its zone to the zones of one of them",
+                "is outside the zones of all providers; add its zone to the zones key of one",
             )

@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
+from dnslb.config.arguments import spelling
 from dnslb.config.config import FLAGS
 from dnslb.config.flag_types import SHARE, SWITCH, Flag
 from dnslb.config.help_page import option_head
@@ -83,7 +84,7 @@ def flag_tables() -> str:
         for flag in members:
             value = f"`{_cell(flag.kind.word)}`" if flag.kind.word else "(switch)"
             cells = (
-                f"`-{flag.name}`"
+                f"`{spelling(flag.name)}`"
                 + (f" (key `{flag.key}`)" if flag.key not in ("", flag.name) else ""),
                 value,
                 _cell(default_text(flag)),
@@ -98,10 +99,13 @@ def flag_tables() -> str:
 def loadbalancer_table() -> str:
     """The keys of a load balancer as Markdown; the defaults are those of the model itself."""
     lines = ["| key | value | default | meaning |", "|---|---|---|---|"]
-    lines.append("| `endpoints` | a list of endpoints | this or the next | see above |")
     lines.append(
-        "| `endpoints-from` | a file, `srv://NAME`, or a list of them | none | "
-        "[where more endpoints are found](#endpoints-from-elsewhere) |"
+        "| `endpoints` | a list of endpoints | required unless `endpoints-from` is set | the "
+        "servers to health-check and publish; see above |"
+    )
+    lines.append(
+        "| `endpoints-from` | a file, `srv://NAME`, or a list of them | none | [service "
+        "discovery sources](#endpoints-from-elsewhere) that list more endpoints |"
     )
     for key, option in LB_KEYS.items():
         several = "a list of: " if option.kind.split and not option.kind.is_table else ""

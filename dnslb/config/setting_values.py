@@ -69,7 +69,7 @@ class Values:
             return origin.place(*below)
         if self.table is not None and flag.is_of_provider:
             return self.table.place(flag.key)
-        return f"-{flag.name}"
+        return f"--{flag.name}"
 
 
 def read_value(

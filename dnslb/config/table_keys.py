@@ -54,8 +54,8 @@ def _command(text: str) -> tuple[str, ...]:
     return arguments
 
 
-ZONES: Kind[tuple[str, ...]] = listed(Kind("ZONE,...", "the name of a zone", _zone))
-SITE: Kind[str] = Kind("SITE", "the name of a site such as fra or eu-west-1a", to_site)
+ZONES: Kind[tuple[str, ...]] = listed(Kind("ZONE,...", "a zone name", _zone))
+SITE: Kind[str] = Kind("SITE", "a site name such as fra or eu-west-1a", to_site)
 
 # ------------------------------------------------------------------------------- load balancers
 
@@ -67,33 +67,35 @@ class CheckKeys:
         "interval",
         duration(0.1, 3600),
         None,
-        "time between two checks",
+        "interval between health checks",
     )
     timeout_s = Flag[Any](
         "timeout",
         duration(0.01, 60),
         None,
-        "how long a check may take",
+        "timeout of one health check",
     )
     rise = Flag[Any](
         "rise",
         integer(1, 100),
         None,
-        'good checks in a row before an agent votes "up" again; '
-        "with the default the second one follows after 50 ms",
+        'consecutive successful checks before an agent votes "up" again (the healthy '
+        "threshold); with the default, the second check follows after 50 ms",
     )
     fall = Flag[Any](
         "fall",
         integer(1, 100),
         None,
-        'failed checks in a row before it votes "down"; they follow each other after 50 ms',
+        'consecutive failed checks before an agent votes "down" (the unhealthy threshold); a '
+        "failed check is retried after 50 ms",
     )
     hold = Flag[Any](
         "hold",
         SWITCH,
         None,
-        "keep a connection open between checks, to notice at once when the server ends",
-        "`true`, for `tcp` `false`",
+        "keep an idle connection open between checks, to detect immediately when the server "
+        "process exits",
+        "`true`; `false` for `tcp`",
     )
 
 
@@ -104,13 +106,14 @@ class HttpCheckKeys:
         "host-header",
         HOST_HEADER,
         None,
-        "sent as Host and as TLS server name",
+        "the HTTP Host header of the check, also sent as the TLS server name (SNI)",
     )
     expect = Flag[Any](
         "expect",
         listed(integer(100, 599)),
         None,
-        "the lowest and the highest status code that count as healthy; more such pairs may follow",
+        "the range of HTTP status codes that count as healthy, as lowest and highest; add "
+        "more pairs for more ranges",
     )
 
 
@@ -121,56 +124,59 @@ class RequestKeys:
         "method",
         choice(*METHODS),
         None,
-        "the method of the request",
+        "the HTTP method of the check",
     )
     headers = Flag[Any](
         "headers",
         HEADERS,
         None,
-        "sent with the request; secrets as `env:NAME` or `file:PATH`",
+        "extra HTTP request headers; write secret values as `env:NAME` or `file:PATH`",
         "none",
     )
     user = Flag[Any](
         "user",
         TEXT,
         None,
-        "who asks for a page behind a password; also `env:NAME` or `file:PATH`",
+        "user name for HTTP Basic authentication; may be `env:NAME` or `file:PATH`",
         "none",
     )
     password = Flag[Any](
         "password",
         SECRET,
         None,
-        "the password of `user`",
+        "password for HTTP Basic authentication",
         "none",
     )
     token = Flag[Any](
         "token",
         SECRET,
         None,
-        "sent as `Authorization: Bearer TOKEN`, instead of `user` and `password`",
+        "bearer token, sent as `Authorization: Bearer TOKEN`; an alternative to `user` and "
+        "`password`",
         "none",
     )
     body = Flag[Any](
         "body",
         TEXT,
         None,
-        "a text that the first 64 KiB of the answer must contain, or `regex:` and an expression",
+        "a string that the first 64 KiB of the response body must contain, or `regex:` "
+        "followed by a regular expression",
         "none",
     )
     ca = Flag[Any](
         "ca",
         PATH,
         None,
-        "the CA of the endpoints' certificates, a PEM file",
-        "the system's",
+        "CA certificate file (PEM) for verifying the endpoints' TLS certificates",
+        "the system trust store",
     )
     server_name = Flag[Any](
         "server-name",
         HOST,
         None,
-        "the name that the certificate must have, if it is not the `host-header`",
-        "`host-header`, else the address",
+        "the host name that the TLS certificate must be valid for, if it differs from "
+        "`host-header`",
+        "`host-header`, otherwise the address",
     )
 
 
@@ -181,7 +187,7 @@ class CommandKeys:
         "dead-codes",
         listed(integer(1, 255)),
         None,
-        "exit codes of a command that mean dead, besides 2",
+        "exit codes of an `exec` check that mean unhealthy, in addition to 2 (Nagios CRITICAL)",
         "none",
     )
 
@@ -193,59 +199,65 @@ class PolicyKeys:
         "ttl",
         whole_seconds(1, 86400),
         None,
-        "TTL of the records",
+        "TTL of the DNS records; resolvers may return a withdrawn address for this long after "
+        "a failover",
         "the top-level `ttl`; without that, an existing record keeps its TTL and a new one gets 60",
     )
     up_after_s = Flag[Any](
         "up-after",
         duration(0, 3600),
         None,
-        'how long most agents must say "up" before publication; doubles with each flap',
-        "`3`, and at once for what returns and was steady",
+        'how long a majority of agents must vote "up" before an address is published; the '
+        "delay doubles each time the endpoint flaps",
+        "`3`; no delay when a previously stable endpoint recovers",
     )
     down_after_s = Flag[Any](
         "down-after",
         duration(0, 3600),
         None,
-        'how long most agents must say "down" before withdrawal',
+        'how long a majority of agents must vote "down" before an address is withdrawn',
     )
     when_all_down = Flag[Any](
         "when-all-down",
         choice(*ALL_DOWN_POLICIES),
         None,
-        "keep what is published, publish all, publish the fallback, or none",
+        "what to publish when all endpoints are unhealthy: `keep` the current records, `all` "
+        "addresses (fail open), the `fallback` addresses, or `none`",
     )
     failback = Flag[Any](
         "failback",
         choice(*FAILBACKS),
         None,
-        "how an address that was withdrawn as dead returns: by itself, or when you approve it",
+        "whether a recovered address is published again automatically (`auto`) or only after "
+        "your approval (`manual`)",
     )
     fallback = Flag[Any](
         "fallback",
         listed(HOST),
         None,
-        "the addresses or host names for when-all-down = fallback",
+        "the addresses or host names to publish when all endpoints are unhealthy and "
+        '`when-all-down = "fallback"`',
     )
     min_published = Flag[Any](
         "min-published",
         number_or_share(0, 1000),
         None,
-        "dead endpoints stay in DNS if fewer addresses would remain; "
-        "a number counts IPv4 and IPv6 together, a percentage counts each",
+        "minimum number of addresses to keep in DNS, even if some are unhealthy; a number "
+        "counts IPv4 and IPv6 together, a percentage applies to each family",
     )
     enough = Flag[Any](
         "enough",
         integer(0, ADDRESSES_MAX),
         None,
-        "so many living addresses are all that is expected, such as 1 where only the primary of a "
-        "database counts as living; 0: all",
+        "the number of healthy addresses at which the load balancer is not considered "
+        "degraded, such as 1 if only a database primary passes the check; 0 means all",
     )
     max_withdraw = Flag[Any](
         "max-withdraw",
         SHARE,
         None,
-        "share of the name's addresses that may be withdrawn within one window",
+        "withdrawal limit for this name: the percentage of its addresses that may be "
+        "withdrawn per guard window without approval",
     )
 
 
@@ -256,7 +268,8 @@ class EndpointKeys:
         "site",
         SITE,
         None,
-        "the site of all endpoints that have no `site` of their own",
+        "the default site (data center or availability zone) of endpoints that do not set "
+        "their own",
         "none",
     )
 
@@ -268,37 +281,66 @@ class GuardKeys:
     """Fields of `GuardSettings`."""
 
     max_withdraw_total = Flag[Any](
-        "max-withdraw-total", SHARE, None, "the share of all addresses that may leave in a window"
+        "max-withdraw-total",
+        SHARE,
+        None,
+        "global withdrawal limit: the percentage of all addresses that may be withdrawn per "
+        "window without approval",
     )
-    window_s = Flag[Any]("window", duration(1, 86400), None, "how long a window is")
+    window_s = Flag[Any](
+        "window", duration(1, 86400), None, "the time window of the withdrawal limits"
+    )
 
 
 class NotifyKeys:
     """Who is told of problems, and how."""
 
     command = Flag[Any](
-        "command", Kind("TEXT", "a command and its arguments", _command), None, "to run"
+        "command",
+        Kind("TEXT", "a command and its arguments", _command),
+        None,
+        "the command to run when an alert fires or resolves",
     )
-    webhook = Flag[Any]("webhook", SECRET, None, "a URL to send them to")
-    webhook_secret = Flag[Any]("webhook-secret", SECRET, None, "signs the messages")
-    webhook_headers = Flag[Any]("webhook-headers", HEADERS, None, "sent with them")
-    user = Flag[Any]("user", TEXT, None, "who sends them")
-    password = Flag[Any]("password", SECRET, None, "the password of `user`")
-    token = Flag[Any]("token", SECRET, None, "instead of `user` and `password`")
-    heartbeat = Flag[Any]("heartbeat", SECRET, None, "a URL to call while all is well")
+    webhook = Flag[Any]("webhook", SECRET, None, "the URL to which alert notifications are posted")
+    webhook_secret = Flag[Any](
+        "webhook-secret", SECRET, None, "the key that signs webhook requests (Standard Webhooks)"
+    )
+    webhook_headers = Flag[Any](
+        "webhook-headers", HEADERS, None, "extra HTTP headers for webhook requests"
+    )
+    user = Flag[Any]("user", TEXT, None, "user name for HTTP Basic authentication at the webhook")
+    password = Flag[Any](
+        "password", SECRET, None, "password for HTTP Basic authentication at the webhook"
+    )
+    token = Flag[Any](
+        "token",
+        SECRET,
+        None,
+        "bearer token for the webhook; an alternative to `user` and `password`",
+    )
+    heartbeat = Flag[Any](
+        "heartbeat",
+        SECRET,
+        None,
+        "a URL that is requested periodically while dnslb is working (a dead man's switch)",
+    )
 
 
 class OctodnsKeys:
     """Our own keys among the arguments of the octoDNS class."""
 
-    zones = Flag[Any]("dnslb-zones", ZONES, None, "those that it has, if it cannot list them")
+    zones = Flag[Any](
+        "dnslb-zones", ZONES, None, "the zones to manage, if the octoDNS class cannot list them"
+    )
     accepted = Flag[Any](
         "dnslb-accept-writes",
         choice("rrset", "gap", "zone"),
         None,
-        "the least safe way of writing that is accepted",
+        "the least safe write mode that you accept from the octoDNS class",
     )
-    ownership = Flag[Any]("dnslb-ownership", ON_OFF, None, "keep the marker in each zone")
+    ownership = Flag[Any](
+        "dnslb-ownership", ON_OFF, None, "keep the ownership marker (a TXT record) in each zone"
+    )
 
 
 def by_key(*tables: type) -> dict[str, Flag[Any]]:
@@ -329,7 +371,7 @@ def hint(key: str, known: Iterable[str]) -> str:
     nothing. ``known``: the keys that may stand here."""
     for table, keys in _TABLES.items():
         if key in keys:
-            return f"; it belongs into {table}"
+            return f"; this key belongs in {table}"
     return similar(key, known)
 
 
@@ -340,7 +382,7 @@ def read_keys(
     environ: Mapping[str, str],
     findings: Findings,
     *,
-    unknown: str = "there is no such key",
+    unknown: str = "unknown key",
 ) -> dict[str, Any]:
     """Field → value. What is wrong is noted, and left out."""
     read = {}

@@ -87,9 +87,9 @@ def _read_target(text: str) -> ListedTarget:
     name, url = split_host_name(read_url(text if "://" in text else f"tcp://{text}"))
     monitor = Monitor.from_url(url)
     if monitor.protocol not in _PROTOCOLS:
-        raise InvalidValue(f"a listed target is checked by one of {', '.join(_PROTOCOLS)}")
+        raise InvalidValue(f"the protocol of a target must be one of {', '.join(_PROTOCOLS)}")
     host = "" if monitor.host == ANY_ADDRESS else monitor.host
     if not (host or name):
-        raise InvalidValue(f"{ANY_ADDRESS} is no address that can be checked")
+        raise InvalidValue(f"{ANY_ADDRESS} is not a valid target address")
     target = Target(host, monitor.port, monitor.protocol, monitor.path, name.removesuffix("."))
     return ListedTarget(name, target)

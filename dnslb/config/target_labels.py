@@ -21,8 +21,8 @@ from dnslb.model.sites import to_site
 _GROUP_KEYS = ("targets", "labels")
 _LABELS = ("address", "priority", "site")
 _ONE_ADDRESS = (
-    "expected the label address to be a text; for an address in each view, give each provider a "
-    'file: endpoints-from = { inside = "/a.json", outside = "/b.json" }'
+    "expected the label address to be a string; for a different address in each view, give "
+    'each provider its own file: endpoints-from = { inside = "/a.json", outside = "/b.json" }'
 )
 _TYPO_SIMILARITY_MIN = 0.9
 """High, because other programs have labels such as ``size``, ``suite`` and ``ip_address``."""
@@ -117,7 +117,7 @@ class GroupReader:
             return None
         if node.text is None:
             place = self._file.place(node.line)
-            raise InvalidValue(f"{place}: expected the label {name} to be a text")
+            raise InvalidValue(f"{place}: expected the label {name} to be a string")
         return node if node.text.strip() else None
 
     def _site(self, node: Node) -> str:

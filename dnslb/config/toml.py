@@ -31,10 +31,10 @@ def read_document(path: str) -> Document | Problem:
         text = to_text(content)
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
-        return Problem(f"{name}:{line}", "TOML is UTF-8 text, which these bytes are not")
+        return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
     document = parse_document(name, text)
     if isinstance(document, Problem) and path.endswith((".yaml", ".yml")):
-        hint = f"a YAML file of the Go program is converted by: dnslb config convert {name}"
+        hint = f"to convert a YAML file of the Go program, run: dnslb config convert {name}"
         return Problem(document.place, f"{document.sentence}; {hint}")
     return document
 
@@ -44,7 +44,7 @@ def parse_document(name: str, text: str) -> Document | Problem:
     try:
         return Document(name, text, tomllib.loads(text))
     except RecursionError:
-        return Problem(name, "is no usable TOML: lists or tables are nested too deeply")
+        return Problem(name, "invalid TOML: lists or tables are nested too deeply")
     except ValueError as error:
         # tomllib lets ValueErrors of int() and of surrogates through beside its own.
         message = str(error) if isinstance(error, tomllib.TOMLDecodeError) else "Invalid value"
@@ -52,12 +52,12 @@ def parse_document(name: str, text: str) -> Document | Problem:
         sentence = _AT.sub("", message)
         sentence = sentence[:1].lower() + sentence[1:]
         if at is None:
-            return Problem(name, f"is no valid TOML: {sentence}")
+            return Problem(name, f"invalid TOML: {sentence}")
         line = int(at[1]) if at[1] else text.count("\n") + 1
         column = f", column {at[2]}" if at[2] else ""
         written = text.split("\n")[line - 1]
         hint = lookalike(written.partition("#")[0]) or _hint(written, int(at[2] or 0) - 1, sentence)
-        return Problem(f"{name}:{line}", f"is no valid TOML: {sentence}{column}{hint}")
+        return Problem(f"{name}:{line}", f"invalid TOML: {sentence}{column}{hint}")
 
 
 def _hint(line: str, at: int, sentence: str) -> str:
@@ -65,7 +65,10 @@ def _hint(line: str, at: int, sentence: str) -> str:
     if line.lstrip().startswith((";", "//")):
         return "; a comment begins with #"
     if line.lstrip().startswith("[provider.") and sentence.startswith("cannot overwrite"):
-        return "; 'provider = ...' above becomes a table, too: [provider.NAME] with type = ..."
+        return (
+            "; replace the earlier 'provider = ...' with a [provider.NAME] table that has type = "
+            "..."
+        )
     if at < 0 or not sentence.startswith(("invalid value", "expected newline", "unclosed array")):
         return ""
     start = _WORD_START.search(line[:at])
@@ -76,10 +79,10 @@ def _hint(line: str, at: int, sentence: str) -> str:
     if sentence.startswith("unclosed array") and written.startswith(('"', "'")):
         return "; is a comma or a ] missing before it?"
     if written.lower() in _SWITCHES:
-        return "; write true or false, in small letters"
+        return "; write true or false, in lower case"
     if not written or written[0] in "\"'#" or written.isdigit():
         return ""
-    return "; a text stands in quotation marks"
+    return "; strings must be quoted"
 
 
 @dataclass(frozen=True)

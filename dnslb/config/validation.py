@@ -67,21 +67,23 @@ def check(
     _check_commands(values, loadbalancers, findings)
     _check_pitfalls(loadbalancers, findings)
     if not loadbalancers and not findings.are_fatal:
-        findings.warn("", "no load balancer is configured: there is nothing to publish")
+        findings.warn("", "no load balancer is configured, so there is nothing to publish")
     if not has_tables and values[Config.provider] is None and values.is_known(Config.provider):
-        findings.warn("", "no -provider is configured: decisions are shown, nothing is published")
+        findings.warn(
+            "", "no --provider is configured: dnslb shows its decisions but does not update DNS"
+        )
 
 
 def _require(values: Values, findings: Findings, wanted_by: str, *wanted: Flag[Any]) -> None:
     for flag in wanted:
         if not values.is_given(flag) and values.is_known(flag):
-            where = f" (key {flag.key} in a file)" if flag.key and values.table is None else ""
-            findings.error(values.place(flag), f"must be given with {wanted_by}{where}")
+            where = f" (configuration key: {flag.key})" if flag.key and values.table is None else ""
+            findings.error(values.place(flag), f"required with {wanted_by}{where}")
 
 
 def _check_election(values: Values, findings: Findings) -> None:
     if not values.is_given(Config.election) and values.is_known(Config.election):
-        findings.error("-election", f"must be given: expected {Config.election.kind.expected}")
+        findings.error("--election", f"required: expected {Config.election.kind.expected}")
 
 
 def _check_agents(values: Values, findings: Findings) -> None:
@@ -90,7 +92,7 @@ def _check_agents(values: Values, findings: Findings) -> None:
         return
     receivers = [flag for flag in (EtcdConfig.urls, HealthdConfig.listen) if values.is_given(flag)]
     for receiver in receivers[: 0 if agents else 1]:
-        _require(values, findings, f"-{receiver.name}", Config.agents)
+        _require(values, findings, f"--{receiver.name}", Config.agents)
     for agent in sorted({agent for agent in agents if agents.count(agent) > 1}):
         findings.error(values.place(Config.agents), f"agent {agent} is configured twice")
     if len(agents) > AGENTS_MAX:
@@ -101,15 +103,16 @@ def _check_agents(values: Values, findings: Findings) -> None:
     if agents and count < 3:
         findings.warn(
             values.place(Config.agents),
-            f"only {count} agent{'s vote' if count > 1 else ' votes'}: "
-            "fewer than three cannot outvote one that is wrong",
+            f"only {count} agent{'s are' if count > 1 else ' is'} configured; at least three "
+            "are needed to tolerate one faulty agent",
         )
     elsewhere = [agent for agent in agents if agent != values[Config.instance_id]]
     if elsewhere and not receivers and values.is_known(HealthdConfig.listen):
         findings.warn(
             values.place(Config.agents),
-            f"votes of {', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''} cannot "
-            "arrive: there is neither -healthd-listen nor -etcd, and this instance is called "
+            "cannot receive votes from "
+            f"{', '.join(elsewhere[:3])}{' and others' if elsewhere[3:] else ''}: neither "
+            "--healthd-listen nor --etcd is set, and this instance is named "
             f"{values[Config.instance_id]}",
         )
 
@@ -138,7 +141,7 @@ def _check_provider(values: Values, findings: Findings) -> None:
     ):
         if provider == name and not _keeps_credentials(url := values[flag]):
             findings.error(
-                values.place(flag), f"https was expected: {url} would get the {secret} in the open"
+                values.place(flag), f"{url} would receive the {secret} unencrypted; use https"
             )
     election = values[Config.election]
     is_local = (
@@ -147,15 +150,18 @@ def _check_provider(values: Values, findings: Findings) -> None:
     if is_local and election in ("raft", "k8s"):
         findings.error(
             values.place(Config.provider),
-            f"file is local to one instance, so election {election} needs -file-shared "
-            "and a directory that all instances see",
+            f"provider file with election {election} requires a directory that all instances "
+            "share; set --file-shared to confirm that they do",
         )
 
 
 def _check_verification(values: Values, findings: Findings) -> None:
     servers = values[Config.verify_servers]
     if VERIFY_OFF in servers and len(servers) > 1:
-        findings.error(values.place(Config.verify_servers), "expected servers, or off alone")
+        findings.error(
+            values.place(Config.verify_servers),
+            "expected either a list of servers or off, found both",
+        )
 
 
 def _check_raft(values: Values, findings: Findings) -> None:
@@ -173,8 +179,8 @@ def _check_raft(values: Values, findings: Findings) -> None:
     if address is not None and known and not is_loopback(address.host):
         findings.error(
             values.place(bind),
-            f"{address} is no loopback address: without TLS (-raft-ca, -raft-crt, -raft-key) "
-            "only those are served, unless -raft-insecure",
+            f"{address} is not a loopback address and requires TLS: set --raft-ca, --raft-crt "
+            "and --raft-key, or --raft-insecure to run without TLS",
         )
 
 
@@ -186,9 +192,9 @@ def _check_first_members(values: Values, findings: Findings) -> None:
     from dnslb.election.raft.log import MEMBERS_MAX  # noqa: PLC0415 - start-up cost
 
     if len(members) > MEMBERS_MAX:
-        findings.error(values.place(flag), f"a cluster has at most {MEMBERS_MAX} members")
+        findings.error(values.place(flag), f"a cluster can have at most {MEMBERS_MAX} members")
     if values[RaftConfig.bootstrap]:
-        founds = "-raft-bootstrap founds a cluster of this instance alone: give one of the two"
+        founds = "cannot be combined with --raft-bootstrap, which creates a single-member cluster"
         findings.error(values.place(flag), founds)
     for what, all_values in (("id", [a for a, _ in members]), ("address", [b for _, b in members])):
         if len(set(all_values)) < len(members):
@@ -197,7 +203,7 @@ def _check_first_members(values: Values, findings: Findings) -> None:
     if address is not None and listed not in (None, address):
         findings.warn(
             values.place(flag),
-            f"this instance is at {listed} there, and -raft-address is {address}",
+            f"lists this instance at {listed}, but --raft-address is {address}",
         )
 
 
@@ -224,19 +230,19 @@ def _check_kubernetes(values: Values, findings: Findings) -> None:
     if lease != int(lease):
         findings.error(
             values.place(KubernetesConfig.lease_duration_s),
-            f"expected whole seconds, which is all that a Lease can hold, found {lease:g}",
+            f"expected whole seconds (a Kubernetes Lease stores no fractions), found {lease:g}",
         )
     if renew * (1 + _CLOCK_DRIFT) >= lease:
         findings.error(
             values.place(KubernetesConfig.renew_deadline_s),
-            f"{format_duration(renew)} and a tenth for clocks that drift must be less than "
-            f"-k8s-lease-duration, which is {format_duration(lease)}",
+            f"{format_duration(renew)} plus 10% for clock drift must be less than "
+            f"--k8s-lease-duration ({format_duration(lease)})",
         )
     if retry * _RETRY_JITTER >= renew:
         findings.error(
             values.place(KubernetesConfig.retry_period_s),
-            f"{format_duration(retry)} times {_RETRY_JITTER} must be less than "
-            f"-k8s-renew-deadline, which is {format_duration(renew)}",
+            f"{format_duration(retry)} times {_RETRY_JITTER} (for jitter) must be less than "
+            f"--k8s-renew-deadline ({format_duration(renew)})",
         )
 
 
@@ -247,7 +253,7 @@ def _check_etcd(values: Values, findings: Findings) -> None:
         if not _keeps_credentials(url):
             findings.warn(
                 values.place(EtcdConfig.urls),
-                f"{url} gets the password in the open; https was expected",
+                f"{url} receives the password unencrypted; use https",
             )
 
 
@@ -256,13 +262,13 @@ def _check_complete(values: Values, findings: Findings, flags: Sequence[Flag[Any
     missing = [flag for flag in flags if not values.is_given(flag)]
     given = [flag for flag in flags if values.is_given(flag)]
     if given:
-        _require(values, findings, f"-{given[0].name}", *missing)
+        _require(values, findings, f"--{given[0].name}", *missing)
 
 
 def _check_files(values: Values, findings: Findings) -> None:
     if values.is_given(HealthdConfig.listen):
         wanted = (HealthdConfig.ca, HealthdConfig.crt, HealthdConfig.key)
-        _require(values, findings, "-healthd-listen", *wanted)
+        _require(values, findings, "--healthd-listen", *wanted)
     _check_complete(values, findings, (EtcdConfig.crt, EtcdConfig.key))
     _check_complete(values, findings, (EtcdConfig.user, EtcdConfig.password))
     readable = (
@@ -277,7 +283,7 @@ def _check_files(values: Values, findings: Findings) -> None:
     if socket is not None and len(os.fsencode(socket)) > _SOCKET_PATH_BYTES_MAX:
         findings.error(
             values.place(Config.control_socket),
-            f"the path of a unix socket has at most {_SOCKET_PATH_BYTES_MAX} bytes",
+            f"a Unix socket path must not exceed {_SOCKET_PATH_BYTES_MAX} bytes",
         )
 
 
@@ -326,9 +332,9 @@ def _check_paths(
 
 def _why_unreadable(path: Path) -> str | None:
     if not path.exists():
-        why = "there is no such file"
+        why = "no such file"
     elif not path.is_file():
-        why = "this is no file"
+        why = "not a regular file"
     elif not os.access(path, os.R_OK):
         why = "permission denied"
     else:
@@ -339,7 +345,7 @@ def _why_unreadable(path: Path) -> str | None:
 def _why_no_directory(path: Path) -> str | None:
     if path.is_dir():
         return None
-    return f"expected a directory that is there, found {str(path)!r}"
+    return f"expected an existing directory, found {str(path)!r}"
 
 
 def _check_no_effect(values: Values, findings: Findings, has_tables: bool) -> None:
@@ -354,7 +360,7 @@ def _check_no_effect(values: Values, findings: Findings, has_tables: bool) -> No
             continue
         if values[owner] != wanted if wanted else not values.is_given(owner):
             findings.warn(
-                values.place(flag), f"has no effect without -{owner.name} {wanted}".rstrip()
+                values.place(flag), f"has no effect without --{owner.name} {wanted}".rstrip()
             )
     document = values.document
     if document is None or "octodns" not in document.values or not values.is_known(Config.provider):
@@ -362,7 +368,7 @@ def _check_no_effect(values: Values, findings: Findings, has_tables: bool) -> No
     if has_tables:
         return
     if values[Config.provider] != "octodns":
-        findings.warn(document.place(("octodns",)), "has no effect without -provider octodns")
+        findings.warn(document.place(("octodns",)), "has no effect without --provider octodns")
 
 
 def _check_report_age(
@@ -373,8 +379,9 @@ def _check_report_age(
     if receives and age <= _KEEP_ALIVE_S:
         findings.warn(
             values.place(Config.report_max_age_s),
-            f"{format_duration(age)} is not longer than the {format_duration(_KEEP_ALIVE_S)} after "
-            "which an agent posts without a change: its votes will come and go",
+            f"{format_duration(age)} is not longer than the agents' keep-alive interval "
+            f"({format_duration(_KEEP_ALIVE_S)}), so their votes will expire between reports; "
+            "increase it",
         )
     slowest = max(
         (e.monitor.interval_s + e.monitor.timeout_s for lb in loadbalancers for e in lb.configured),
@@ -383,8 +390,8 @@ def _check_report_age(
     if slowest >= age:
         findings.warn(
             values.place(Config.report_max_age_s),
-            f"{format_duration(age)} is not longer than the slowest check, whose interval and "
-            f"timeout are {format_duration(slowest)} together",
+            f"{format_duration(age)} is not longer than the slowest health check (interval "
+            f"plus timeout: {format_duration(slowest)}); increase it",
         )
 
 
@@ -400,8 +407,8 @@ def _check_commands(
     if instance_id not in agents or (values[Config.election] == "singleton" and len(agents) > 1):
         findings.warn(
             values.place(Config.agents),
-            "there will be no verdict on endpoints with exec: only dnslb itself runs commands, and "
-            "its vote is no majority of the agents",
+            "the health of endpoints with exec checks will stay unknown: only dnslb instances "
+            "run exec checks, and they are not a majority of the agents",
         )
 
 

@@ -12,7 +12,7 @@ from typing import NoReturn
 from dnslb.errors import InvalidValue
 from dnslb.net.file_access import in_time, read_file, to_text
 
-EXPECTED_DURATION = "a duration in seconds, or such as 250ms, 1.5s, 2h or 1h30m"
+EXPECTED_DURATION = "a duration such as 30 (seconds), 250ms, 1.5s or 1h30m"
 EXPECTED_SHARE = 'a percentage from 0% to 100%, such as "50%"'
 
 _UNITS = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
@@ -107,7 +107,7 @@ class Secret:
         return hash(Secret)  # the text may change
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("a secret is not copied or pickled")
+        raise TypeError("a secret cannot be copied or pickled")
 
 
 def read_secret(text: str, environ: Mapping[str, str]) -> Secret:
@@ -123,7 +123,7 @@ def read_secret(text: str, environ: Mapping[str, str]) -> Secret:
     if colon and scheme == "file":
         return Secret(_from_file(rest), Path(rest))
     if not text:
-        raise InvalidValue("expected a text, env:NAME or file:PATH, found a line end alone")
+        raise InvalidValue("expected a string, env:NAME or file:PATH, found only a line break")
     return Secret(text)
 
 
@@ -140,7 +140,7 @@ def _from_variable(name: str, environ: Mapping[str, str]) -> str:
     if not _VARIABLE.fullmatch(name):
         raise InvalidValue("expected the name of an environment variable after env:")
     if not (value := _trimmed(environ.get(name, ""))):
-        raise InvalidValue(f"the environment variable {name} that it names is not set, or empty")
+        raise InvalidValue(f"environment variable {name} is unset or empty")
     return value
 
 
@@ -148,17 +148,17 @@ def _from_file(path: str) -> str:
     try:
         content = read_file(path, SECRET_BYTES_MAX)
     except (OSError, ValueError) as error:
-        why = (error.strerror if isinstance(error, OSError) else None) or "this is no file name"
-        raise InvalidValue(f"the file {path!r} that it names cannot be read: {why}") from None
+        why = (error.strerror if isinstance(error, OSError) else None) or "invalid file name"
+        raise InvalidValue(f"secret file {path!r} cannot be read: {why}") from None
     if len(content) > SECRET_BYTES_MAX:
-        raise InvalidValue(f"the file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
+        raise InvalidValue(f"secret file {path!r} is larger than {SECRET_BYTES_MAX} bytes")
     try:
         text = _trimmed(to_text(content))
     except UnicodeDecodeError:
         # Without its cause, which holds the bytes.
-        raise InvalidValue(f"the file {path!r} that it names is no UTF-8 text") from None
+        raise InvalidValue(f"secret file {path!r} is not valid UTF-8") from None
     if not text:
-        raise InvalidValue(f"the file {path!r} that it names is empty")
+        raise InvalidValue(f"secret file {path!r} is empty")
     return text
 
 
@@ -171,4 +171,4 @@ def is_open_to_all(path: Path) -> bool:
 
 
 def open_to_all(path: Path) -> str:
-    return f"every user of this machine can read {str(path)!r}: chmod o-r takes that from them"
+    return f"secret file is world-readable: {str(path)!r}; restrict it with chmod o-r"

@@ -39,7 +39,7 @@ def test_wrong_flags_and_files_are_told_together(
     assert said.out == ""
     assert said.err.splitlines() == [
         "dnslb agent: no upstream is given: expected -upstream https://host[:port]",
-        "dnslb agent: -interval: expected 0.1 to 3600 seconds, found '0'",
+        "dnslb agent: --interval: expected 0.1 to 3600 seconds, found '0'",
         "dnslb agent: no CA is given: expected -ca FILE",
         f"dnslb agent: {missing} cannot be read: No such file or directory",
     ]
@@ -125,7 +125,7 @@ async def test_out_of_reach_it_goes_on_and_says_why_once(tmp_path: Path) -> None
         assert await process.wait() == 0
     first, *lines = (text + await read(process.stderr)).decode().splitlines()
     assert first.endswith(f"info dnslb {__version__} starting as an agent")
-    assert "warning -key: every user of this machine can read" in lines[0]
+    assert "warning --key: secret file is world-readable:" in lines[0]
     assert "-keep-alive 60: reports older than 45 s count for nothing" in lines[1]
     assert lines[2].endswith(f"info metrics are at {url}")
     assert lines[3].endswith("info agent fra-1 started")

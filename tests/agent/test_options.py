@@ -96,5 +96,5 @@ def test_a_mistake_leaves_the_rest_readable() -> None:
     """What each one is told stands in tests/cli/approved/agent.txt."""
     findings = Findings()
     options = read_options(["-interval", "x", "-colour=red", "-key", "k"], "host-1", findings)
-    assert [problem.place for problem in findings.problems] == ["command line", "-interval"]
+    assert [problem.place for problem in findings.problems] == ["command line", "--interval"]
     assert (options.interval_s, options.tls.key) == (1.0, Path("k"))

@@ -42,16 +42,16 @@ def test_a_state_directory_that_cannot_be_made(
     (tmp_path / "file").touch()
     (tmp_path / "link").symlink_to("nowhere")
     (told,) = problems("-state-dir", str(tmp_path / below))
-    assert told.startswith(f"error: -state-dir: The state directory {tmp_path / below} cannot be")
+    assert told.startswith(f"error: --state-dir: The state directory {tmp_path / below} cannot be")
     assert problems("-state-dir", str(tmp_path / "a/b/c")) == []
 
 
 @pytest.mark.parametrize(
     ("argv", "told"),
     [
-        (["-control-group", "nosuchgroup"], "-control-group: there is no group 'nosuchgroup'"),
-        (["-listen", "192.0.2.1"], "-listen: cannot listen on 192.0.2.1:0: this machine does not"),
-        (["-provider=file", "-file-dir=.", "-file-reload-command='"], "-file-reload-command: "),
+        (["-control-group", "nosuchgroup"], "--control-group: there is no group 'nosuchgroup'"),
+        (["-listen", "192.0.2.1"], "--listen: cannot listen on 192.0.2.1:0: this machine does not"),
+        (["-provider=file", "-file-dir=.", "-file-reload-command='"], "--file-reload-command: "),
     ],
 )
 def test_what_cannot_be_had(problems: Problems, argv: list[str], told: str) -> None:
@@ -84,15 +84,15 @@ def test_certificates_that_do_not_fit(problems: Problems, tmp_path: Path) -> Non
     healthd = ["-agent=one", "-healthd-listen=127.0.0.1:1", *files]
     assert problems(*healthd, f"-healthd-key={one.key}") == []
     (told,) = problems(*healthd, f"-healthd-key={other.key}")
-    assert "-healthd-key: " in told
+    assert "--healthd-key: " in told
     assert "the key does not belong to the certificate" in told
     glued = tmp_path / "glued.pem"
     glued.write_text(one.ca.read_text().strip() + one.ca.read_text())
     (told,) = problems(*healthd, f"-healthd-ca={glued}", f"-healthd-key={one.key}")
-    assert f"-healthd-ca: {glued}: line " in told
+    assert f"--healthd-ca: {glued}: line " in told
     raft = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
     (told,) = problems(*raft, f"-raft-ca={one.ca}", f"-raft-crt={one.cert}", f"-raft-key={one.key}")
-    assert "-raft-crt: " in told
+    assert "--raft-crt: " in told
     assert "has no role; member was expected" in told
 
 
@@ -100,7 +100,7 @@ def test_a_kubeconfig_without_a_context(problems: Problems, tmp_path: Path) -> N
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)
     argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
     (told,) = problems(*argv)
-    assert told.startswith("error: -k8s-kubeconfig: ")
+    assert told.startswith("error: --k8s-kubeconfig: ")
 
 
 def test_a_missing_library_is_named_with_its_package(
@@ -110,5 +110,5 @@ def test_a_missing_library_is_named_with_its_package(
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)
     argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
     (told,) = problems(*argv)
-    assert told.startswith("error: -election: ")
+    assert told.startswith("error: --election: ")
     assert "dnslb-kubernetes" in told

@@ -64,7 +64,7 @@ def test_wrong_usage_is_exit_code_1(argv: list[str], told: str, capsys: Captured
 def test_nothing_at_all_says_where_to_begin(capsys: Captured) -> None:
     assert run([]) == 1
     told = capsys.readouterr().err.splitlines()
-    assert told[0] == "dnslb: -election: must be given: expected singleton, k8s or raft"
+    assert told[0] == "dnslb: --election: required: expected singleton, k8s or raft"
     assert told[-1].endswith("try 'dnslb demo', which needs no configuration")
 
 

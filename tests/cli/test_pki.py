@@ -351,7 +351,7 @@ def test_a_directory_that_cannot_be_made(tmp_path: Path, capsys: Captured) -> No
 def test_a_key_that_everybody_can_read_is_warned_of(pki: Path, capsys: Captured) -> None:
     (pki / "ca.key").chmod(0o644)
     issue("a", "-role", "agent")
-    assert "warning: every user of this machine can read 'pki/ca.key'" in capsys.readouterr().err
+    assert "warning: secret file is world-readable: 'pki/ca.key'" in capsys.readouterr().err
 
 
 # ------------------------------------------------------------------------------- what is said

@@ -57,18 +57,21 @@ def test_what_is_repeated_adds_up() -> None:
 
 def test_what_is_given_twice_and_counts_once_is_warned_of() -> None:
     _, _, warnings = read("-port=1", "-port=2")
-    assert warnings == ("-port: is given more than once: the last one counts",)
+    assert warnings == ("--port: given more than once; the last value is used",)
 
 
 @pytest.mark.parametrize(
     ("argv", "told"),
     [
-        (("-debug", "false"), "-debug: takes its value after '=': write -debug=false"),
-        (("-debug=maybe",), "-debug: expected true or false, found 'maybe'"),
-        (("-debug=",), "-debug: expected true or false, found nothing"),
-        (("-port",), "-port: needs a value: expected a whole number from 0 to 65535"),
-        (("-port", "-debug"), "-port: needs a value: expected a whole number from 0 to 65535"),
-        (("-port=",), "-port: expected a whole number from 0 to 65535, found nothing"),
+        (
+            ("-debug", "false"),
+            "--debug: a boolean flag takes its value after '='; use --debug=false",
+        ),
+        (("-debug=maybe",), "--debug: expected true or false, found 'maybe'"),
+        (("-debug=",), "--debug: expected true or false, found nothing"),
+        (("-port",), "--port: needs a value: expected a whole number from 0 to 65535"),
+        (("-port", "-debug"), "--port: needs a value: expected a whole number from 0 to 65535"),
+        (("-port=",), "--port: expected a whole number from 0 to 65535, found nothing"),
         (("---port=1",), "command line: expected a flag, found '---port=1'"),
         (("-",), "command line: expected a flag, found '-'"),
         (("--",), "command line: expected a flag, found '--'"),
@@ -180,7 +183,7 @@ BAD = [
 def test_bad_values_say_what_was_expected_and_found(name: str, text: str) -> None:
     values, told, _ = read(f"-{name}={text}")
     (problem,) = told
-    assert problem.startswith(f"-{name}: expected ")
+    assert problem.startswith(f"--{name}: expected ")
     assert ", found " in problem
     assert not values.is_known(FLAGS_BY_NAME[name])
     assert values[FLAGS_BY_NAME[name]] == FLAGS_BY_NAME[name].default
@@ -190,7 +193,10 @@ def test_a_password_in_a_url_is_not_shown() -> None:
     for url in ("http://me:geheim@192.0.2.1:2379", "htp:/me:geheim@x"):
         _, told, _ = read("-etcd", url)
         assert told == [
-            "-etcd: expected a URL without user and password, which have flags of their own"
+            (
+                "--etcd: expected a URL without credentials; set the user "
+                "name and password with their own flags"
+            )
         ]
 
 
@@ -201,7 +207,7 @@ def test_a_long_value_is_shown_in_part() -> None:
 
 def test_a_list_has_an_end() -> None:
     _, told, _ = read("-agent", ",".join(f"a{i}" for i in range(1001)))
-    assert told == ["-agent: has more than 1000 entries"]
+    assert told == ["--agent: has more than 1000 entries"]
 
 
 def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
@@ -254,4 +260,4 @@ def test_blanks_around_a_value_are_no_part_of_it(loader: Loader) -> None:
 
 def test_a_dash_from_a_web_page_is_named(loader: Loader) -> None:
     (problem,) = loader.problems(argv=[*MINIMAL, "\u2013port=80"])
-    assert "there is an en dash (U+2013), which looks like another" in problem
+    assert "the text contains an en dash (U+2013), probably from copy and paste" in problem

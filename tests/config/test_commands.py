@@ -57,7 +57,7 @@ def test_what_will_not_work_is_told(loader: Loader) -> None:
     for sentence in (
         "'/none/check' cannot be run: no such file",
         "'/etc/passwd' cannot be run: permission denied",
-        "there will be no verdict on endpoints with exec",
+        "the health of endpoints with exec checks will stay unknown",
     ):
         assert any(sentence in line for line in told), told
     assert not any("exec" in line for line in loader.warnings(lb_of('"exec://192.0.2.1/bin/true"')))
@@ -80,7 +80,7 @@ def test_exit_codes_are_those_of_commands(loader: Loader) -> None:
     endpoints = loader.load(toml).loadbalancers[0].endpoints
     assert [one.monitor.dead_codes for one in endpoints] == [(1, 3), (), ()]
     useless = loader.warnings(toml.replace("exec://192.0.2.1/bin/true", "tcp://192.0.2.1:80"))
-    assert any("dead-codes: has no effect without a command" in line for line in useless)
+    assert any("dead-codes: has no effect without an exec check" in line for line in useless)
     assert any(
         "0 to" in line or "1 to 255" in line for line in loader.problems(toml.replace("3", "0"))
     )

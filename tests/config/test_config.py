@@ -29,11 +29,11 @@ def test_all_mistakes_are_told_at_once_each_with_its_place(loader: Loader) -> No
 @pytest.mark.parametrize(
     ("toml", "advice"),
     [
-        ("provider = file", "a text stands in quotation marks"),
-        ("autodns-password = hunter2", "a text stands in quotation marks"),
-        ("report-max-age = 45s", "a text stands in quotation marks"),
-        ("verify-servers = [10.0.0.1]", "a text stands in quotation marks"),
-        ("dry-run = True", "write true or false, in small letters"),
+        ("provider = file", "strings must be quoted"),
+        ("autodns-password = hunter2", "strings must be quoted"),
+        ("report-max-age = 45s", "strings must be quoted"),
+        ("verify-servers = [10.0.0.1]", "strings must be quoted"),
+        ("dry-run = True", "write true or false, in lower case"),
         ("port = 8080;", "remove the semicolon"),
         ("; the port\nport = 8080", "a comment begins with #"),
         ('agents = [\n  "a"\n  "b"\n]', "is a comma or a ] missing before it?"),
@@ -56,13 +56,16 @@ def test_a_setting_below_a_table_is_told_where_it_belongs(loader: Loader, table:
     endpoints = 'endpoints = ["http://192.0.2.1:80"]\n' if "www" in table else ""
     problems = loader.problems(f'{table}\n{endpoints}owner-id = "one"\n')
     assert [problem.partition("owner-id: ")[2] for problem in problems] == [
-        "belongs above the first line with a [table]"
+        "is a top-level key; move it above the first [table] header"
     ]
 
 
 def test_a_list_below_the_load_balancers_is_none_of_them(loader: Loader) -> None:
     problems = loader.problems('[lb]\netcd = ["http://10.0.0.1:2379"]\n')
-    assert "dnslb.toml:2: lb.etcd: belongs above the first line with a [table]" in problems
+    assert (
+        "dnslb.toml:2: lb.etcd: is a top-level key; move it above the first [table] header"
+        in problems
+    )
 
 
 def test_problems_are_an_error_of_the_tree(loader: Loader) -> None:
@@ -75,9 +78,9 @@ def test_problems_are_an_error_of_the_tree(loader: Loader) -> None:
 def test_the_first_of_very_many_mistakes(loader: Loader) -> None:
     toml = "\n".join(f"x{i} = 1" for i in range(PROBLEMS_MAX + 7))
     told = loader.problems(toml)
-    assert told[0] == "dnslb.toml:1: x0: there is no such key"
+    assert told[0] == "dnslb.toml:1: x0: unknown key"
     assert len(told) == PROBLEMS_MAX + 1
-    assert told[-1] == "and 7 more problems that are not shown"
+    assert told[-1] == "7 more errors are not shown"
 
 
 def test_a_flag_goes_before_the_environment_and_that_before_the_file(loader: Loader) -> None:
@@ -148,7 +151,7 @@ def test_the_instance_is_the_host_when_nobody_names_it(
     assert loader.load(argv=["-election", "singleton"]).instance_id == "fra-1.example.org"
     monkeypatch.setattr(socket, "gethostname", lambda: "my host")
     assert loader.problems(argv=["-election", "singleton"]) == [
-        "-instance-id: must be given: the host name is not one that an instance can have"
+        "--instance-id: required, because the host name is not a valid instance ID"
     ]
 
 
@@ -359,9 +362,9 @@ def test_what_the_octodns_table_says_to_dnslb_itself(loader: Loader) -> None:
         f'{toml}dnslb-zones = ["a..b"]\ndnslb-accept-writes = "all"\ndnslb-zone = "x"'
     )
     assert told == [
-        "dnslb.toml:6: octodns.dnslb-zones[0]: expected the name of a zone, found 'a..b'",
+        "dnslb.toml:6: octodns.dnslb-zones[0]: expected a zone name, found 'a..b'",
         "dnslb.toml:7: octodns.dnslb-accept-writes: expected rrset, gap or zone, found 'all'",
-        "dnslb.toml:8: octodns.dnslb-zone: there is no such key; did you mean dnslb-zones?",
+        "dnslb.toml:8: octodns.dnslb-zone: unknown key; did you mean dnslb-zones?",
     ]
 
 
@@ -374,26 +377,23 @@ def test_what_octodns_writes_differently_is_warned_of(loader: Loader) -> None:
     (loader.directory / "open").chmod(0o644)
     warnings = loader.warnings(toml)
     assert (
-        'dnslb.toml:5: octodns.a: goes to the class as it is; "env:AWS_KEY" means the variable'
-        in warnings
-    )
-    assert any("octodns.b: every user of this machine can read" in text for text in warnings)
+        "dnslb.toml:5: octodns.a: is passed to the octoDNS class literally; to "
+        'read the environment variable, write "env:AWS_KEY"'
+    ) in warnings
+    assert any("octodns.b: secret file is world-readable:" in text for text in warnings)
 
 
 def test_the_octodns_table_is_checked_without_showing_it(loader: Loader) -> None:
     toml = '[octodns]\na = "env:NOT_SET"\nb = 2020-01-01\nc = {d = "file:/nonexistent/x"}\n'
     told = loader.problems(toml + "e = " + "[" * 9 + "]" * 9)
     assert told == [
+        "dnslb.toml:2: octodns.a: environment variable NOT_SET is unset or empty",
+        "dnslb.toml:3: octodns.b: expected a string, found a date or time",
         (
-            "dnslb.toml:2: octodns.a: the environment variable NOT_SET that it names is not set, "
-            "or empty"
-        ),
-        "dnslb.toml:3: octodns.b: expected a text, found a date or time",
-        (
-            "dnslb.toml:4: octodns.c.d: the file '/nonexistent/x' that it names cannot be read: "
+            "dnslb.toml:4: octodns.c.d: secret file '/nonexistent/x' cannot be read: "
             "No such file or directory"
         ),
-        "dnslb.toml:5: octodns.e: is nested more than 8 deep",
+        "dnslb.toml:5: octodns.e: is nested more than 8 levels deep",
     ]
 
 
@@ -420,16 +420,16 @@ def test_zone_files_are_named_in_a_table(loader: Loader) -> None:
 def test_verification_can_be_switched_off(loader: Loader) -> None:
     config = loader.load('verify-servers = "off"')
     assert not config.verify.enabled
-    assert config.unverified(Capabilities(verifiable=True)) == "-verify-servers is off"
+    assert config.unverified(Capabilities(verifiable=True)) == "--verify-servers is off"
     assert loader.problems('verify-servers = ["off", "192.0.2.53"]') == [
-        "dnslb.toml:1: verify-servers: expected servers, or off alone"
+        "dnslb.toml:1: verify-servers: expected either a list of servers or off, found both"
     ]
 
 
 def test_changes_are_verified_where_it_is_known_whom_to_ask(loader: Loader) -> None:
     config = loader.load("")
     assert config.unverified(Capabilities(verifiable=True)) is None
-    assert "-verify-servers names them" in str(config.unverified(Capabilities()))
+    assert "set --verify-servers" in str(config.unverified(Capabilities()))
     named = loader.load('verify-servers = "192.0.2.53"')
     assert named.unverified(Capabilities()) is None
 
@@ -444,7 +444,7 @@ class TestFile:
         loader.file.mkdir()
         assert loader.problems(argv=["-cfg", str(loader.file), "-port", "x"]) == [
             "dnslb.toml: cannot be read: Is a directory",
-            "-port: expected a whole number from 0 to 65535, found 'x'",
+            "--port: expected a whole number from 0 to 65535, found 'x'",
         ]
 
     def test_too_large(self, loader: Loader) -> None:
@@ -454,29 +454,32 @@ class TestFile:
     def test_no_text(self, loader: Loader) -> None:
         loader.file.write_bytes(b"# one\n# two \xff")
         assert loader.problems(argv=["-cfg", str(loader.file)]) == [
-            "dnslb.toml:2: TOML is UTF-8 text, which these bytes are not"
+            "dnslb.toml:2: invalid UTF-8; save the file as UTF-8"
         ]
 
     @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
     def test_as_windows_saves_it(self, loader: Loader, encoding: str) -> None:
         loader.file.write_bytes("port = 1234\r\nx = 1\r\n".encode(encoding))
         argv = ["-cfg", str(loader.file), *MINIMAL]
-        assert loader.problems(argv=argv) == ["dnslb.toml:2: x: there is no such key"]
+        assert loader.problems(argv=argv) == ["dnslb.toml:2: x: unknown key"]
         loader.file.write_bytes("port = 1234\r\n".encode(encoding))
         assert loader.load(argv=argv).port == 1234
 
     @pytest.mark.parametrize(
         ("toml", "told"),
         [
-            ("a = 1\nb =\n", "dnslb.toml:2: is no valid TOML: invalid value, column 4"),
-            ("a = 1\na = 2\n", "dnslb.toml:2: is no valid TOML: cannot overwrite a value"),
+            ("a = 1\nb =\n", "dnslb.toml:2: invalid TOML: invalid value, column 4"),
+            ("a = 1\na = 2\n", "dnslb.toml:2: invalid TOML: cannot overwrite a value"),
             (
                 'provider = "bind"\n[provider.eu]\n',
-                "dnslb.toml:2: is no valid TOML: cannot overwrite a value, column 13; 'provider = ",
+                (
+                    "dnslb.toml:2: invalid TOML: cannot overwrite a value, "
+                    "column 13; replace the earlier 'provider = "
+                ),
             ),
-            ("a = [\n", "dnslb.toml:2: is no valid TOML: "),
-            ("a = " + "9" * 5000, "dnslb.toml: is no valid TOML: invalid value"),
-            ("a = " + "[" * 5000, "dnslb.toml: is no usable TOML: lists or tables are nested"),
+            ("a = [\n", "dnslb.toml:2: invalid TOML: "),
+            ("a = " + "9" * 5000, "dnslb.toml: invalid TOML: invalid value"),
+            ("a = " + "[" * 5000, "dnslb.toml: invalid TOML: lists or tables are nested"),
         ],
     )
     def test_no_toml(self, loader: Loader, toml: str, told: str) -> None:
@@ -485,15 +488,15 @@ class TestFile:
 
     def test_what_a_web_page_made_of_a_character_is_named(self, loader: Loader) -> None:
         (problem,) = loader.problems("a =\u00a01\n")
-        assert "; there is a no-break space (U+00A0)" in problem
+        assert "; the text contains a no-break space (U+00A0)" in problem
         (problem,) = loader.problems("a = 1\nb = \u201cx\u201d\n")
-        assert "; there is a left double quotation mark (U+201C)" in problem
+        assert "; the text contains a left double quotation mark (U+201C)" in problem
 
     def test_a_file_of_the_go_program_is_known(self, loader: Loader) -> None:
         loader.file = loader.file.with_suffix(".yaml")
         (problem,) = loader.problems("port: 8080\n")
-        assert problem.startswith("dnslb.yaml:1: is no valid TOML: ")
-        assert problem.endswith("is converted by: dnslb config convert dnslb.yaml")
+        assert problem.startswith("dnslb.yaml:1: invalid TOML: ")
+        assert problem.endswith("run: dnslb config convert dnslb.yaml")
 
     def test_a_number_beyond_all_measure(self, loader: Loader) -> None:
         digits = "0x" + "f" * 5000
@@ -514,16 +517,16 @@ class TestFile:
         """
         ends = [problem.rpartition("; ")[2] for problem in loader.problems(toml)]
         assert ends == [
-            'it belongs into a table [lb."NAME"]',
-            "it belongs into [guard]",
-            'it belongs into a table [lb."NAME"]',
-            "it belongs into an endpoint, such as { monitor = URL, ... }",
-            "it belongs into [notify]",
+            'this key belongs in a table [lb."NAME"]',
+            "this key belongs in [guard]",
+            'this key belongs in a table [lb."NAME"]',
+            "this key belongs in an endpoint, such as { monitor = URL, ... }",
+            "this key belongs in [notify]",
         ]
 
     def test_a_file_names_no_other(self, loader: Loader) -> None:
         assert loader.problems('cfg = "x"\ninstance-id = "y"\nagent = ["z"]') == [
-            "dnslb.toml:1: cfg: a file cannot name another file",
-            "dnslb.toml:2: instance-id: there is no such key; did you mean instance-identifier?",
-            "dnslb.toml:3: agent: there is no such key; did you mean agents?",
+            "dnslb.toml:1: cfg: a configuration file cannot include another file",
+            "dnslb.toml:2: instance-id: unknown key; did you mean instance-identifier?",
+            "dnslb.toml:3: agent: unknown key; did you mean agents?",
         ]

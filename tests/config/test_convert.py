@@ -256,7 +256,7 @@ def test_flags_and_environment_of_the_go_program_need_no_conversion(tmp_path: Pa
     assert config.autodns.password.reveal() == SECRET
     with pytest.raises(ConfigProblems) as caught:
         load_config(argv, environment(tmp_path))
-    assert [problem.place for problem in caught.value.problems] == ["-owner-id"]
+    assert [problem.place for problem in caught.value.problems] == ["--owner-id"]
 
 
 # --------------------------------------------------------------------------- nothing gets lost

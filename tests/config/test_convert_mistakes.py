@@ -33,7 +33,7 @@ def mistakes(text: str) -> list[str]:
         ("agents: {a: b}", "dnslb.yaml:1: agents: expected a list of texts"),
         ("agents:\n- a\n- [b]", "dnslb.yaml:3: agents: expected a list of texts"),
         ("agents:\n- a\n-", "dnslb.yaml:3: agents: expected a list of texts"),
-        ("agents: [monitors]", "dnslb.yaml:1: agents: expected the name of an agent"),
+        ("agents: [monitors]", "dnslb.yaml:1: agents: expected an agent name"),
         ("dnsProvider: route53", "dnslb.yaml:1: dnsProvider: expected autodns, bind, "),
         (
             f"instance-identifier: {'a' * 60}\nagents: [{'a' * 60}]",
@@ -79,7 +79,7 @@ def test_a_mistake_has_its_line(text: str, told: str) -> None:
 
 def test_what_a_web_page_made_of_a_blank_is_named() -> None:
     (mistake,) = mistakes("a:\u00a01\nb: 2")
-    assert "; there is a no-break space (U+00A0)" in mistake
+    assert "; the text contains a no-break space (U+00A0)" in mistake
 
 
 def test_all_mistakes_are_told_at_once() -> None:

@@ -12,31 +12,31 @@ from tests.config.loading import MINIMAL, Loader
 
 def test_an_election_must_be_given(loader: Loader) -> None:
     assert loader.problems(argv=["-instance-id=one"]) == [
-        "-election: must be given: expected singleton, k8s or raft"
+        "--election: required: expected singleton, k8s or raft"
     ]
 
 
 def test_a_wrong_election_is_told_once(loader: Loader) -> None:
     assert loader.problems(argv=["-election=rafd"]) == [
-        "-election: expected singleton, k8s or raft, found 'rafd'"
+        "--election: expected singleton, k8s or raft, found 'rafd'"
     ]
 
 
 def test_nothing_is_said_to_be_missing_when_the_file_could_not_be_read(loader: Loader) -> None:
-    assert loader.problems("provider = ") == ["dnslb.toml:1: is no valid TOML: invalid value"]
+    assert loader.problems("provider = ") == ["dnslb.toml:1: invalid TOML: invalid value"]
 
 
 class TestAgents:
     def test_required_with_a_receiver(self, loader: Loader, tmp_path: Path) -> None:
         assert loader.problems(argv=[*MINIMAL, "-etcd=http://192.0.2.1:1"]) == [
-            "-agent: must be given with -etcd (key agents in a file)"
+            "--agent: required with --etcd (configuration key: agents)"
         ]
         files = [f"-healthd-{name}={tmp_path / name}" for name in ("ca", "crt", "key")]
         for name in ("ca", "crt", "key"):
             (tmp_path / name).touch()
         argv = [*MINIMAL, "-healthd-listen=127.0.0.1:1", *files]
         assert loader.problems(argv=argv) == [
-            "-agent: must be given with -healthd-listen (key agents in a file)"
+            "--agent: required with --healthd-listen (configuration key: agents)"
         ]
         assert loader.problems(argv=[*argv, "-agent=a,b,c"]) == []
 
@@ -47,29 +47,29 @@ class TestAgents:
 
     def test_too_many(self, loader: Loader) -> None:
         told = loader.problems(argv=[*MINIMAL, "-agent", ",".join(f"a{i}" for i in range(100))])
-        assert told == ["-agent: more than 99 agents are configured"]
+        assert told == ["--agent: more than 99 agents are configured"]
 
     @pytest.mark.parametrize(
         ("agents", "told"),
         [
-            ("one", ["-agent: only 1 agent votes: fewer than three cannot outvote"]),
-            ("one,b", ["-agent: only 2 agents vote: fewer than three cannot outvote"]),
+            ("one", ["--agent: only 1 agent is configured; at least three are needed"]),
+            ("one,b", ["--agent: only 2 agents are configured; at least three are needed"]),
             ("one,b,c", []),
         ],
     )
     def test_fewer_than_three(self, loader: Loader, agents: str, told: list[str]) -> None:
         warnings = loader.warnings(argv=[*MINIMAL, "-agent", agents])
-        few = [warning for warning in warnings if "fewer than three" in warning]
-        assert [warning.removesuffix(" one that is wrong") for warning in few] == told
+        few = [warning for warning in warnings if "at least three" in warning]
+        assert [warning.removesuffix(" to tolerate one faulty agent") for warning in few] == told
 
     def test_votes_that_cannot_arrive(self, loader: Loader) -> None:
-        told = "-agent: votes of b, c, d and others cannot arrive: there is neither "
+        told = "--agent: cannot receive votes from b, c, d and others: neither "
         warnings = loader.warnings(argv=[*MINIMAL, "-agent=one,b,c,d,e"])
         assert [w for w in warnings if w.startswith(told)]
 
     def test_votes_that_can(self, loader: Loader) -> None:
         argv = [*MINIMAL, "-agent=one,b,c", "-etcd=http://192.0.2.1:1"]
-        assert not [w for w in loader.warnings(argv=argv) if "cannot arrive" in w]
+        assert not [w for w in loader.warnings(argv=argv) if "cannot receive votes" in w]
 
 
 class TestProviders:
@@ -84,7 +84,7 @@ class TestProviders:
     )
     def test_what_each_needs(self, loader: Loader, provider: str, missing: list[str]) -> None:
         assert loader.problems(argv=[*MINIMAL, f"-provider={provider}"]) == [
-            f"-{name}: must be given with provider {provider} (key {name} in a file)"
+            f"--{name}: required with provider {provider} (configuration key: {name})"
             for name in missing
         ]
 
@@ -93,8 +93,8 @@ class TestProviders:
         argv = [*raft, "-provider=file", f"-file-dir={tmp_path}"]
         assert loader.problems(argv=argv) == [
             (
-                "-provider: file is local to one instance, so election raft needs -file-shared "
-                "and a directory that all instances see"
+                "--provider: provider file with election raft requires a directory that all "
+                "instances share; set --file-shared to confirm that they do"
             )
         ]
         assert loader.problems(argv=[*argv, "-file-shared"]) == []
@@ -105,21 +105,21 @@ class TestProviders:
     def test_the_directory_must_be_there(self, loader: Loader, tmp_path: Path) -> None:
         argv = [*MINIMAL, "-provider=file", f"-file-dir={tmp_path}/zones"]
         assert loader.problems(argv=argv) == [
-            "-file-dir: expected a directory that is there, found 'zones'"
+            "--file-dir: expected an existing directory, found 'zones'"
         ]
 
     def test_what_has_no_effect_is_warned_of(self, loader: Loader) -> None:
         warnings = loader.warnings('autodns-context = 5\nraft-profile = "wan"\n[octodns]\na = 1')
         assert warnings[-3:] == [
-            "dnslb.toml:1: autodns-context: has no effect without -provider autodns",
-            "dnslb.toml:2: raft-profile: has no effect without -election raft",
-            "dnslb.toml:3: octodns: has no effect without -provider octodns",
+            "dnslb.toml:1: autodns-context: has no effect without --provider autodns",
+            "dnslb.toml:2: raft-profile: has no effect without --election raft",
+            "dnslb.toml:3: octodns: has no effect without --provider octodns",
         ]
 
     def test_a_receiver_s_files_alone_have_no_effect(self, loader: Loader, tmp_path: Path) -> None:
         (tmp_path / "ca").touch()
         warnings = loader.warnings(argv=[*MINIMAL, f"-healthd-ca={tmp_path}/ca"])
-        assert "-healthd-ca: has no effect without -healthd-listen" in warnings
+        assert "--healthd-ca: has no effect without --healthd-listen" in warnings
 
 
 class TestRaft:
@@ -128,8 +128,8 @@ class TestRaft:
 
     def test_needs(self, loader: Loader) -> None:
         assert loader.problems(argv=["-election=raft"]) == [
-            "-raft-address: must be given with election raft (key raft-address in a file)",
-            "-raft-dir: must be given with election raft (key raft-dir in a file)",
+            "--raft-address: required with election raft (configuration key: raft-address)",
+            "--raft-dir: required with election raft (configuration key: raft-dir)",
         ]
 
     @pytest.mark.parametrize("address", ["127.0.0.2:1", "[::1]:1", "localhost:1", "LOCALHOST.:1"])
@@ -140,14 +140,16 @@ class TestRaft:
     def test_others_do(self, loader: Loader, tmp_path: Path, address: str) -> None:
         argv = self.raft(tmp_path, f"-raft-address={address}")
         (problem,) = loader.problems(argv=argv)
-        assert problem.startswith(f"-raft-address: {address} is no loopback address: without TLS")
+        assert problem.startswith(
+            f"--raft-address: {address} is not a loopback address and requires TLS"
+        )
         assert loader.problems(argv=[*argv, "-raft-insecure"]) == []
         assert loader.problems(argv=[*argv, "-raft-listen=127.0.0.1:1"]) == []
 
     def test_the_bound_address_counts(self, loader: Loader, tmp_path: Path) -> None:
         argv = self.raft(tmp_path, "-raft-address=localhost:1", "-raft-listen=0.0.0.0:1")
         (problem,) = loader.problems(argv=argv)
-        assert problem.startswith("-raft-listen: 0.0.0.0:1 is no loopback address")
+        assert problem.startswith("--raft-listen: 0.0.0.0:1 is not a loopback address")
 
     @pytest.mark.parametrize(
         ("address", "bound"),
@@ -174,8 +176,8 @@ class TestRaft:
             (tmp_path / name).touch()
         argv = self.raft(tmp_path, "-raft-address=10.0.0.1:1", f"-raft-ca={tmp_path}/ca")
         assert loader.problems(argv=argv) == [
-            "-raft-crt: must be given with -raft-ca (key raft-crt in a file)",
-            "-raft-key: must be given with -raft-ca (key raft-key in a file)",
+            "--raft-crt: required with --raft-ca (configuration key: raft-crt)",
+            "--raft-key: required with --raft-ca (configuration key: raft-key)",
         ]
         argv += [f"-raft-crt={tmp_path}/crt", f"-raft-key={tmp_path}/key"]
         assert loader.problems(argv=argv) == []
@@ -187,7 +189,7 @@ class TestRaft:
         ("members", "more", "problem"),
         [
             ("a=localhost:1,b=b:1", "", None),
-            ("a=localhost:1,b=b:1", "-raft-bootstrap", "founds a cluster of this instance alone"),
+            ("a=localhost:1,b=b:1", "-raft-bootstrap", "cannot be combined with --raft-bootstrap"),
             ("a=localhost:1,b=b:1,a=c:1", "", "two members have the same id"),
             ("a=localhost:1,b=localhost:1", "", "two members have the same address"),
             (",".join(f"n{i}=n{i}:1" for i in range(16)), "", "at most 15 members"),
@@ -209,8 +211,8 @@ class TestKubernetes:
     def test_needs(self, loader: Loader) -> None:
         assert loader.problems(argv=["-election=k8s"]) == [
             (
-                "-k8s-lock-namespace: must be given with election k8s "
-                "(key k8s-lock-namespace in a file)"
+                "--k8s-lock-namespace: required with election k8s "
+                "(configuration key: k8s-lock-namespace)"
             )
         ]
 
@@ -219,10 +221,13 @@ class TestKubernetes:
         [
             ([], None),
             (["-k8s-lease-duration=30", "-k8s-renew-deadline=15", "-k8s-retry-period=5"], None),
-            (["-k8s-lease-duration=11.5"], "-k8s-lease-duration: expected whole seconds"),
-            (["-k8s-lease-duration=11"], "-k8s-renew-deadline: 10s and a tenth for clocks that"),
-            (["-k8s-renew-deadline=15"], "-k8s-renew-deadline: 15s and a tenth for clocks that"),
-            (["-k8s-retry-period=9"], "-k8s-retry-period: 9s times 1.2 must be less than"),
+            (["-k8s-lease-duration=11.5"], "--k8s-lease-duration: expected whole seconds"),
+            (["-k8s-lease-duration=11"], "--k8s-renew-deadline: 10s plus 10% for clock drift"),
+            (["-k8s-renew-deadline=15"], "--k8s-renew-deadline: 15s plus 10% for clock drift"),
+            (
+                ["-k8s-retry-period=9"],
+                "--k8s-retry-period: 9s times 1.2 (for jitter) must be less than",
+            ),
         ],
     )
     def test_times(self, loader: Loader, argv: list[str], told: str | None) -> None:
@@ -236,20 +241,20 @@ class TestFiles:
         (tmp_path / "here").touch()
         argv = [*MINIMAL, "-agent=a", "-healthd-listen=[::]:443", f"-healthd-crt={tmp_path}"]
         assert loader.problems(argv=[*argv, f"-healthd-key={tmp_path}/gone"]) == [
-            "-healthd-ca: must be given with -healthd-listen (key healthd-ca in a file)",
-            f"-healthd-crt: {str(tmp_path)!r} cannot be read: this is no file",
-            "-healthd-key: 'gone' cannot be read: there is no such file",
+            "--healthd-ca: required with --healthd-listen (configuration key: healthd-ca)",
+            f"--healthd-crt: {str(tmp_path)!r} cannot be read: not a regular file",
+            "--healthd-key: 'gone' cannot be read: no such file",
         ]
         # So does a file in a directory that may not be entered raise an error of its own.
         name = "a" * 300
         assert loader.problems(argv=[*argv, f"-healthd-key={name}", "-healthd-ca=here"])[-1] == (
-            f"-healthd-key: {name!r} cannot be read: File name too long"
+            f"--healthd-key: {name!r} cannot be read: File name too long"
         )
 
     def test_a_socket_path_has_its_limit(self, loader: Loader) -> None:
         assert loader.problems(argv=[*MINIMAL, f"-control-socket=/{'x' * 106}"]) == []
         assert loader.problems(argv=[*MINIMAL, f"-control-socket=/{'x' * 107}"]) == [
-            "-control-socket: the path of a unix socket has at most 107 bytes"
+            "--control-socket: a Unix socket path must not exceed 107 bytes"
         ]
 
 
@@ -257,14 +262,14 @@ class TestReportAge:
     LB = '[lb."x.example"]\nendpoints = ["tcp://192.0.2.1:1"]\ninterval = 40\ntimeout = 5\n'
 
     def test_a_check_slower_than_its_report_lives(self, loader: Loader) -> None:
-        told = "-report-max-age: 45s is not longer than the slowest check"
+        told = "--report-max-age: 45s is not longer than the slowest health check"
         assert [w for w in loader.warnings(self.LB) if w.startswith(told)]
         argv = [*MINIMAL, "-report-max-age=46"]
         assert not [w for w in loader.warnings(self.LB, argv) if "report-max-age" in w]
 
     def test_agents_that_post_less_often_than_that(self, loader: Loader) -> None:
         argv = [*MINIMAL, "-etcd=http://192.0.2.1:1", "-agent=a,b,c"]
-        told = "-report-max-age: 30s is not longer than the 30s after which an agent posts"
+        told = "--report-max-age: 30s is not longer than the agents' keep-alive interval (30s)"
         warnings = loader.warnings(argv=[*argv, "-report-max-age=30"])
         assert [w for w in warnings if w.startswith(told)]
         assert not [w for w in loader.warnings(argv=argv) if "report-max-age" in w]
@@ -272,18 +277,16 @@ class TestReportAge:
 
 def test_nothing_to_publish_is_a_warning(loader: Loader) -> None:
     assert loader.warnings() == [
-        "no load balancer is configured: there is nothing to publish",
-        "no -provider is configured: decisions are shown, nothing is published",
+        "no load balancer is configured, so there is nothing to publish",
+        "no --provider is configured: dnslb shows its decisions but does not update DNS",
     ]
 
 
 def test_a_password_for_etcd_in_the_open_is_warned_of(loader: Loader) -> None:
     argv = [*MINIMAL, "-agent=a,b,c", "-etcd-user=u", "-etcd-password=geheim"]
     urls = "-etcd=http://127.0.0.1:2379,https://192.0.2.1:2379,http://192.0.2.2:2379"
-    told = [w for w in loader.warnings(argv=[*argv, urls]) if "in the open" in w]
-    assert told == [
-        "-etcd: http://192.0.2.2:2379 gets the password in the open; https was expected"
-    ]
+    told = [w for w in loader.warnings(argv=[*argv, urls]) if "unencrypted" in w]
+    assert told == ["--etcd: http://192.0.2.2:2379 receives the password unencrypted; use https"]
 
 
 def test_relative_paths_are_told_in_one_warning_with_what_they_mean(

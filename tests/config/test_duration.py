@@ -35,7 +35,7 @@ def test_durations(text: str, seconds: float) -> None:
     ],
 )
 def test_what_is_no_duration(text: str) -> None:
-    with pytest.raises(InvalidValue, match="expected a duration in seconds"):
+    with pytest.raises(InvalidValue, match="expected a duration such as 30"):
         parse_duration(text)
 
 

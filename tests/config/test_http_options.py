@@ -53,11 +53,14 @@ def test_the_example_of_the_reference(loader: Loader) -> None:
         ),
         (
             'headers = { authorization = "Bearer 1234" }',
-            ".headers: authorization is a secret: write env:NAME or file:PATH",
+            (
+                ".headers: the authorization header must not be written "
+                "in plain text; use env:NAME or file:PATH"
+            ),
         ),
         (
             'headers = { A = "env:NONE" }',
-            ".headers: A: the environment variable NONE that it names is not set, or empty",
+            ".headers: A: environment variable NONE is unset or empty",
         ),
         (
             'headers = { A = "x\\ny" }',
@@ -73,11 +76,14 @@ def test_the_example_of_the_reference(loader: Loader) -> None:
         ),
         ('body = "regex:"', ".body: there is no expression behind regex:"),
         ('ca = "none.pem"', ".ca: 'none.pem' cannot be read: No such file or directory"),
-        ('ca = "/dev/null"', ".ca: '/dev/null' contains no certificate in PEM"),
+        ('ca = "/dev/null"', ".ca: '/dev/null' contains no PEM certificate"),
         ('server-name = "a b"', ".server-name: expected an IP address or a host name, found 'a b'"),
         (
             "expect = [200, 299, 401]",
-            ".expect: expected two status codes such as [200, 299], found [200, 299, 401]",
+            (
+                ".expect: expected pairs of lowest and highest status code, "
+                "such as [200, 299], found [200, 299, 401]"
+            ),
         ),
     ],
 )
@@ -121,7 +127,7 @@ def test_a_login_is_a_header(loader: Loader, written: str, header: str) -> None:
         ),
         (
             'user = "a:b"\npassword = "s3cret"',
-            "user: a name with a colon cannot be sent (RFC 7617)",
+            "user must not contain a colon (HTTP Basic authentication, RFC 7617)",
         ),
         ('token = "s3cret"\nheaders = { authorization = "env:TOKEN" }', "a header is listed twice"),
     ],
@@ -154,7 +160,7 @@ def test_a_secret_that_everybody_can_read(loader: Loader) -> None:
     for mode, is_open in ((0o644, True), (0o600, False)):
         token.chmod(mode)
         told = loader.warnings(f'{LB}headers = {{ A = "file:{token}" }}')
-        assert any("every user of this machine" in line for line in told) is is_open
+        assert any("is world-readable" in line for line in told) is is_open
 
 
 def test_it_means_nothing_to_other_checks(loader: Loader) -> None:

@@ -85,7 +85,7 @@ def test_a_key_for_all_to_read_is_a_warning(loader: Loader, key_file: KeyFile) -
         return [text for text in told if "bind-key-file" in text]
 
     (warning,) = warned(0o644)
-    assert warning.startswith("dnslb.toml:4: bind-key-file: every user of this machine can read")
+    assert warning.startswith("dnslb.toml:4: bind-key-file: secret file is world-readable:")
     assert warned(0o640) == []
 
 
@@ -96,7 +96,7 @@ def test_so_is_any_private_key(loader: Loader, key_file: KeyFile, name: str) -> 
             warnings = loader.load(f'{name} = "{key_file("x", mode)}"').warnings
         except ConfigProblems as problems:  # it wants its certificate
             warnings = problems.warnings
-        return any(f"{name}: every user of this machine can read" in text for text in warnings)
+        return any(f"{name}: secret file is world-readable:" in text for text in warnings)
 
     assert told(0o644)
     assert not told(0o640)
@@ -111,11 +111,11 @@ def test_a_password_for_all_to_read_is_a_warning(loader: Loader, key_file: KeyFi
         return [text for text in told if "autodns-password" in text]
 
     in_file = f"file:{key_file('geheim-2', 0o604)}"
-    assert "can read 'tsig.key'" in warned(in_file)[0]
+    assert "world-readable: 'tsig.key'" in warned(in_file)[0]
     key_file("geheim-2", 0o600)
     assert warned(in_file) == []
     assert warned("env:PW", 0o644) == []
-    assert "can read 'dnslb.toml'" in warned("geheim-3", 0o644)[0]
+    assert "world-readable: 'dnslb.toml'" in warned("geheim-3", 0o644)[0]
     assert warned("geheim-3") == []
 
 
@@ -130,7 +130,7 @@ def test_a_password_for_all_to_read_is_a_warning(loader: Loader, key_file: KeyFi
 )
 def test_a_password_goes_over_tls_or_loopback(loader: Loader, url: str, fits: bool) -> None:
     told = loader.problems(AUTODNS.format("env:PW") + f'autodns-url = "{url}"', environ={"PW": "x"})
-    place = "dnslb.toml:5: autodns-url: https was expected: "
+    place = f"dnslb.toml:5: autodns-url: {url} would receive the password unencrypted"
     assert [text.startswith(place) for text in told] == ([] if fits else [True])
 
 

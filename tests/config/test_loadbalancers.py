@@ -123,7 +123,7 @@ def test_a_host_name_and_other_places_stand_for_endpoints(loader: Loader) -> Non
     [
         ('"web.json"', "expected the absolute path of a file"),
         ("[]", "found an empty list"),
-        ('["/a", "/a"]', "a place is listed twice"),
+        ('["/a", "/a"]', "a discovery source is listed twice"),
         ('"srv://a..b"', "is no DNS name"),
         ("7", "found 7"),
     ],
@@ -235,8 +235,17 @@ def test_what_only_http_knows_does_not_part_equal_tcp_checks(loader: Loader) -> 
         ('"ttl"= "soon"', f"ttl: expected {TTL}, found 'soon'"),
         ("ttl = true", f"ttl: expected {TTL}, found true"),
         ("ttl = 1.5", f"ttl: expected {TTL}, found 1.5"),
-        ("expect = [200]", "expect: expected two status codes such as [200, 299], found [200]"),
-        ("expect = [299, 200]", "expect: expected two status codes such as [200, 299]"),
+        (
+            "expect = [200]",
+            (
+                "expect: expected pairs of lowest and highest status "
+                "code, such as [200, 299], found [200]"
+            ),
+        ),
+        (
+            "expect = [299, 200]",
+            "expect: expected pairs of lowest and highest status code, such as [200, 299]",
+        ),
         ("expect = 200", "expect: expected a list, found 200"),
         ("expect = [99, 200]", "expect[0]: expected a whole number from 100 to 599, found 99"),
         ('host-header = "a b"', "host-header: expected a host name"),
@@ -250,7 +259,7 @@ def test_what_only_http_knows_does_not_part_equal_tcp_checks(loader: Loader) -> 
         ("interval = 0", "interval: expected a duration from 100ms to 1h, found 0"),
         ("rise = 0", "rise: expected a whole number from 1 to 100, found 0"),
         ('site = "a b"', "site: a site is a name such as fra"),
-        ("riese = 2", "riese: a load balancer has no such key; did you mean rise?"),
+        ("riese = 2", "riese: unknown load balancer key; did you mean rise?"),
     ],
 )
 def test_wrong_options(loader: Loader, toml: str, told: str) -> None:
@@ -298,7 +307,7 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
         ('"http://192.0.2.1:0"', "port 0 is not between 1 and 65535"),
         ('"tcp://192.0.2.1:80/x"', "a path means nothing to tcp"),
         ('"http://192.0.2.1:80/a b"', "path '/a b' has characters that no request may carry"),
-        (f'"http://192.0.2.1:80/{"x" * 4000}"', "an endpoint's URL has at most 2048 characters"),
+        (f'"http://192.0.2.1:80/{"x" * 4000}"', "an endpoint URL must not exceed 2048 characters"),
         ('"tcp://192.0.2.1"', "'tcp://192.0.2.1' has no port: write tcp://192.0.2.1:PORT"),
         ("5", 'expected an endpoint such as "192.0.2.1" or "tcp://192.0.2.1:443", or a table'),
         ("{}", 'expected monitor = "protocol://address:port", found none'),
@@ -307,9 +316,9 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
         ('{ monitor = "tcp://192.0.2.1:1", address = "x" }', "'x' is no IPv4 or IPv6 address"),
         ('{ monitor = "tcp://192.0.2.1:1", priority = -1 }', "priority -1 is not between 0 and"),
         ('{ monitor = "tcp://192.0.2.1:1", priority = true }', "expected priority to be a whole"),
-        ('{ monitor = "tcp://192.0.2.1:1", site = 1 }', "expected site to be the name of a site"),
+        ('{ monitor = "tcp://192.0.2.1:1", site = 1 }', "expected site to be a site name"),
         ('{ monitor = "tcp://192.0.2.1:1", site = "" }', "a site is a name such as fra"),
-        ('{ monitor = "tcp://192.0.2.1:1", prio = 1 }', "an endpoint has no key 'prio'; did you"),
+        ('{ monitor = "tcp://192.0.2.1:1", prio = 1 }', "unknown endpoint key 'prio'; did you"),
         ('"tcp://192.0.2.9:1"', "tcp://192.0.2.9:1 is listed twice"),
     ],
 )
@@ -348,12 +357,14 @@ def test_wrong_load_balancers(loader: Loader, toml: str, told: str) -> None:
 )
 def test_a_name_without_quotation_marks(loader: Loader, toml: str) -> None:
     (problem,) = loader.problems(toml)
-    assert problem.startswith("dnslb.toml:2: lb.www.example.org: a name with dots stands in quot")
+    assert problem.startswith(
+        "dnslb.toml:2: lb.www.example.org: a name that contains dots must be quot"
+    )
     assert problem.endswith('write "www.example.org" = [...]')
 
 
 def test_tables_in_many_tables_are_no_names(loader: Loader) -> None:
-    assert "no such key" in loader.problems("[lb]\n" + "x." * 3000 + "y = []")[0]
+    assert "unknown load balancer key" in loader.problems("[lb]\n" + "x." * 3000 + "y = []")[0]
 
 
 def test_mistakes_beside_a_wrong_name_are_told_too(loader: Loader) -> None:
@@ -367,24 +378,24 @@ def test_mistakes_beside_a_wrong_name_are_told_too(loader: Loader) -> None:
 def test_one_name_in_two_spellings(loader: Loader, second: str) -> None:
     told = loader.problems(f'[lb]\n"x.example" = ["tcp://192.0.2.1:1"]\n{second}')
     assert told[0].endswith(
-        'load balancer x.example is configured twice; the other is dnslb.toml:2: lb."x.example"'
+        'load balancer x.example is configured twice; first defined at dnslb.toml:2: lb."x.example"'
     )
 
 
 @pytest.mark.parametrize("text", ["", "x", "x.example", "x.example=", "http://192.0.2.1:80"])
 def test_texts_that_are_no_load_balancer(loader: Loader, text: str) -> None:
     (problem,) = loader.problems(argv=[*MINIMAL, f"-lb={text}"])
-    assert problem.startswith("-lb: expected ")
+    assert problem.startswith("--lb: expected ")
 
 
 def test_mistakes_on_the_command_line_name_the_load_balancer(loader: Loader) -> None:
     argv = [*MINIMAL, "-lb=x.example=tcp://192.0.2.1", "-lb=y.example=none://192.0.2.1:1"]
     told = loader.problems(argv=[*argv, "-lb=Y.example=none://192.0.2.2:1", "-lb=\x1b=tcp://::1"])
     assert [problem.partition(": ")[0] for problem in told] == [
-        '-lb "x.example"',
-        '-lb "Y.example"',
-        '-lb "\\u001b"',
-        '-lb "\\u001b"',
+        '--lb "x.example"',
+        '--lb "Y.example"',
+        '--lb "\\u001b"',
+        '--lb "\\u001b"',
     ]
 
 
@@ -392,14 +403,14 @@ def test_load_balancers_of_the_command_line_stand_instead_of_the_file_s(loader: 
     argv = [*MINIMAL, "-lb", "y.example=tcp://192.0.2.1:1"]
     toml = '\n[lb]\n"x.example" = ["tcp://192.0.2.2:1"]'
     assert [lb.name for lb in loader.load(toml, argv).loadbalancers] == ["y.example"]
-    assert "-lb: stands instead of all of dnslb.toml:2: lb" in loader.warnings(toml, argv)
+    assert "--lb: overrides all of dnslb.toml:2: lb" in loader.warnings(toml, argv)
     assert len(loader.problems('[lb]\n"x.example" = ["x"]', argv)) == 1
 
 
 @pytest.mark.parametrize(
     ("toml", "told"),
     [
-        ("timeout = 2", "timeout: the timeout (2s) is longer than the interval (1s): an endpoint"),
+        ("timeout = 2", "timeout: the timeout (2s) is longer than the interval (1s), so an"),
         ("interval = 0.5", "interval: the timeout (1s) is longer than the interval (500ms)"),
         ('fallback = ["::1"]', 'fallback: has no effect while when-all-down is "keep"'),
         ('host-header = "x"', "host-header: has no effect without an HTTP check"),

@@ -19,11 +19,11 @@ URL = "expected a URL such as https://host/path"
         ("[notify]", "dnslb.toml:1: notify: expected a command, a webhook or a heartbeat"),
         (
             '[notify]\ncommand = "a"\nwebhook = "https://a"',
-            "dnslb.toml:1: notify: expected either a command or a webhook",
+            "dnslb.toml:1: notify: expected either a command or a webhook, found both",
         ),
         (
             '[notify]\ncomand = "a"',
-            "dnslb.toml:2: notify.comand: there is no such key; did you mean command?",
+            "dnslb.toml:2: notify.comand: unknown key; did you mean command?",
         ),
         (
             '[notify]\ncommand = "a \'b"',
@@ -37,8 +37,8 @@ URL = "expected a URL such as https://host/path"
         (
             '[notify]\nwebhook = "https://a"\nwebhook-secret = "s3cret"',
             (
-                "dnslb.toml:3: notify.webhook-secret: expected 24 to 64 bytes in base64, as "
-                "`openssl rand -base64 32` makes them"
+                "dnslb.toml:3: notify.webhook-secret: expected 24 to 64 bytes in base64; "
+                "generate a key with `openssl rand -base64 32`"
             ),
         ),
     ],
@@ -52,7 +52,10 @@ def test_a_mistake_has_one_sentence(loader: Loader, table: str, problem: str) ->
 def test_a_header_is_named_without_its_value(loader: Loader) -> None:
     table = '[notify]\nwebhook = "https://a"\nwebhook-headers = '
     for value, sentence in (
-        ('{ Authorization = "Bearer s3cret" }', "Authorization is a secret: write env:NAME"),
+        (
+            '{ Authorization = "Bearer s3cret" }',
+            "the Authorization header must not be written in plain text; use env:NAME",
+        ),
         ('{ "X Y" = "s3cret" }', "'X Y' is no name of a header"),
         ('{ Authorization = "env:TOKEN" }', "has characters it may not have"),
     ):
@@ -92,14 +95,20 @@ def test_a_webhook_is_a_secret(loader: Loader) -> None:
 @pytest.mark.parametrize(
     ("table", "warning"),
     [
-        ('command = "/nowhere/x y"', "notify.command: there is no program '/nowhere/x' to run"),
+        (
+            'command = "/nowhere/x y"',
+            "notify.command: program '/nowhere/x' was not found or is not executable",
+        ),
         (
             f'command = "sh"\nwebhook-secret = "{KEY}"',
             "notify.webhook-secret: has no effect without webhook",
         ),
         (
             'webhook = "http://a.example.org/"',
-            ("notify.webhook: everybody on the way can read what is sent; https was expected"),
+            (
+                "notify.webhook: the URL uses plain HTTP, so "
+                "requests are sent unencrypted; use https"
+            ),
         ),
     ],
 )

@@ -50,15 +50,15 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
     [
         ("provider = {}", "1: provider: expected at least one table, such as [provider.internal]"),
         ('[provider]\ntype = "file"', "2: provider.type: expected a table for each provider, such"),
-        ('[provider."a b"]\ntype = "file"', '1: provider."a b": expected as the name of a prov'),
-        ("[provider.a]", "1: provider.a.type: must be given: expected autodns, bind, file, oct"),
+        ('[provider."a b"]\ntype = "file"', '1: provider."a b": invalid provider name'),
+        ("[provider.a]", "1: provider.a.type: required: expected autodns, bind, file, oct"),
         ('[provider.a]\ntype = "fil"', "2: provider.a.type: expected autodns, bind, file, octo"),
-        ('[provider.a]\ntype = "file"', "1: provider.a.file-dir: must be given with provider file"),
+        ('[provider.a]\ntype = "file"', "1: provider.a.file-dir: required with provider file"),
         (
             '[provider.a]\ntype = "file"\nfile-dir = "{0}/no"',
-            "3: provider.a.file-dir: expected a directory that is there, found",
+            "3: provider.a.file-dir: expected an existing directory, found",
         ),
-        ('[provider.a]\ntype = "bind"', "1: provider.a.bind-key-file: must be given with provid"),
+        ('[provider.a]\ntype = "bind"', "1: provider.a.bind-key-file: required with provid"),
         (
             (
                 'owner-id = "o"\n[provider.a]\ntype = "bind"\nbind-server = "::1"\n'
@@ -68,13 +68,13 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
         ),
         (
             f"{INTERNAL}file-dri = 1",
-            "5: provider.internal.file-dri: a provider has no such key; di",
+            "5: provider.internal.file-dri: unknown provider key; di",
         ),
         (
             f"{INTERNAL}port = 1",
-            "5: provider.internal.port: belongs above the first line with a [t",
+            "5: provider.internal.port: is a top-level key; move it above the first [t",
         ),
-        (f"{LBS}{INTERNAL}", '2: lb."www.example.org": is in no zone of any provider: add its'),
+        (f"{LBS}{INTERNAL}", '2: lb."www.example.org": is outside the zones of all providers; add'),
     ],
 )
 def test_a_mistake_is_told_with_its_place(
@@ -88,7 +88,8 @@ def test_one_place_belongs_to_one_provider(loader: Loader, tmp_path: Path) -> No
     toml = f'{INTERNAL}[provider.b]\ntype = "file"\nfile-dir = "{{0}}"'.format(tmp_path)
     (problem,) = loader.problems(toml)
     assert problem == (
-        "dnslb.toml:5: provider.b: writes where internal does: one of them is enough for all zones"
+        "dnslb.toml:5: provider.b: writes to the same destination as provider "
+        "internal; merge them into one table with all zones"
     )
 
 
@@ -96,7 +97,7 @@ def test_what_has_no_effect_is_told(loader: Loader, tmp_path: Path) -> None:
     flat = 'verify-servers = "off"\nfile-shared = true\n'
     toml = f"{flat}{INTERNAL.format(tmp_path)}bind-ownership = false\n"
     told = loader.warnings(toml, environ=ENVIRON)
-    beside = "has no effect beside [provider.NAME]: write it into one of these tables"
+    beside = "has no effect when [provider.NAME] tables are used; move it into one of them"
     assert f"dnslb.toml:1: verify-servers: {beside}" in told
     assert f"dnslb.toml:2: file-shared: {beside}" in told
     place = "dnslb.toml:7: provider.internal.bind-ownership"
@@ -108,7 +109,7 @@ def test_the_flag_stands_instead_of_the_tables(loader: Loader, tmp_path: Path) -
     argv = ["-election=singleton", "-provider=file", f"-file-dir={tmp_path}"]
     config = loader.load(INTERNAL.format(tmp_path), argv)
     assert (config.provider, config.providers) == ("file", ())
-    assert any("stands instead of all of" in text for text in config.warnings)
+    assert any("overrides all of" in text for text in config.warnings)
 
 
 def test_a_reload_can_change_the_zones_and_tells_what_it_cannot(

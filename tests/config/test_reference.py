@@ -39,8 +39,8 @@ def test_the_reference_says_what_the_table_says() -> None:
 
 def test_a_changed_table_would_be_seen() -> None:
     text = REFERENCE.read_text()
-    assert text != text.replace("| `-port` |", "| `-ports` |")
-    assert rendered(text.replace("| `-port` |", "| `-ports` |")) == text
+    assert text != text.replace("| `--port` |", "| `--ports` |")
+    assert rendered(text.replace("| `--port` |", "| `--ports` |")) == text
 
 
 def test_every_flag_stands_in_one_section() -> None:

@@ -67,9 +67,9 @@ def test_line_ends_and_marks_belong_to_no_secret(tmp_path: Path, text: str) -> N
 
 
 def test_a_line_end_alone_is_no_secret() -> None:
-    with pytest.raises(InvalidValue, match="a line end alone"):
+    with pytest.raises(InvalidValue, match="only a line break"):
         read_secret("\n", {})
-    with pytest.raises(InvalidValue, match="PW that it names is not set, or empty"):
+    with pytest.raises(InvalidValue, match="PW is unset or empty"):
         read_secret("env:PW", {"PW": "\n"})
 
 
@@ -79,7 +79,7 @@ def test_from_the_environment() -> None:
 
 @pytest.mark.parametrize("environ", [{}, {"PW": ""}])
 def test_a_variable_that_is_not_there(environ: dict[str, str]) -> None:
-    with pytest.raises(InvalidValue, match="environment variable PW that it names is not set"):
+    with pytest.raises(InvalidValue, match="environment variable PW is unset"):
         read_secret("env:PW", environ)
 
 
@@ -121,7 +121,7 @@ def test_from_a_file(tmp_path: Path, end: str) -> None:
         (None, "cannot be read: No such file or directory"),
         (b"", "is empty"),
         (b"\n", "is empty"),
-        (b"\xff" + HUNTER.encode(), "is no UTF-8 text"),
+        (b"\xff" + HUNTER.encode(), "is not valid UTF-8"),
         (b"x" * (SECRET_BYTES_MAX + 1), "is larger than 65536 bytes"),
     ],
 )
@@ -138,5 +138,5 @@ def test_a_file_that_is_no_secret(tmp_path: Path, content: bytes | None, why: st
 
 
 def test_a_file_name_that_is_none() -> None:
-    with pytest.raises(InvalidValue, match="this is no file name"):
+    with pytest.raises(InvalidValue, match="invalid file name"):
         read_secret("file:a\0b", {})

@@ -84,9 +84,12 @@ def test_servers_are_visited_by_the_name_that_visitors_use(loader: Loader, table
     [
         (
             '{ insid = "10.0.0.1" }',
-            "this name is kept by inside, outside, found 'insid'; did you mean inside?",
+            (
+                "expected a provider of this name's zone (inside, "
+                "outside), found 'insid'; did you mean inside?"
+            ),
         ),
-        ("{}", "expected addresses by provider (inside, outside), found none"),
+        ("{}", "expected per-provider addresses (inside, outside), found none"),
         ('{ inside = "10.0.0" }', "[0]: '10.0.0' is no IPv4 or IPv6 address"),
     ],
 )
@@ -100,7 +103,7 @@ def test_addresses_by_provider_need_providers(loader: Loader) -> None:
     (problem,) = loader.problems(
         '[lb]\n"www.example.org" = [{ monitor = "tcp://10.0.0.1:80", address = { a = "::1" } }]\n'
     )
-    assert "addresses by provider need tables such as [provider.inside]" in problem
+    assert "per-provider addresses require tables such as [provider.inside]" in problem
 
 
 def test_a_mistake_at_the_start_freezes_the_name_in_each_view(loader: Loader, tables: str) -> None:
@@ -174,7 +177,7 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
     ("places", "told"),
     [
         ('{ insid = "/a.json" }', "did you mean inside?"),
-        ("{}", "expected places by provider (inside, outside), found none"),
+        ("{}", "expected per-provider discovery sources (inside, outside), found none"),
         ('{ outside = "a.json" }', "expected the absolute path of a file"),
     ],
 )

@@ -30,7 +30,7 @@ def try_start(config: Config) -> Iterator[Problem]:
         try:
             work(config)
         except DnslbError as error:
-            yield Problem(f"-{_flag_of_file(error, config) or flag.name}", str(error))
+            yield Problem(f"--{_flag_of_file(error, config) or flag.name}", str(error))
 
 
 def _flag_of_file(error: DnslbError, config: Config) -> str | None:
