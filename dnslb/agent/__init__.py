@@ -1,1 +1,1 @@
-"""The stand-alone health agent: checks what a healthd announces, and tells it what it saw."""
+"""The stand-alone health agent, which runs checks for dnslb or healthd and reports the results."""

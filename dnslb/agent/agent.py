@@ -1,7 +1,7 @@
-"""The agent's loops: fetch the monitor list, have it checked by a `Source`, post the results.
+"""The agent's main loops: fetch the monitor list, check it with a `Source`, and post the results.
 
-No network fault ends an agent: it goes on checking the last list that it got. It always posts the
-newest results; a report never waits behind an older one.
+A network failure never stops the agent; it keeps checking the last list that it received. It always
+posts the newest results, so a report never queues behind an older one.
 """
 
 from __future__ import annotations
@@ -33,35 +33,36 @@ NEVER = math.inf
 BACKOFF = Backoff(first_s=0.5, max_s=10.0)
 PROBLEMS_NAMED_MAX = 5
 READ_AT_ONCE_BYTES_MAX = 64 * 1024
-"""A longer list is read in a thread, so that checks go on meanwhile."""
+"""A larger monitor list is parsed in a thread, so that checks keep running."""
 
 
 class _View(NamedTuple):
-    """What a report says of one upstream's monitors. ``complete``: each was checked. ``doubted``:
-    whose last check failed, though the vote is still up; only the rich form can say that."""
+    """A report's votes on the monitors of one upstream."""
 
     votes: bytes
     complete: bool
+    """Whether each of these monitors has been checked."""
     doubted: frozenset[int] = frozenset()
+    """The monitors that are still voted up but whose last check failed; rich format only."""
 
 
 class Link:
-    """One upstream, the monitor list that it announced, and the votes that it took last.
+    """The agent's session with one upstream: its monitor list and the votes last posted to it.
 
-    Votes go out in the form and order of the list that this very upstream announced.
-    ``sync_at_mono``, ``post_at_mono``: when the next fetch, or the next post of the same votes, is
-    due.
+    Votes are posted in the format and order of this upstream's own list.
     """
 
     def __init__(self, upstream: Upstream, *, interval_s: float) -> None:
         self.upstream = upstream
         self.announced: Announced | None = None
+        # When the list is next due to be fetched.
         self.sync_at_mono = 0.0
+        # When the votes are next due to be posted, even if unchanged.
         self.post_at_mono = NEVER
         self.posts = 0
-        """How many posts it has taken."""
+        """The number of POSTs that the upstream has accepted."""
         self.shares_doubts = trio.Event()
-        """Set when it is known to tell what other agents see fail."""
+        """Set once the upstream is known to support long polls for recheck requests."""
         self._interval_s = interval_s
         self._answer: Answer | None = None
         self._posted: _View | None = None
@@ -77,7 +78,7 @@ class Link:
         return self.announced is not None and not self._failures
 
     def described(self) -> str | None:
-        """How it stands, in one line; None when it was never asked for anything."""
+        """Return a one-line status of this upstream; None if it has not been contacted yet."""
         for failure in self._failures.values():
             return failure
         if self.announced is None:
@@ -86,7 +87,7 @@ class Link:
         return f"{self.name}: {told} {len(self.announced.monitors)} monitors"
 
     async def sync(self) -> bool:
-        """Fetches the list; whether it is another than before. Raises `UpstreamError`."""
+        """Fetch the monitor list and return whether it changed. Raises `UpstreamError`."""
         with self._noted("the list"):
             return await self._sync()
 
@@ -108,7 +109,7 @@ class Link:
         self._answer = answer
         self._posted = None
         if self.announced is not None and announced.monitors == self.announced.monitors:
-            # The same object means that nothing changed for those who check.
+            # Keep the old object, because the prober detects changes by identity.
             announced = replace(announced, monitors=self.announced.monitors)
         self.announced = announced
         form = "rich" if announced.rich else "plain"
@@ -120,14 +121,14 @@ class Link:
         return True
 
     def find(self, ids: Sequence[str]) -> list[Monitor]:
-        """The monitors that it announced by these ids."""
+        """Return the monitors with the given ids in this upstream's list, skipping unknown ids."""
         assert self.announced is not None
         monitors = self.announced.monitors.monitors
         index = dict(zip(self.announced.ids, self.announced.entries, strict=False))
         return [monitors[i] for id_ in ids if (i := index.get(id_)) is not None]
 
     def is_news(self, report: Report | None) -> bool:
-        """Whether the report says anything that this upstream does not know yet."""
+        """Return whether ``report`` contains results that have not been posted to this upstream."""
         if self.announced is None or report is None:
             return False
         seen = self._view(self.announced, report)
@@ -135,7 +136,7 @@ class Link:
         return seen[:2] != known[:2] or not seen.doubted <= known.doubted
 
     async def post(self, report: Report | None) -> None:
-        """Tells the upstream everything, blank where nothing was checked yet.
+        """Post all votes, with a blank status for each monitor that has not been checked yet.
 
         Raises `UpstreamError`.
         """
@@ -173,7 +174,7 @@ class Link:
 
     @contextlib.contextmanager
     def _noted(self, what: str) -> Iterator[None]:
-        """Names in the log what fails, once for each kind of failure, and that it works again."""
+        """Log a failure of the operation ``what`` once per distinct error, and log its recovery."""
         try:
             yield
         except UpstreamError as error:
@@ -198,7 +199,7 @@ class Link:
         )
 
     def _indices(self, announced: Announced, report: Report) -> list[int | None]:
-        """Where in the report each monitor of the list is to be found."""
+        """Return the index in ``report`` of each monitor in the upstream's list; None if absent."""
         known = self._translation
         if known is None or known[0] is not report.monitors or known[1] is not announced.monitors:
             index_of = report.monitors.index_of
@@ -208,24 +209,27 @@ class Link:
 
 
 Resolve = Callable[[str], Awaitable[Sequence[str]]]
-"""A host name to its addresses; raises `NotResolved`."""
+"""A function that resolves a host name to its addresses, or raises `NotResolved`."""
 ADDRESSES_MAX = 16
-"""Of one name. What is posted to already goes before what is new."""
+"""The most addresses used per host name. Those already in use take precedence over new ones."""
 ABSENCES_MAX = 30
-"""Answers in a row without an address that works all the same: some servers give only a part of the
-addresses in each answer."""
+"""The number of consecutive lookups that must omit a working address before it is dropped.
+
+Some DNS servers return only a subset of the addresses in each response.
+"""
 RESOLVE_S = 10.0
-"""How often a name is looked up: a replica's new address is of use well before a report is old."""
+"""The interval between lookups; short enough to find a replica's new address before reports expire.
+"""
 RESOLVE_GAP_S = 1.0
-"""The least time between two lookups, however often upstreams fail."""
+"""The minimum time between two lookups, however often upstreams fail."""
 
 
 class NotResolved(SourceError):
-    """The resolver names no address; the sentence says why, without the name."""
+    """A host name could not be resolved. The message gives the reason, but not the name."""
 
 
 async def addresses_of(host: str) -> tuple[str, ...]:
-    """All addresses of ``host`` by the system's resolver, at least one, in its order."""
+    """Resolve ``host`` with the system resolver, and return its distinct addresses in order."""
     try:
         found = await trio.socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except OSError as error:
@@ -236,11 +240,13 @@ async def addresses_of(host: str) -> tuple[str, ...]:
 
 
 class ResolvedUpstream:
-    """One URL and a link to each address of its host, for the mode "all". A headless service of
-    Kubernetes has an address for each replica.
+    """Maintains a `Link` to every address of one upstream URL, for upstream mode "all".
 
-    Only the resolver can take an address away: by two answers in a row without it if it fails, else
-    by `ABSENCES_MAX`. ``open_link``: a link to the URL at this address, which is closed here.
+    For example, a headless Kubernetes service has one address per replica. An address is dropped
+    only when lookups omit it: twice in a row if its link is failing, otherwise `ABSENCES_MAX`
+    times.
+
+    ``open_link`` creates the link for an address; this class closes it.
     """
 
     def __init__(
@@ -268,7 +274,7 @@ class ResolvedUpstream:
         return tuple(self._links.values())
 
     def described(self) -> Iterator[str]:
-        """How its upstreams stand, a line for each that was asked for anything."""
+        """Yield a status line for each lookup problem and each address that has been contacted."""
         if self._failure is not None:
             yield self._failure
         for link in self._links.values():
@@ -278,11 +284,11 @@ class ResolvedUpstream:
             yield self._left_out_sentence()
 
     def look_again(self) -> None:
-        """An upstream failed: its name may stand for other addresses by now."""
+        """Request an early lookup after a link has failed, because its address may have changed."""
         self._asked.set()
 
     async def run(self, keep: Callable[[Link], Awaitable[None]]) -> None:
-        """Follows the name for ever, with ``keep`` at work on each of its links."""
+        """Resolve the host name periodically and run ``keep`` for each link, until cancelled."""
         failures = 0
         async with trio.open_nursery() as nursery:
             while True:
@@ -313,7 +319,7 @@ class ResolvedUpstream:
             await link.upstream.aclose()
 
     def _follow(self, found: Sequence[str]) -> list[str]:
-        """Ends the links of addresses that are gone, opens those of new ones; returns these."""
+        """Close the links of vanished addresses, open links to new ones, and return those."""
         self._absences = {
             address: 0 if address in found else self._absences.get(address, 0) + 1
             for address in self._links
@@ -357,17 +363,20 @@ class ResolvedUpstream:
 log = logging.getLogger(__name__)
 
 RETURN_S = 30.0
-"""How often an agent on a later upstream looks whether an earlier one is back."""
+"""How often an agent that has failed over checks whether a preferred upstream has recovered."""
 GAP_S = 0.05
-"""The least time between two posts; what changes meanwhile goes out together."""
+"""The minimum time between two POSTs; changes in between are sent together."""
 
 
 class Agent:
-    """Runs until cancelled; raises nothing that a network can cause.
+    """A remote health agent that runs its upstreams' checks and posts the results to them.
 
-    ``links``: one of them at a time, in order. ``fans``: every link of theirs, always. ``doubt``:
-    called with what other agents see fail. ``recheck``: called with what is to be checked at once,
-    whatever this agent believes of it.
+    It runs until cancelled; network errors are never raised.
+
+    - ``links``: the upstreams for mode "first", used one at a time in order of preference.
+    - ``fans``: the upstreams for mode "all", whose links are all used concurrently.
+    - ``doubt``: called with the monitors that other agents see failing.
+    - ``recheck``: called with the monitors to check immediately, regardless of their votes.
     """
 
     def __init__(
@@ -409,7 +418,7 @@ class Agent:
                 await link.upstream.aclose()
 
     def described(self) -> str:
-        """How its upstreams stand, in one line."""
+        """Return the status of all upstreams in one line."""
         stand = [link.described() for link in self._links]
         stand += [line for fan in self._fans for line in fan.described()]
         return "; ".join(line for line in stand if line) or "no upstream has answered yet"
@@ -421,20 +430,20 @@ class Agent:
     # ------------------------------------------------------------------------------ which upstream
 
     async def _keep(self, fan: ResolvedUpstream, link: Link) -> None:
-        """Mode "all": this upstream, for ever, whatever the others do."""
+        """Report to one upstream forever, retrying with back-off (mode "all")."""
         failures = 0
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._listen, link)
             while True:
                 posts = link.posts
-                with contextlib.suppress(UpstreamError):  # the link has named it in the log
+                with contextlib.suppress(UpstreamError):  # already logged by the link
                     await self._serve(link)
                 fan.look_again()
                 failures = failures + 1 if link.posts == posts else 1
                 await trio.sleep(BACKOFF.delay_s(failures, self._jitter()))
 
     async def _keep_one_of_all(self) -> None:
-        """Mode "first": the first that works; the next one when it fails."""
+        """Report to the first working upstream, and fail over to the next (mode "first")."""
         links, at, failures = self._links, 0, 0
         while True:
             link = links[at]
@@ -451,7 +460,10 @@ class Agent:
                 await trio.sleep(BACKOFF.delay_s(rounds, self._jitter()))
 
     async def _serve_until_better(self, link: Link, better: Sequence[Link]) -> int | None:
-        """Serves until it fails (None), or until a better one is back (its index)."""
+        """Report to ``link`` until it fails or a preferred upstream recovers.
+
+        Returns the index of the recovered upstream in ``better``, or None after a failure.
+        """
         back_at: int | None = None
 
         async def look_out() -> None:
@@ -479,7 +491,7 @@ class Agent:
     # ---------------------------------------------------------------------------- one upstream
 
     async def _serve(self, link: Link) -> None:
-        """Keeps the list and posts; returns never, raises `UpstreamError` at the first failure."""
+        """Keep fetching the list and posting votes, until a failure raises `UpstreamError`."""
         while True:
             now_mono = self._clock.now().mono
             if link.announced is None or now_mono >= link.sync_at_mono:
@@ -495,8 +507,10 @@ class Agent:
                 await self._newest.wait_changed(revision)
 
     async def _listen(self, link: Link) -> None:
-        """Has checked at once what other agents of this upstream see fail. Where that cannot be
-        heard, the regular checks find it."""
+        """Long-poll the upstream for monitors that other agents see failing, and recheck them.
+
+        This only speeds up detection; if it fails, the regular checks still find the outage.
+        """
         await link.shares_doubts.wait()
         listener, failures = link.upstream.listener(), 0
         try:
@@ -517,20 +531,20 @@ class Agent:
             await listener.aclose()
 
     async def _sync(self, link: Link) -> None:
-        """Fetches the list; raises `UpstreamError` when there is none to go on with."""
+        """Fetch the monitor list; raise `UpstreamError` unless posting can still continue."""
         try:
             await link.sync()
         except UpstreamError as error:
-            # What is in reach but has no good list for us may still take a post.
+            # An upstream that responds, but not with a valid list, may still accept a POST.
             if link.announced is None or not error.reached:
                 raise
         link.sync_at_mono = self._clock.now().mono + self._sync_interval_s
         if link.post_at_mono == NEVER:
-            # A first report is worth waiting for: blank statuses tell nobody anything.
+            # Wait for the first results instead of posting blank statuses.
             link.post_at_mono = self._clock.now().mono + self._keep_alive_s
 
     def _engage(self, link: Link) -> None:
-        """Has checked what this upstream announced: alone, or together with the others'."""
+        """Set the monitors to check: this link's list or, in mode "all", the union of all lists."""
         engaged = [one for fan in self._fans for one in fan.links] or [link]
         lists = [one.announced.monitors for one in engaged if one.announced is not None]
         if [id(one) for one in lists] == [id(one) for one in self._engaged]:

@@ -1,4 +1,7 @@
-"""What a health agent can be told: healthagent's flags. It has no file and no variables."""
+"""The agent's command-line options, compatible with the Go healthagent.
+
+The agent has no configuration file and takes no options from environment variables.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ _EXPECTED = "expected https://host[:port]"
 
 
 def _upstream(text: str) -> str:
-    """``text`` as a URL to GET and POST."""
+    """Validate an upstream URL, and return it with "/" as the default path."""
     if "@" in text:
         raise Unshown(
             f"{_EXPECTED} without a user; what was found has an @, and is not repeated, since it "
@@ -54,7 +57,7 @@ def _upstream(text: str) -> str:
 
 
 def _seconds(low: float, high: float) -> Kind[float]:
-    """A bare number, as healthagent has it."""
+    """Return the flag type for a duration given as a plain number of seconds, as in healthagent."""
 
     def read(text: str) -> float:
         if not low <= (value := float(text)) <= high:
@@ -68,7 +71,7 @@ def _place(text: str) -> tuple[str, int]:
     try:
         return split_address(text)
     except ValueError as error:
-        raise Unshown(str(error)) from error  # it says itself what was found
+        raise Unshown(str(error)) from error  # the message already quotes the value
 
 
 UPSTREAM: Kind[str] = Kind("URL", "https://host[:port]", _upstream)
@@ -79,7 +82,7 @@ FILE = PATH.called("FILE")
 
 @dataclass(frozen=True, kw_only=True)
 class Options:
-    """Times in seconds. ``metrics``: host and port to answer at."""
+    """The parsed options of ``dnslb agent``."""
 
     upstreams: Flag[tuple[str, ...]] = Flag(
         "upstream",
@@ -133,9 +136,10 @@ class Options:
 
 FLAGS = {flag.name: flag for flag in flags_of(Options)}
 MAY_BE_EMPTY = {flag.name for flag in (Options.mode, Options.metrics)}
-"""Empty, these mean their default, so that a script can pass a variable that is not set."""
+"""The flags for which an empty value means the default, so that scripts can pass unset variables.
+"""
 _FILES = ((Options.ca, "CA"), (Options.crt, "client certificate"), (Options.key, "client key"))
-# healthagent has them by a library (golang/glog); its README and its image set the first one.
+# healthagent gets these flags from golang/glog, and its README and image set -logtostderr.
 _IGNORED: dict[str, Flag[Any]] = {
     **{name: Flag(name, SWITCH, None, "") for name in ("logtostderr", "alsologtostderr")},
     **{
@@ -156,7 +160,10 @@ HELP_PAGE = HelpPage(
 
 
 def read_options(arguments: Sequence[str], host_name: str, findings: Findings) -> Options:
-    """Notes all mistakes at once. What was wrong has its default."""
+    """Parse the command line and record all errors in ``findings``.
+
+    Invalid options keep their defaults.
+    """
     given = read_arguments(arguments, {**FLAGS, **_IGNORED}, findings)
     # A mistyped flag must not also be reported as missing.
     reports_missing = not findings.are_fatal

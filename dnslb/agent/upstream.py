@@ -1,9 +1,7 @@
-"""One healthd, as its client sees it: fetch the list, post the statuses, say what went wrong.
+"""The agent's HTTPS client for one upstream (dnslb or healthd): fetches monitors, posts statuses.
 
-Not a policy: which upstream, how often and what next is decided in `dnslb.agent.agent` and above.
-
-A request ends within its time-out. A connection that the server closed while it was idle
-is no failure: the request is sent once more, on a fresh one.
+Which upstream to use, and when, is decided in `dnslb.agent.agent`. Every request has a timeout. If
+the server has closed an idle connection, the request is retried once on a new one.
 """
 
 from __future__ import annotations
@@ -34,17 +32,19 @@ from dnslb.sources.receiver.codec import (
 
 TIMEOUT_S = 3.0
 MORE_S = (0.0, 3.0, 9.0)
-"""What is added to the time-out after so many requests in a row that timed out. Where one end has
-little processor time, none would ever succeed otherwise."""
+"""The seconds added to the timeout after 0, 1, and 2 or more consecutive timeouts.
+
+Without this, no request would ever succeed while either end is short of CPU.
+"""
 ANSWER_BYTES_MAX = 8 * 1024 * 1024
-# Longer than the usual silence between two requests, shorter than what drops idle connections.
+# Longer than the usual gap between two requests, shorter than common idle connection timeouts.
 KEPT_OPEN_S = 60.0
 
 
 class UpstreamError(SourceError):
-    """An upstream did not do what was asked; one sentence that names it.
+    """A request to an upstream failed; the message names the upstream.
 
-    ``reached``: it answered, so another request may well succeed.
+    ``reached`` is True if the upstream responded, so that other requests may still succeed.
     """
 
     def __init__(self, message: str, *, reached: bool = False) -> None:
@@ -54,20 +54,22 @@ class UpstreamError(SourceError):
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A fetched list as it came. ``shares_doubts``: `Upstream.wait_doubts` works there.
-    ``takes_reasons``: it can be told why a vote is unknown."""
+    """An upstream's unparsed monitor list, and the protocol features that it announced."""
 
     body: bytes
     rich: bool
     shares_doubts: bool = False
+    """Whether the upstream supports `Upstream.wait_doubts`."""
     takes_reasons: bool = False
+    """Whether the upstream accepts reasons for unknown votes."""
 
 
 class Upstream:
-    """A client with one connection; ``context`` gives the TLS context of the moment.
+    """An HTTPS client for one upstream, over a single connection.
 
-    ``address``: where to connect, of the addresses of the URL's host; None leaves that to each
-    connection. Certificate and Host header are the URL's host either way.
+    ``context`` returns the current TLS context. ``address`` pins the connection to one address of
+    the URL's host; with None, each connection resolves the host. The certificate check and the Host
+    header always use the URL's host.
     """
 
     def __init__(
@@ -82,7 +84,7 @@ class Upstream:
         self.url = url
         place = httpx.URL(url)
         self.name = url if address in (None, place.host) else f"{url} at {address}"
-        """How it is called in sentences."""
+        """The upstream's name in log messages."""
         self._place = place if address is None else place.copy_with(host=address)
         self._host = {"Host": place.netloc.decode("ascii")}
         self._server_name = place.raw_host.decode("ascii")
@@ -94,7 +96,7 @@ class Upstream:
         self._http = HttpClient(shows_certificate=True, idle_s_max=KEPT_OPEN_S)
 
     async def fetch(self) -> Answer:
-        """The monitor list, in the rich form where the upstream knows it.
+        """Fetch the monitor list, in the rich format if the upstream supports it.
 
         Raises `UpstreamError`.
         """
@@ -109,15 +111,17 @@ class Upstream:
         )
 
     def listener(self) -> Upstream:
-        """The same upstream over a connection of its own, on which `wait_doubts` can wait."""
+        """Return a second client for this upstream, with its own connection for `wait_doubts`."""
         timeout_s = DOUBTS_WAIT_S + self._timeout_s
         return Upstream(
             self.url, self._agent, self._context, address=self._address, timeout_s=timeout_s
         )
 
     async def wait_doubts(self) -> list[str]:
-        """The ids of monitors that other agents see fail; none after a while. Raises
-        `UpstreamError`."""
+        """Long-poll for the ids of monitors that other agents see failing.
+
+        The list is empty if the poll expires. Raises `UpstreamError`.
+        """
         answer = await self._ask("GET", {"Accept": DOUBTS_TYPE})
         try:
             return read_doubts(answer.body)
@@ -125,18 +129,18 @@ class Upstream:
             raise UpstreamError(f"{self.name}: {error}", reached=True) from error
 
     async def post(self, body: bytes, *, rich: bool) -> None:
-        """Hands the statuses over; returns when they were taken. Raises `UpstreamError`."""
+        """Post the statuses, and return once they are accepted. Raises `UpstreamError`."""
         content_type = MONITORS_TYPE if rich else "application/json"
         await self._ask("POST", {"Content-Type": content_type}, body)
 
     async def aclose(self) -> None:
-        """Closes the connection."""
+        """Close the connection."""
         await self._http.aclose()
 
     async def _ask(
         self, method: str, headers: dict[str, str], body: bytes | None = None
     ) -> HttpAnswer:
-        """A connection that the server closed while it was idle is no failure."""
+        """Send a request and return its successful response, or raise `UpstreamError`."""
         await self._http.use(self._context())
         timeout_s = self._timeout_s + MORE_S[min(self._timeouts, len(MORE_S) - 1)]
         try:

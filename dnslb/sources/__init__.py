@@ -1,1 +1,1 @@
-"""Ways for health reports to reach us; none knows another, nor who decides."""
+"""The sources of health reports. They are independent of each other and of the controller."""

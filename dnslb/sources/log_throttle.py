@@ -1,4 +1,4 @@
-"""Limits what is logged: how often the same warning, and how many names of a list."""
+"""Helpers that keep logs short by suppressing repeated warnings and truncating lists."""
 
 from __future__ import annotations
 
@@ -10,12 +10,13 @@ NAMED_MAX = 5
 
 
 class Repeats:
-    """Which warnings were given lately: the same one again only after `SAID_AGAIN_S`."""
+    """Suppresses duplicate warnings: the same one is logged at most once per `SAID_AGAIN_S`."""
 
     def __init__(self) -> None:
         self._given: dict[tuple[object, ...], float] = {}
 
     def is_news(self, key: tuple[object, ...], at_mono: float) -> bool:
+        """Return whether the warning identified by ``key`` should be logged now."""
         given_at = self._given.pop(key, None)
         if len(self._given) >= SAID_MAX:
             del self._given[next(iter(self._given))]
@@ -27,6 +28,6 @@ class Repeats:
 
 
 def few(names: Sequence[str]) -> str:
-    """The first of them, and how many more there are."""
+    """Join the first few names with commas, followed by "and N more" if any are left out."""
     more = len(names) - NAMED_MAX
     return ", ".join(names[:NAMED_MAX]) + (f" and {more} more" if more > 0 else "")

@@ -1,6 +1,6 @@
-"""etcd's two APIs: v2, the only one that the Go programs know, and v3 by its JSON gateway.
+"""Clients for etcd's v2 API, which the Go programs use, and for the v3 JSON gateway.
 
-Both read a key, write it, and wait until it has changed.
+Both can read a key, write it, and wait for it to change.
 """
 
 from __future__ import annotations
@@ -40,29 +40,35 @@ from dnslb.sources.etcd.codec import (
 
 
 class Api(Protocol):
-    """At any server of etcd. All methods raise `SourceError`."""
+    """The operations common to both etcd APIs.
+
+    Every method takes the URL of the server to use, and raises `SourceError` on failure.
+    """
 
     @property
     def name(self) -> str: ...
 
     async def read(self, url: str, key: str) -> Reading:
-        """The value that a majority of etcd's members agrees on. One that is too large is returned
-        as empty."""
+        """Read ``key`` with a quorum read. A value that is too large is returned as empty."""
 
     async def write(self, url: str, over: Held, value: bytes) -> int:
-        """Writes if ``over`` is still there, and returns the index of the change. Raises
-        `ChangedMeanwhile` if not."""
+        """Replace the value ``over`` by compare-and-swap, and return the new modification index.
+
+        Raises `ChangedMeanwhile` if the key has changed since ``over`` was read.
+        """
 
     async def watch(self, url: str, keys: Sequence[str]) -> None:
-        """Has to run while `wait` is called for any of ``keys``. Ends only by an error."""
+        """Run the watch that `wait` needs for ``keys``. Never returns; it ends only by raising."""
 
     async def wait(self, url: str, key: str, index: int) -> Held | None:
-        """Returns when ``key`` has changed after ``index``: its new value, if it has changed just
-        now. None: it may have changed before, and has to be read."""
+        """Wait until ``key`` changes after ``index``, and return its new value.
+
+        Returns None if the change may have happened before the call; the key must then be read.
+        """
 
 
 class EtcdV2:
-    """Sends the login with each request. Each wait is a long poll of its own."""
+    """Client for etcd's v2 API, with basic authentication and one long poll per `wait`."""
 
     name = "v2"
 
@@ -71,7 +77,7 @@ class EtcdV2:
         self._login = login
 
     async def speaks(self, url: str, key: str) -> bool:
-        """Whether v2 exists there. Raises `SourceError` if that is unknown."""
+        """Return whether the server supports the v2 API; raise `SourceError` if that is unclear."""
         return v2_speaks(await self._get(url, key))
 
     async def read(self, url: str, key: str) -> Reading:
@@ -102,11 +108,11 @@ class EtcdV2:
         if not answer.body:
             raise SourceError(f"{url}: a long poll ended without an event")
         held = v2_reading(answer, key).held
-        # What had changed before the poll began may have changed again.
+        # A change from before the poll began may already have been superseded.
         return held if held.index > begun_index else None
 
     async def _get(self, url: str, key: str) -> HttpAnswer:
-        # A quorum read: a member that was cut off would show what was.
+        # Use a quorum read, because a partitioned member would return stale data.
         path = f"{_path(key)}?quorum=true"
         return await self._http.call(url, "GET", path, headers=self._headers())
 
@@ -122,29 +128,31 @@ def _path(key: str) -> str:
 
 
 AGAIN_S = 1.0
-"""Before the next watch, if a message of the last one was too large to read."""
-# Ends a watch at a member that has lost the others, which would show nothing for ever.
+"""The delay before a watch is restarted after a message that was too large to read."""
+# Makes etcd end a watch on a member that has lost its leader; it would otherwise hang forever.
 _WITH_LEADER = {"Grpc-Metadata-hasleader": "true"}
 
 
 @dataclass(frozen=True, slots=True)
 class _Told:
-    """The last that a watch has told of a key. ``held`` None: it may have changed until ``index``,
-    where the watch began."""
+    """The latest state of a key according to the watch.
+
+    If ``held`` is None, the watch began at ``index``, and the key may have changed before that.
+    """
 
     index: int
     held: Held | None = None
 
 
 class EtcdV3:
-    """Logs in to get a token, and sends that. One stream has a watch for each key."""
+    """Client for etcd's v3 JSON gateway, with token authentication and a single watch stream."""
 
     name = "v3"
 
     def __init__(self, http: EtcdHttp, login: Login) -> None:
         self._http = http
         self._login = login
-        # "": etcd asked for no login, which may change at any time.
+        # None: not logged in yet. "": authentication is disabled, which may change at any time.
         self._token: str | None = None
         self._told: defaultdict[str, Watchable[_Told]] = defaultdict(lambda: Watchable(_Told(-1)))
 
@@ -154,7 +162,7 @@ class EtcdV3:
         except AnswerTooLarge:
             bare = await self._read(url, key, keys_only=True)
         try:
-            # What stands there since just now may be another value, and well.
+            # Retry, in case the oversized value has just been replaced by a valid one.
             return await self._read(url, key)
         except AnswerTooLarge:
             return bare
@@ -172,8 +180,8 @@ class EtcdV3:
                 try:
                     await self._watch(url, keys)
                 except AnswerTooLarge:
-                    # Which keys have changed is not known. The next watch begins behind it, and has
-                    # all of them read.
+                    # We cannot tell which keys changed. The next watch starts after the oversized
+                    # message and causes all keys to be re-read.
                     await trio.sleep(AGAIN_S)
         finally:
             self._told.clear()
@@ -190,7 +198,7 @@ class EtcdV3:
                 news = self._news(line)
                 created += news.created
                 if news.created and created == len(keys):
-                    # Each may have changed before.
+                    # Any key may have changed before the watch began.
                     for key in keys:
                         self._tell(key, _Told(news.header.revision))
                 for held in news.held():

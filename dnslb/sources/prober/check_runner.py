@@ -1,9 +1,9 @@
-"""Carries out many checks at once; the caller decides when each starts and ends.
+"""Runs many health checks concurrently; the caller decides when each starts and times out.
 
-tcp and http checks are no tasks: their sockets wait in one epoll set of all, since a task with a
-time-out for each costs much more (tests/bench/bench_prober.py). https checks are tasks, and those
-that run a command or search for an expression. An http check becomes one when it is redirected.
-`checks.registry` says which type runs in which way.
+tcp and http checks share one epoll set instead of running as trio tasks, because a task with a
+timeout per check costs much more (tests/bench/bench_prober.py). https checks, exec checks and
+checks with a regular expression run as tasks. An http check becomes a task when it is redirected.
+`checks.registry` defines how each check type runs.
 """
 
 from __future__ import annotations
@@ -40,15 +40,16 @@ from dnslb.sources.prober.result import (
 _ONCE = select.EPOLLOUT | select.EPOLLONESHOT
 _REDIRECTED = CheckResult(None, Reason("other", "redirected"))
 BATCH_MAX = 128
-"""Results taken in one go: some milliseconds, so that nobody else waits long for the loop."""
+"""The maximum number of epoll events per `collect`, which blocks the event loop for a few ms."""
 
 K = TypeVar("K")
 
 
 class Checker(Generic[K]):
-    """Checks under way, each with the key its starter gave it; a context manager in a trio run.
+    """Runs health checks and collects their results, each under a key chosen by the caller.
 
-    ``wake``: called, from another task, when a check that is a task has ended.
+    Use it as a context manager inside a trio run. ``wake`` is called, from another task, whenever a
+    check that runs as a task has finished.
     """
 
     def __init__(self, nursery: trio.Nursery, trust: Trust, wake: Callable[[], None]) -> None:
@@ -83,29 +84,31 @@ class Checker(Generic[K]):
 
     @property
     def held(self) -> int:
-        """How many connections are open between checks."""
+        """The number of idle connections that are kept open between checks."""
         return len(self._held)
 
     @property
     def backlog(self) -> int:
-        """How many https checks have begun, and wait until there is time to go on."""
+        """The number of started https checks that are waiting for the handshake limiter."""
         return self._pace.backlog
 
     @property
     def is_busy(self) -> bool:
-        """Whether this machine has no time for their answers."""
+        """Whether TLS handshakes are queueing for CPU time on this machine."""
         return self._pace.is_busy
 
     def retain(self, places: Container[Place], is_current: Callable[[K], bool]) -> None:
-        """Closes connections that are held to other addresses and ports, or for other checks."""
+        """Close idle connections whose target is not in ``places`` or whose check is gone."""
         self._held.retain(places, is_current)
         self._pace.retain(places)
 
     def start(
         self, key: K, monitor: Monitor, names: Collection[str] = ()
     ) -> RunningCheck | CheckResult:
-        """Starts a check; the result at once where there is nothing to wait for. ``names``: what
-        the endpoint is published under."""
+        """Start a check; return its handle, or its result if that is known immediately.
+
+        ``names`` are the names and addresses under which the endpoint is published.
+        """
         match runner := CHECK_TYPES[monitor.protocol].runner:
             case "epoll-tcp":
                 return self._connect(key, monitor, names, sends_request=False)
@@ -133,7 +136,7 @@ class Checker(Generic[K]):
             return self._not_begun(visit, failure.result)
         try:
             self._epoll.register(sock.fileno(), _ONCE)
-        except OSError as error:  # no memory, or too many watched already: epoll_ctl(2)
+        except OSError as error:  # out of memory or watches; see epoll_ctl(2)
             sock.close()
             return self._not_begun(visit, failed_at_once(error.errno or 0))
         if sends_request:
@@ -143,7 +146,7 @@ class Checker(Generic[K]):
     async def explain(
         self, monitor: Monitor, names: Collection[str], why: Reason, *, has_lived: bool
     ) -> str:
-        """What to say behind ``why`` a check failed."""
+        """Diagnose a failed check, and return text to append to its reason ``why``."""
         if (diagnose := CHECK_TYPES[monitor.protocol].diagnose) is None:
             return ""
         return await diagnose(monitor, names, self._trust, why, has_lived=has_lived)
@@ -170,13 +173,16 @@ class Checker(Generic[K]):
         )
 
     async def wait(self) -> None:
-        """Returns when a check without a task may go on, or a held connection may have ended."""
+        """Wait until `collect` has work: a socket is ready, or a closing connection is due."""
         with trio.CancelScope(deadline=self._held.due_at):
             await trio.lowlevel.wait_readable(self._epoll.fileno())
 
     def collect(self) -> list[tuple[K, CheckResult | None]]:
-        """Results that have come since, at most `BATCH_MAX` of checks without a task; never waits.
-        None: there is a reason to make this check at once."""
+        """Return the results that have become available, without blocking.
+
+        A result of None asks for that check to be run immediately, for example because its idle
+        connection was closed. One call handles at most `BATCH_MAX` epoll events.
+        """
         results: list[tuple[K, CheckResult | None]] = []
         held = self._held
         for fd, _ in self._epoll.poll(0, BATCH_MAX):
@@ -205,13 +211,13 @@ class Checker(Generic[K]):
 
 
 class _Connecting(Generic[K]):
-    """A tcp check under way."""
+    """A tcp check that is waiting in the epoll set for its connection."""
 
     __slots__ = ("_all", "_epoll", "_fd", "key", "port", "sock", "visit")
 
     delayed_s = 0.0
     is_connected = False
-    """Then it is over."""
+    """Always False, because a tcp check ends as soon as it is connected."""
 
     def __init__(
         self,
@@ -238,10 +244,10 @@ class _Connecting(Generic[K]):
                 self.visit.has_ended = True
 
     def finish(self, held: HeldConnections[K]) -> CheckResult:
-        """After its event."""
+        """Return the result once the socket is writable, and close or keep the connection."""
         result, visit = tcp.finish(self.sock, self.port), self.visit
         if visit is None:
-            del self._all[self._fd]  # There is no other event (`_ONCE`), so epoll may keep it.
+            del self._all[self._fd]  # one-shot (`_ONCE`), so no need to unregister
         else:
             self._leave()
         if not result.healthy:
@@ -258,8 +264,8 @@ class _Connecting(Generic[K]):
         if self._all.get(self._fd) is not self:
             return False
         del self._all[self._fd]
-        # Closing does not take it out of the epoll set while a child process that is being started
-        # has a copy, epoll(7); then events would come for a check that has ended.
+        # Unregister explicitly. Closing is not enough while a starting child process holds a copy
+        # of the descriptor (epoll(7)), and events would then arrive for a finished check.
         self._epoll.unregister(self._fd)
         return True
 
@@ -269,7 +275,10 @@ _TO_READ = select.EPOLLIN | select.EPOLLONESHOT
 
 
 class _Requesting(Generic[K]):
-    """An http check under way. ``rest``: what goes on with it after a redirect."""
+    """An http check that is driven by epoll events.
+
+    After a redirect, ``rest`` is the task that continues the check.
+    """
 
     __slots__ = (
         "_all",
@@ -321,7 +330,7 @@ class _Requesting(Generic[K]):
         return self._exchange is not None if self.rest is None else self.rest.is_connected
 
     def go_on(self) -> CheckResult | RequestTarget | None:
-        """After each event. Returns what the check has proved, or where it is redirected to."""
+        """Handle one epoll event; return the result, a redirect target, or None to keep waiting."""
         try:
             if (exchange := self._exchange) is None:
                 result = tcp.finish(self._sock, self.monitor.port)
@@ -363,13 +372,15 @@ class _Requesting(Generic[K]):
         except OSError:
             if not exchange.has_begun:
                 raise
-            return b""  # a server that closes with our request half read resets the connection
+            return b""  # a server that closes without reading the whole request sends a reset
 
     def finish(
         self, held: HeldConnections[K], result: CheckResult
     ) -> tuple[CheckResult | None, ...]:
-        """It has ended, or goes on elsewhere; its connection may stay open. Returns what it has
-        proved, then None if it is to be repeated at once."""
+        """End the request, and close its connection or keep it as an idle connection.
+
+        Returns the result, followed by None if the check should be repeated immediately.
+        """
         visit, is_to_repeat = self._visit, False
         self._leave()
         if visit is not None and self._stays_open:
@@ -397,7 +408,7 @@ class _Requesting(Generic[K]):
 
 
 class _Asking(Generic[K]):
-    """A check under way that is a task; a `Keeper`."""
+    """A check that runs as a trio task. Implements `Keeper`."""
 
     __slots__ = (
         "_delayed_s",
@@ -526,7 +537,7 @@ class _Asking(Generic[K]):
         self._held.dismiss(sock)
 
     def _end_request(self, healthy: bool | None) -> bool:
-        """As `HeldConnections.end`."""
+        """End the current request; return whether to retry it (see `HeldConnections.end`)."""
         if self._request is not None:
             request, delayed_s = self._request
             self._request = None

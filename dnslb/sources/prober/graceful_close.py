@@ -1,7 +1,7 @@
-"""How connections end, so that no server logs an error for each check.
+"""Closes health check connections gracefully, so that servers do not log an error per check.
 
-The rest of an answer may still be under way after its status has decided. If the connection were
-closed at once, the server could not write that rest.
+A check is decided by the status line, while the rest of the response may still be in transit.
+Closing at once would make the server's remaining writes fail.
 """
 
 from __future__ import annotations
@@ -15,22 +15,29 @@ from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.tcp import close_in_order
 
 COUNT_MAX = 100
-"""Beyond that, connections are closed at once. A server usually needs less than a millisecond."""
+"""The limit on connections being drained; more are closed at once.
+
+Draining usually takes < 1 ms.
+"""
 BYTES_MAX = 64 * 1024
 PATIENCE_S = 0.25
 PORTS_RATE = 50.0
-"""A second: so many connections may leave their local port occupied for a minute. Linux remembers
-4,096 of them on a machine with 1 GB of memory (tcp_max_tw_buckets)."""
+"""The maximum number of connections per second that may enter TIME_WAIT, which lasts a minute.
+
+Linux tracks 4,096 such connections on a machine with 1 GB of memory (tcp_max_tw_buckets).
+"""
 
 
 @dataclass(slots=True)
 class _Farewell:
+    """A connection whose remaining response is being read and discarded before it is closed."""
+
     sock: socket.socket
     ends_at: float
     bytes_left: int = BYTES_MAX
 
     def is_over(self) -> bool:
-        """Reads what has arrived; whether there is no more to wait for."""
+        """Discard the available data; return whether the connection can be closed now."""
         try:
             while data := self.sock.recv(self.bytes_left):
                 self.bytes_left -= len(data)
@@ -39,12 +46,15 @@ class _Farewell:
         except BlockingIOError:
             return False
         except OSError:
-            pass  # the server has reset it
+            pass  # reset by the server
         return True
 
 
 class Farewells:
-    """``epoll``: the set in which they are watched; `look` takes its events."""
+    """Drains and closes the connections of finished checks.
+
+    The sockets are registered in ``epoll``; the caller passes their events to `look`.
+    """
 
     def __init__(self, epoll: select.epoll) -> None:
         self._epoll = epoll
@@ -52,27 +62,27 @@ class Farewells:
         self._port_at = -math.inf
 
     def close_in_order(self, sock: socket.socket) -> None:
-        """At once: the server has nothing more to say."""
+        """Close a connection with FIN immediately, when the server will send no more data."""
         now = mono_s()
         if leaves_port := self._port_at <= now:
             self._port_at = max(self._port_at, now - 1.0) + 1 / PORTS_RATE
         close_in_order(sock, leaves_port=leaves_port)
 
     def take(self, sock: socket.socket) -> None:
-        """Closes it when the server has, or soon."""
+        """Drain a connection, and close it when the server does or after `PATIENCE_S`."""
         farewell = _Farewell(sock, mono_s() + PATIENCE_S)
         if len(self._by_fd) >= COUNT_MAX or self._epoll.closed or farewell.is_over():
             sock.close()
             return
         try:
             self._epoll.register(sock.fileno(), select.EPOLLIN)
-        except OSError:  # no memory, or too many watched already: epoll_ctl(2)
+        except OSError:  # out of memory or watches; see epoll_ctl(2)
             sock.close()
             return
         self._by_fd[sock.fileno()] = farewell
 
     def look(self, fd: int) -> bool:
-        """Something arrived; whether on one of these."""
+        """Handle a readable socket; return whether it is one of those being drained."""
         if (farewell := self._by_fd.get(fd)) is None:
             return False
         if farewell.is_over():
@@ -81,16 +91,16 @@ class Farewells:
 
     @property
     def due_at(self) -> float:
-        """When `expire` has something to do."""
+        """The monotonic time at which `expire` must next be called."""
         return next((farewell.ends_at for farewell in self._by_fd.values()), math.inf)
 
     def expire(self) -> None:
-        """Closes those that have waited long enough."""
+        """Close the connections whose drain time has run out."""
         while self._by_fd and self.due_at <= mono_s():
             self._end(*next(iter(self._by_fd.items())))
 
     def close(self) -> None:
-        """Closes all of them."""
+        """Close all connections that are being drained."""
         for fd, farewell in tuple(self._by_fd.items()):
             self._end(fd, farewell)
 

@@ -1,7 +1,7 @@
-"""How many https checks are made at once: as many as this machine and the servers have time for.
+"""Adapts the number of concurrent https checks to the capacity of this machine and the servers.
 
-A TLS handshake takes milliseconds of CPU at both ends. If more began than can be done in time, all
-of them would time out, and none would ever succeed.
+A TLS handshake costs milliseconds of CPU at both ends. If more were started than can finish in
+time, all of them would time out and none would ever succeed.
 """
 
 from __future__ import annotations
@@ -17,21 +17,24 @@ from dnslb.net.clock import mono_s
 AT_ONCE_MIN = 32
 AT_ONCE_MAX = 10_000
 GROWTH = 0.5
-"""For each answer that comes soon. With more, the first late answer would come too late to tell."""
+"""The limit's increase per timely response. Faster growth would overshoot before one is late."""
 CAREFUL_GROWTH = 8.0
-"""The same for all answers of one round trip together, above half of what was too much."""
+"""The limit's increase per round trip, once it is above half of the last overloaded level."""
 LATE_MAX = 3.0
 LATE_SHARE = 0.125
-"""As many late answers are too much. Each one in time makes up for a share of one: a few servers
-that hang say nothing of the others."""
+"""The amount by which a timely response reduces the count of late ones.
+
+The limit is halved when that count reaches `LATE_MAX`. The reduction keeps a few hanging servers
+from throttling all others.
+"""
 FORGETTING = 1.0001
-"""By this, what an endpoint usually takes grows with each answer that took longer."""
+"""The factor by which an endpoint's baseline latency grows with each slower response."""
 
 Place = tuple[str, int]
 
 
 class Request(NamedTuple):
-    """One that `Pace.enter` has let begin."""
+    """A request that `Pace.enter` has admitted."""
 
     place: Place
     began_at: float
@@ -39,13 +42,15 @@ class Request(NamedTuple):
 
 
 class Pace:
-    """`take_turn` lets one task by in each turn of the event loop, so that a handshake holds up
-    nothing but the next one.
+    """Adaptive concurrency limit and CPU scheduling for TLS handshakes.
 
-    Between `enter` and `leave` a request waits for its server. How many may do so grows while
-    answers come soon, and is halved when several are late. An answer is late if it takes half of
-    its time-out, and twice as long as that endpoint usually does. Silent hosts do not count, since
-    `enter` comes after the connection is made.
+    `take_turn` admits one task per event loop iteration, so that a handshake delays only the next
+    handshake.
+
+    `enter` and `leave` limit how many requests wait for their servers. The limit grows while
+    responses are timely, and is halved when several are late. A response is late if it takes at
+    least half of its timeout and twice the endpoint's baseline latency. Unreachable hosts do not
+    count, because `enter` is called after connecting.
     """
 
     def __init__(self) -> None:
@@ -59,34 +64,38 @@ class Pace:
 
     @property
     def is_busy(self) -> bool:
-        """Whether answers wait for their turn."""
+        """Whether any task is queued in `take_turn`."""
         return self._turns.locked() and self._turns.statistics().tasks_waiting > 0
 
     @property
     def backlog(self) -> int:
-        """How many checks that have begun wait here."""
+        """The number of checks that are waiting in `take_turn` or `enter`."""
         waiting = self._turns.statistics().tasks_waiting if self._turns.locked() else 0
         if self._places.available_tokens <= 0:
             waiting += self._places.statistics().tasks_waiting
         return waiting
 
     async def take_turn(self) -> None:
-        """Returns when there is time for what takes some milliseconds of CPU."""
-        # Who lets go of the lock hands it on to the next turn of the event loop.
+        """Wait for a turn to do CPU-intensive work; one task runs per event loop iteration."""
+        # Releasing the lock wakes the next waiter in the next iteration of the event loop.
         async with self._turns:
             pass
 
     def retain(self, places: Container[Place]) -> None:
-        """Forgets what is known of other places."""
+        """Forget the baseline latencies of all targets that are not in ``places``."""
         self._usual_s = {place: s for place, s in self._usual_s.items() if place in places}
 
     async def enter(self, whose: object, place: Place, timeout_s: float) -> Request:
-        """Returns when a request may begin; `leave` has to follow."""
+        """Wait until the limit admits another request. The caller must call `leave` afterwards."""
         await self._places.acquire_on_behalf_of(whose)
         return Request(place, mono_s(), timeout_s)
 
     def leave(self, whose: object, request: Request, delayed_s: float) -> None:
-        """The request has ended. ``delayed_s``: for how long its answer waited for us."""
+        """Finish a request, and adjust the limit according to its latency.
+
+        ``delayed_s`` is the time for which its response waited for this process, which does not
+        count.
+        """
         self._places.release_on_behalf_of(whose)
         took_s = mono_s() - request.began_at - delayed_s
         usual_s = self._usual_s.get(request.place, 0.0)
@@ -97,7 +106,7 @@ class Pace:
             self._late = max(0.0, self._late - LATE_SHARE)
             is_known = self._at_once < self._known_good
             self._at_once += GROWTH if is_known else CAREFUL_GROWTH / self._at_once
-        elif request.began_at > self._halved_at:  # others began before anybody knew
+        elif request.began_at > self._halved_at:  # ignore requests from before the last halving
             self._late += 1
         if self._late >= LATE_MAX:
             self._halved_at, self._late = mono_s(), 0.0

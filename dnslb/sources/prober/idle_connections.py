@@ -1,14 +1,17 @@
-"""Connections that stay open between checks, so that the end of a server is noticed at once.
+"""Idle connections that stay open between checks, to detect a server's exit immediately.
 
-The kernel closes the connections of a process that ends. That proves nothing by itself: the caller
-is told, and checks the endpoint. Each address and port has one such connection at most, for
-all its monitors. The next good check replaces it, so that new connections are tested each time.
+The kernel closes the connections of a process that exits. A closed connection alone proves nothing,
+so it only triggers a check. Each address and port has at most one idle connection, shared by all
+its monitors. Every successful check replaces it, so that checks always test a new connection.
 
-The connection must cost the server nothing. So the next check, which follows at once, tests whether
-the server has places to spare. Later the connection is closed when a check waits or fails beside
-it: the server may need the place, or wait for its clients to end. Such a failure does not count,
-and the check is made again. If it succeeds then, the server is left alone for some time, and so is
-one that soon closes idle connections.
+An idle connection must never harm the server, which may have few connection slots or be waiting for
+its clients to disconnect:
+
+- Right after the first one is opened, a trial check tests whether the server has spare capacity.
+- It is closed whenever a check to the same server is slow or fails. Such a failure does not count,
+  and the check is retried.
+- If the retry succeeds, or the server keeps closing idle connections, none is kept for a back-off
+  period.
 """
 
 from __future__ import annotations
@@ -36,25 +39,35 @@ Place = tuple[str, int]
 
 HELD_MAX = 20_000
 SPARE = 3
-"""Places that a server must have besides. Where there are only a few, others would be refused long
-before a check is. Idle connections test it, which Apache does not count (TCP_DEFER_ACCEPT)."""
+"""The number of spare connection slots that a server must have for us to keep an idle connection.
+
+With fewer, clients would be refused long before a check is. The trial opens this many extra
+connections without sending data, which Apache does not count (TCP_DEFER_ACCEPT).
+"""
 DROPPED_MAX = 64 * 1024
-"""Bytes that may arrive on a held connection, such as the rest of a body."""
+"""The most data that is discarded from an idle connection, such as the rest of a response body."""
 PATIENCE_S = 0.25
-"""A check that lasts longer than this, and than twice the one before, may be waiting for a server
-that is busy with the connection that we hold."""
+"""A check that takes longer than this, and twice as long as the last, closes the idle connection.
+
+The server may be unable to respond because that connection occupies it.
+"""
 TRIAL_S = 0.05
-"""The same while we do not know whether the server has places to spare: others may be waiting."""
+"""Replaces `PATIENCE_S` until the server is known to have spare capacity; clients may be waiting.
+"""
 LOOK_S_MAX = 0.08
-"""While checks are under way we look more often than this. Otherwise our own event loop stood
-still, and answers may be waiting for it."""
+"""The longest normal gap between two polls while checks are running.
+
+A longer gap means that our own event loop stalled, and that responses may be waiting unread.
+"""
 CLOSINGS_MAX = 2
 CLOSINGS_COUNTED_MAX = 13
 REFUSAL = 7
-"""A check that failed because of a held connection weighs as many closings: an hour's rest. Others
-may have been refused, too, and nobody told us."""
+"""The number of closings that a check failure caused by an idle connection counts as.
+
+It results in a back-off of about an hour, because clients may have been refused too, unnoticed.
+"""
 SURVIVED = 0.9
-"""By this, the number of closings shrinks with each connection that lived until its replacement."""
+"""The factor by which the count of closings decays when a connection survives until replaced."""
 REST_S = 60.0
 REST_S_MAX = 86_400.0
 
@@ -62,21 +75,13 @@ _WATCHED = select.EPOLLIN | select.EPOLLRDHUP | select.EPOLLET
 
 
 def default_held_max() -> int:
-    """A quarter of the file descriptors that this process may have."""
+    """Return the default limit on idle connections: a quarter of the file descriptor limit."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return HELD_MAX if soft == resource.RLIM_INFINITY else min(soft // 4, HELD_MAX)
 
 
 class _State(Generic[K]):
-    """What is known of one place.
-
-    ``key``: whose check made the connection ``sock``, at ``held_at``; that took ``took_s``.
-    ``shares``: whether the server has answered another check while a connection was held.
-    ``closings``: how often lately it closed one and went on serving, or had a check wait.
-    ``gave_way``: the last connection that was closed for a check that waited or failed.
-    ``failing``: monitors whose newest check failed. ``again``: the one whose check is made again
-    because a connection was held; until that has ended, none is held.
-    """
+    """The idle connection to one address and port, and what is known about that server."""
 
     __slots__ = (
         "again",
@@ -94,26 +99,27 @@ class _State(Generic[K]):
 
     def __init__(self) -> None:
         self.sock: socket.socket | None = None
+        # The last idle connection that was closed because a check was slow or failed.
         self.gave_way: socket.socket | None = None
+        # The monitor being retried without an idle connection. None is kept until it ends.
         self.again: Monitor | None = None
+        # The monitors whose latest check failed.
         self.failing: set[Monitor] = set()
+        # The check that opened ``sock``. It finished at ``held_at`` and took ``took_s``.
         self.key: K | None = None
         self.held_at = 0.0
         self.took_s = 0.0
         self.dropped = 0
+        # Whether the server has answered another check while an idle connection was open.
         self.shares = False
+        # How often recently the healthy server closed an idle connection or delayed a check.
         self.closings = 0.0
+        # The end of the back-off, during which no idle connection is kept.
         self.rests_until = 0.0
 
 
 class Visit(Generic[K]):
-    """One request to a place. ``keeps``: whether its connection is to stay open. ``beside``: the
-    connection that was held when it began. ``is_again``: whether it repeats a check that failed
-    beside one. ``spare_s``: how much longer it may wait, once, because our own event loop stood
-    still. ``is_delayed``: whether it waits for us, not for the server; ``delayed_s``: for how long
-    it did. ``is_trial``: whether it tells if the server has places to spare. ``taken``: idle
-    connections that occupy these meanwhile.
-    """
+    """One request of a check, tracked in relation to the idle connection to its server."""
 
     __slots__ = (
         "began_at",
@@ -143,25 +149,36 @@ class Visit(Generic[K]):
         self.monitor = monitor
         self.place = place
         self.state = state
+        # Whether this request's connection should become the idle connection.
         self.keeps = keeps
         self.began_at = now
+        # The idle connection that was open when the request began.
         self.beside = state.sock
+        # Whether this retries a check that failed while an idle connection was open.
         self.is_again = state.again is not None and state.again == monitor
         self.has_ended = False
+        # ``is_delayed``: the request is waiting for this process, not for the server. ``is_trial``:
+        # it tests whether the server has spare capacity.
         self.is_delayed = self.is_trial = False
+        # How long the request has waited for this process.
         self.delayed_s = 0.0
+        # A one-time extension of its patience, in case our event loop stalls.
         self.spare_s = spare_s
+        # The extra connections that occupy the server's spare slots during a trial.
         self.taken: list[socket.socket] = []
 
     @property
     def has_made_room(self) -> bool:
-        """Whether what was held had to be closed first, for this request or for another one that
-        waited at the same time."""
+        """Whether the idle connection was closed to make room for this or a concurrent request."""
         return self.beside is not None and self.beside is self.state.gave_way
 
 
 class HeldConnections(Generic[K]):
-    """``epoll``: the set in which they are watched; `look` takes its events."""
+    """Manages the idle connections to all checked servers.
+
+    For each request, call `begin`, then `keep` if its connection is to stay open, then `end`. The
+    sockets are registered in ``epoll``; the caller passes their events to `look`.
+    """
 
     def __init__(self, epoll: select.epoll, count_max: int | None = None) -> None:
         self._epoll = epoll
@@ -178,7 +195,7 @@ class HeldConnections(Generic[K]):
         return len(self._by_fd)
 
     def close(self) -> None:
-        """Closes all of them."""
+        """Close all idle, trial and draining connections."""
         for state in tuple(self._by_fd.values()):
             self._release(state)
         for _, _, visit in self._unanswered:
@@ -186,21 +203,23 @@ class HeldConnections(Generic[K]):
         self._farewells.close()
 
     def part(self, sock: socket.socket) -> None:
-        """Closes the connection of a check that needs no more of it."""
+        """Gracefully close the connection of a finished check that expects no more data."""
         self._farewells.close_in_order(sock)
 
     def dismiss(self, sock: socket.socket) -> None:
-        """Closes the connection of an answer as soon as the server has sent the rest of it."""
+        """Close a connection once the server has sent the rest of its response."""
         self._farewells.take(sock)
 
     @property
     def due_at(self) -> float:
-        """When `make_room` is to be called, even if nothing arrives."""
+        """The monotonic time at which `make_room` must be called even without an event."""
         return self._farewells.due_at
 
     def retain(self, places: Container[Place], is_current: Callable[[K], bool]) -> None:
-        """Closes and forgets what is elsewhere, and closes what was made for a check that is no
-        longer made: nobody would hear of its end."""
+        """Drop the state of servers not in ``places``, and close connections of removed checks.
+
+        If such a connection were closed by the server, there would be no check to rerun.
+        """
         for place in [place for place in self._states if place not in places]:
             self._release(self._states.pop(place))
         for state in self._states.values():
@@ -212,8 +231,10 @@ class HeldConnections(Generic[K]):
     # --------------------------------------------------------------------------- one request
 
     def begin(self, key: K, monitor: Monitor, port: int) -> Visit[K]:
-        """A request of the monitor's check is to begin; ``port`` is another one after a
-        redirect."""
+        """Register the start of a request.
+
+        ``port`` may differ from the monitor's after a redirect.
+        """
         now, place = mono_s(), (monitor.host, port)
         if (state := self._states.get(place)) is None:
             state = _State()
@@ -229,7 +250,7 @@ class HeldConnections(Generic[K]):
             heapq.heappush(self._unanswered, (now + patience_s, next(self._numbers), visit))
             visit.is_trial = state.key is key
             if visit.is_trial and not state.shares and monitor.protocol == "http":
-                self._take_places(visit)  # with TLS, Go would log each one as an error
+                self._take_places(visit)  # not for TLS: Go servers would log each one
         return visit
 
     def _take_places(self, visit: Visit[K]) -> None:
@@ -248,7 +269,7 @@ class HeldConnections(Generic[K]):
             if is_full := len(self._by_fd) >= self._count_max:
                 self._note_full()
             return not is_full
-        # Another monitor's check takes over what its own check no longer replaces.
+        # Another monitor takes over if the owning check has stopped replacing the connection.
         return state.key is key or now >= state.held_at + monitor.interval_s
 
     def _note_full(self) -> None:
@@ -262,8 +283,11 @@ class HeldConnections(Generic[K]):
             )
 
     def keep(self, visit: Visit[K], key: K, sock: socket.socket) -> bool:
-        """Takes the connection of a good check. Returns whether to repeat the check at once, to see
-        whether the server answers others meanwhile."""
+        """Keep the socket of a successful check as the server's idle connection.
+
+        Returns whether to repeat the check at once, to test that the server still accepts other
+        clients.
+        """
         state, now = visit.state, mono_s()
         is_wanted = self._states.get(visit.place) is state and not self._epoll.closed
         if visit.has_made_room or state.again is not None or not is_wanted:
@@ -274,7 +298,7 @@ class HeldConnections(Generic[K]):
             self._release(state)
         try:
             self._epoll.register(sock.fileno(), _WATCHED)
-        except OSError:  # no memory, or too many watched already: epoll_ctl(2)
+        except OSError:  # out of memory or watches; see epoll_ctl(2)
             sock.close()
             return False
         self._by_fd[sock.fileno()] = state
@@ -283,15 +307,18 @@ class HeldConnections(Generic[K]):
         return not state.shares and visit.beside is None
 
     def end(self, visit: Visit[K], healthy: bool | None, *, is_connected: bool = True) -> bool:
-        """The request is over; `keep` comes before. ``healthy`` None: it has decided nothing.
-        Returns whether its failure does not count, since a connection was held: the check is to be
-        made again. If the kernel refused the connection, nobody listens, whatever we hold."""
+        """Register the end of a request; return whether to ignore its failure and retry the check.
+
+        A new failure is retried if an idle connection was open and may have caused it. A refused
+        connection always counts, because it means that nothing is listening. ``healthy`` is None
+        for an inconclusive request. Call `keep` before this method.
+        """
         state, monitor, visit.has_ended = visit.state, visit.monitor, True
         self._leave_places(visit)
         if visit.is_again and healthy is not None:
             state.again = None
         if healthy:
-            if state.failing:  # to hash a monitor takes long
+            if state.failing:  # hashing a monitor is slow
                 state.failing.discard(monitor)
             if visit.is_again:
                 self._leave_alone(state, REFUSAL)
@@ -308,13 +335,16 @@ class HeldConnections(Generic[K]):
                 if is_connected:
                     state.again = monitor
                     return True
-            state.closings = 0.0  # what closed its connection was a failure, not a habit
+            state.closings = 0.0  # the closings were due to an outage, not a timeout policy
         return False
 
     # ---------------------------------------------------------------------- while they are held
 
     def look(self, fd: int) -> K | None:
-        """Something arrived. Returns whose check is to be made at once, if it was the end."""
+        """Handle a readable socket.
+
+        If the server closed it, return the key of the check to rerun.
+        """
         if self._farewells.look(fd):
             return None
         if (state := self._by_fd.get(fd)) is None or state.sock is None:
@@ -329,14 +359,14 @@ class HeldConnections(Generic[K]):
         except BlockingIOError:
             return None
         except OSError:
-            pass  # a reset is an end, too
+            pass  # a reset also counts as closed
         key = state.key
         self._count_closing(state)
         self._release(state)
         return key
 
     def make_room(self) -> None:
-        """Closes connections that may be what a check is waiting for."""
+        """Close the idle connections that may be blocking a slow check."""
         self._farewells.expire()
         now = mono_s()
         stood_still = now - self._looked_at > LOOK_S_MAX
@@ -356,7 +386,7 @@ class HeldConnections(Generic[K]):
                 heapq.heappush(self._unanswered, (again_at, next(self._numbers), visit))
                 continue
             self._give_way(visit.state)
-            if visit.state.shares:  # Perhaps it was only slow.
+            if visit.state.shares:  # the server may just have been slow
                 self._count_closing(visit.state)
 
     def _give_way(self, state: _State[K]) -> None:

@@ -1,6 +1,6 @@
-"""One monitor: when its checks start, and what their results make of its vote.
+"""The state of one monitor: when its checks start, and how their results become a vote.
 
-Pure: instants are arguments, on the monotonic clock.
+No I/O. Times are passed in as arguments, on the monotonic clock.
 """
 
 from __future__ import annotations
@@ -17,27 +17,28 @@ _GOLDEN = (math.sqrt(5) - 1) / 2
 
 
 def phase(index: int) -> float:
-    """Where in the interval endpoint number ``index`` has its turn, within 0 and 1.
+    """Return the offset of monitor number ``index`` within its interval, as a fraction in [0, 1).
 
-    Multiples of the golden ratio: however many endpoints there are, their turns lie evenly
-    (Knuth, TAOCP 6.4), so that one more or one fewer moves nobody else's turn.
+    Multiples of the golden ratio are evenly spread for any number of monitors (Knuth, TAOCP 6.4),
+    so adding or removing a monitor does not move the others.
     """
     return index * _GOLDEN % 1.0
 
 
 def gathered(turn: float, interval_s: float) -> float:
-    """``turn``, moved back so that turns lie `GATHERED_S` apart. It lies a millisecond later, so
-    that rounding errors cannot decide at which point of the grid it begins."""
+    """Round the phase ``turn`` down to a multiple of `GATHERED_S`, so that checks start together.
+
+    One millisecond is added, so that rounding errors cannot move it to the previous grid point.
+    """
     at_s = turn * interval_s
     return (at_s - at_s % GATHERED_S + 0.001) / interval_s
 
 
 class Cadence:
-    """When one endpoint's checks start: at ``origin + k × interval``, whatever happened before.
-    Seconds.
+    """The fixed-rate schedule of one monitor: checks are due at ``origin + k × interval``.
 
-    A late check does not delay the next one. What could not start in time is skipped and counted,
-    never made up for in a burst.
+    A late check does not delay the next one. Missed slots are skipped and counted, never made up in
+    a burst.
     """
 
     __slots__ = ("_interval_s", "_origin_at", "_slot", "next_at")
@@ -49,8 +50,7 @@ class Cadence:
         self.next_at = origin_at
 
     def take(self, now: float) -> int:
-        """Uses up the next slot, and every further one that has come by ``now``: how many those
-        were. Before `next_at` nothing is used up."""
+        """Consume all slots that are due by ``now``; return how many were skipped (all but one)."""
         if now < self.next_at:
             return 0
         next_at = self._origin_at + (self._slot + 1) * self._interval_s
@@ -58,7 +58,7 @@ class Cadence:
             self._slot += 1
             self.next_at = next_at
             return 0
-        # A sum of intervals would drift; a multiple has only its own rounding.
+        # Multiply instead of adding up intervals, which would accumulate rounding errors.
         slot = max(self._slot, math.floor((now - self._origin_at) / self._interval_s)) + 1
         if self._origin_at + slot * self._interval_s <= now:
             slot += 1
@@ -69,14 +69,14 @@ class Cadence:
 
 
 class Streak:
-    """Turns one endpoint's check results into this agent's ``vote``.
+    """Applies ``rise`` and ``fall`` to turn one monitor's check results into this agent's vote.
 
-        vote       good check                  bad check             check that proves nothing
+        vote       success                     failure                inconclusive
         unknown    up (after down: `rise`)     `fall` in a row: down  unknown
         up         up                          `fall` in a row: down  unknown
         down       `rise` in a row: up         down                   unknown
 
-    An endpoint that was down before its vote became unknown still needs `rise` good checks.
+    An endpoint that was down before its vote became unknown still needs `rise` successes.
     """
 
     __slots__ = ("_bad", "_fall", "_good", "_rise", "_was_down", "vote")
@@ -108,65 +108,66 @@ class Streak:
             self._was_down = True
 
     def lost(self) -> None:
-        """A check proved nothing, or none has ended for too long."""
+        """Reset the vote to unknown, after an inconclusive check or too long without a result."""
         self._good = self._bad = 0
         self.vote = UNKNOWN
 
     @property
     def is_rising(self) -> bool:
-        """Whether the last check was good and the next one may make it "up"."""
+        """Whether the last check succeeded, but more successes are needed to vote up."""
         return self._good > 0 and self.vote != UP
 
     @property
     def is_failing(self) -> bool:
-        """Whether the last check was bad and the next one may make it "down"."""
+        """Whether the last check failed, but more failures are needed to vote down."""
         return self._bad > 0 and self.vote != DOWN
 
 
 NEVER = math.inf
 GRID_S = 0.1
-"""Turns begin at multiples of this, so that one wake-up of the event loop starts several checks. A
-wake-up costs more than a check."""
+"""Check start times are rounded to multiples of this, so that one wake-up starts several checks.
+
+A wake-up of the event loop costs more than a check.
+"""
 GATHERED_S = 0.25
-"""The same where there are few checks, so that wake-ups are much of what dnslb costs."""
+"""The coarser grid that is used with few monitors, where wake-ups dominate dnslb's CPU use."""
 APART_S = 0.05
-"""Failed checks that begin closer together count as one: a shorter break is no failure."""
+"""Failed checks that start less than this apart count as one, so that a brief blip is ignored."""
 SLOW = 3.0
-"""A check that lasts so many times longer than the one before may fail."""
+"""A check counts as slow once it takes this many times as long as the previous one."""
 RELOADS = 3
-"""Time-outs for which an endpoint that lived may take a connection and not answer: gunicorn does so
-while it loads an application anew. Visitors wait, and are served. A server that hangs looks the
-same."""
+"""The number of timeouts for which a healthy endpoint may accept a connection but not respond.
+
+gunicorn behaves this way while it reloads an application: clients wait, and are then served. Until
+then it cannot be told apart from a hung server.
+"""
 RELOADS_S_MAX = 3.0
-"""The same in seconds, unless the time-out itself is longer."""
+"""The upper limit of that grace period (`RELOADS`), unless the timeout itself is longer."""
 NO_ANSWER_YET = Reason("other", "no answer yet")
 NOT_CHECKED_YET = Reason("other", "not checked yet")
 NOT_CHECKED_LATELY = Reason("other", "not checked for too long")
 
 
 class Probe:
-    """State of one monitor. Instants are on the monotonic clock.
+    """The scheduling and voting state of one monitor. `Schedule` drives all transitions.
 
-    It has one check at a time. When an endpoint that lived does not answer soon, a ``second`` one
-    begins, whose own `Probe` has it as ``first``. So a silent host is found after one time-out, by
-    two checks all the same. While it is silent, the next check begins before the last has ended, so
-    that its return is found sooner. ``slow_at``: when a second one begins. ``is_silent``: whether
-    the last check got no connection in time to a host that once lived. ``has_waited``: whether a
-    check has taken longer than its time-out since the last good one.
+    A probe is in one of three states:
 
-    A turn that comes while a check is under way is taken as soon as that one ends, so that an
-    endpoint that always hangs is still checked at the pace of its time-out.
+    - Idle: its next check starts at `next_at`, the earlier of its next regular slot (``cadence``)
+      and any extra check requested with `bring_forward`.
+    - Waiting (``is_waiting``): it is due, but queued behind a concurrency limit.
+    - In flight (`in_flight`): from `start` until `land`. `judge` then applies the result to the
+      vote (``streak``).
 
-    ``turn``: its place among all turns (`phase`). ``checked_round``: the newest round in
-    which a check of it ended. ``alarm_at``: when the schedule is to look at it next.
-    ``flight``: what ends the check under way. ``reason``: why the vote is not up, or, while it is,
-    why the last check failed or that it warns.
-    ``asked_at``: when the newest check was sent. ``round_trip_s``: how long the answer to the
-    last check took; None where none came. ``still_s``: what `Schedule.still_s` was at its start.
-    ``status``: the HTTP status code of the last good answer; 0 where none came.
-    ``turned_at``: when its vote changed last.
-    ``was_voided``: whether a check was thrown away since the last good one. ``is_doubted``: whether
-    others have said since then that it fails.
+    A slot that comes due while a check is in flight is run as soon as that check ends, so an
+    endpoint that always hangs is still checked once per timeout. While ``rise`` or ``fall`` is
+    being counted, follow-up checks run early.
+
+    A probe normally has one check in flight. A ``second``, overlapping check starts if a healthy
+    endpoint is slow, so that two failed checks confirm an outage within about one timeout. It also
+    starts while a host is unreachable, to detect its recovery sooner. The second check has its own
+    `Probe`, which points back through ``first``. Whichever responds first decides for both; if the
+    first times out, the second can take its place (`go_on_with`).
     """
 
     __slots__ = (
@@ -209,27 +210,41 @@ class Probe:
 
     def __init__(self, monitor: Monitor, turn: float, now: float) -> None:
         self.monitor = monitor
+        # The monitor's offset within its interval; see `phase`.
         self.turn = turn
         self.index = -1
         first_at = now + turn * monitor.interval_s
         self.cadence = Cadence(first_at - first_at % GRID_S, monitor.interval_s)
         self.streak = Streak(monitor.rise, monitor.fall)
+        # Why the vote is not up or, if it is up, why the last check failed or warned.
         self.reason: Reason | None = NOT_CHECKED_YET
         self.check_type = CHECK_TYPES[monitor.protocol]
         self.explained: Reason | None = None
         self.has_lived = self.was_explained = False
+        # When the last result came, the latest check was sent, and the vote last changed.
         self.checked_at = self.asked_at = self.turned_at = now
+        # The response time of the last check; None if there was no response.
         self.round_trip_s: float | None = None
+        # The HTTP status code of the last check if it succeeded; otherwise 0.
         self.status = 0
+        # The value of `Schedule.still_s` when the check started.
         self.still_s = 0.0
+        # The latest round in which one of its checks finished.
         self.checked_round: float = 0
         self.deadline_at = NEVER
+        # When the schedule must next handle this probe.
         self.alarm_at = NEVER
+        # The handle for cancelling the check in flight.
         self.flight: RunningCheck | None = None
         self.is_waiting = False
+        # ``is_gone``: the monitor was removed. ``is_silent``: the last check timed out connecting
+        # to a host that has been healthy before.
         self.is_gone = self.is_silent = False
+        # Whether, since the last success, a check was discarded after a stall, another agent
+        # reported a failure, or a check exceeded its timeout.
         self.was_voided = self.is_doubted = self.has_waited = False
         self.began_at = self._failed_at = self._follow_up_at = -NEVER
+        # When a sign of failure prompted a recheck, and when a second check is to start.
         self.suspected_at = self.slow_at = NEVER
         self.first: Probe | None = None
         self.second: Probe | None = None
@@ -241,7 +256,7 @@ class Probe:
 
     @property
     def asks_nobody(self) -> bool:
-        """Whether it lives by definition, so that there is never anything to check."""
+        """Whether the monitor is healthy by definition and is never checked."""
         return self.check_type.runner == "constant"
 
     @property
@@ -250,17 +265,17 @@ class Probe:
 
     @property
     def unanswered_since(self) -> float:
-        """When the check under way began; `NEVER` where there is none."""
+        """When the check in flight started; `NEVER` if there is none."""
         return NEVER if self.deadline_at == NEVER else self.began_at
 
     @property
     def delayed_s(self) -> float:
-        """Of the check under way, for how long we had no time to read its answer."""
+        """How long the check in flight has waited for this process rather than for the server."""
         return 0.0 if self.flight is None else self.flight.delayed_s
 
     @property
     def gives_up_at(self) -> float:
-        """When the check under way has failed if there is no answer."""
+        """When the check in flight times out, including the grace period of `RELOADS`."""
         if self.streak.vote != UP or self.has_waited or self.flight is None:
             return self.deadline_at
         reload_s = min(RELOADS * self.monitor.timeout_s, RELOADS_S_MAX)
@@ -268,18 +283,18 @@ class Probe:
 
     @property
     def next_at(self) -> float:
-        """When its next check is to start, if none is under way then."""
+        """When the next check is due, provided that none is in flight then."""
         return min(self.cadence.next_at, self._extra_at)
 
     def bring_forward(self, at: float) -> None:
-        """Wants one check more, not later than ``at``; the cadence does not move."""
+        """Request an extra check no later than ``at``, without moving the regular schedule."""
         self._extra_at = min(self._extra_at, at)
 
     def share_turns(self, share: float, ahead_s: float, now: float) -> None:
-        """Moves its cadence to this agent's part of the interval; see `Schedule.share_turns`."""
+        """Shift the regular schedule to this agent's phase; see `Schedule.share_turns`."""
         interval_s, due_at = self.monitor.interval_s, self.cadence.next_at
         phase_s = (self.turn + share) % 1.0 * interval_s
-        # Its own moments on the grid: agents may share a processor, and so may what they check.
+        # Offset the grid per agent too, because agents may share a CPU, and so may their targets.
         phase_s -= (phase_s - share * GRID_S) % GRID_S
         next_at = now + (phase_s - now - ahead_s) % interval_s
         self.cadence = Cadence(next_at, interval_s)
@@ -287,22 +302,23 @@ class Probe:
             self.bring_forward(due_at)
 
     def start(self, now: float, until: float) -> int:
-        """A check starts, which stands for all turns ``until`` then; how many too many those
-        are."""
+        """Mark a check as started, covering all slots up to ``until``; return how many it skips."""
         self._extra_at = NEVER
         self.began_at = now
         self.deadline_at = now + self.monitor.timeout_s
         return self.cadence.take(until)
 
     def pass_turn(self, until: float) -> int:
-        """Turns come while a check is under way: the last of them is made up for when that one
-        ends; how many are not."""
+        """Defer a slot that comes due while a check is in flight; return how many are skipped.
+
+        Only the latest slot is made up, when the running check ends.
+        """
         skipped = self.cadence.take(until) + (1 if self._overdue else 0)
         self._overdue = True
         return skipped
 
     def land(self, now: float) -> None:
-        """The check under way is over, whatever came of it."""
+        """Mark the check in flight as ended, regardless of its outcome."""
         self.deadline_at = self.slow_at = NEVER
         self.flight = None
         if self._overdue:
@@ -310,21 +326,21 @@ class Probe:
             self._extra_at = now
 
     def begin_second(self, now: float) -> Probe:
-        """Another check of the same, beside the one that is under way."""
+        """Start a second check that overlaps the one in flight, and return its probe."""
         second = self.second = Probe(self.monitor, self.turn, now)
         second.first, second.index = self, self.index
         second.start(now, now)
         return second
 
     def go_on_with(self, second: Probe) -> None:
-        """The first check has failed; the second one, still under way, takes its place."""
+        """Make the running second check the primary one, after the first has timed out."""
         self._extra_at = NEVER
         self.flight, self.deadline_at = second.flight, second.deadline_at
         self.began_at, self.asked_at = second.began_at, second.asked_at
         self.still_s = second.still_s
 
     def judge(self, result: CheckResult, now: float) -> bool:
-        """Counts a result; whether the vote changed."""
+        """Apply a check result, and return whether the vote changed."""
         streak = self.streak
         before = streak.vote
         self.checked_at = now
@@ -357,12 +373,14 @@ class Probe:
         return True
 
     def retry_s(self, now: float) -> float:
-        """How soon to ask a dead server again that cannot be reached: that costs it nothing."""
+        """Return the retry delay for a server that is down and unreachable.
+
+        It can be short, because such checks put no load on the server.
+        """
         return max(RETRY_S, (now - self.turned_at) * RETRY_SHARE)
 
     def overlaps_at(self, now: float) -> float:
-        """When the next check of a silent host is to begin, while this one waits for its time-out.
-        `NEVER`: not before that."""
+        """Return when to start an overlapping check of an unreachable host, or `NEVER`."""
         if not self.is_silent or self.streak.vote != DOWN:
             return NEVER
         after_s = max(self.monitor.timeout_s / 2, self.retry_s(now))
@@ -376,7 +394,10 @@ class Probe:
         return True
 
     def forget_if_older(self, age_s_max: float, now: float) -> bool:
-        """Votes "unknown" when no check has ended for that long, beyond what is its pace."""
+        """Reset the vote to unknown if the last result is too old; return whether it changed.
+
+        The age limit is ``age_s_max`` plus the monitor's interval and timeout.
+        """
         monitor = self.monitor
         if now - self.checked_at <= monitor.interval_s + monitor.timeout_s + age_s_max:
             return False
@@ -389,12 +410,19 @@ class Probe:
 
 
 EARLY_S = 0.002
-"""Starts that lie this close together are one turn of the event loop: it saves a fifth of
-the cost of a check, and costs no cadence, since the instants on it do not move."""
+"""Checks due within this time are started early, in the same event loop iteration.
+
+This saves a fifth of the cost of a check, and does not shift the schedule.
+"""
 FOLLOW_UP_S = APART_S + 1.5 * EARLY_S
-"""From a failed check to the next one, while that may change the vote. Also from a good one, unless
-`rise` asks for more checks than by default: that is to take its time."""
+"""The delay before a follow-up check that may change the vote.
+
+It applies after a failure, and after a success if ``rise`` has its default value. A configured
+``rise`` is meant to take its full time.
+"""
 RETRY_S = 0.2
 RETRY_SHARE = 1 / 300
-"""A dead server that cannot be reached is asked again after `RETRY_S` for a minute, then after this
-share of the time for which it has been dead."""
+"""The retry delay for an unreachable server, as a fraction of how long it has been down.
+
+`RETRY_S` is the minimum, and so applies for the first minute.
+"""

@@ -1,7 +1,7 @@
-"""The result of a check, and the one place where operating system errors become results.
+"""Health check results, and the translation of operating system errors into them.
 
-The same failure always has the same text, because a changed text is reported as a change. A
-resource that this machine lacks gives "not checked" (``healthy`` None), never "down".
+The same failure always yields the same text, because a changed text is reported as a change. A lack
+of local resources yields "not checked" (``healthy`` is None), never "down".
 """
 
 from __future__ import annotations
@@ -16,26 +16,30 @@ from dnslb.model.reason import Reason
 
 
 class CheckResult(NamedTuple):
-    """``healthy`` None: the check proves nothing, for a reason that lies with us."""
+    """The outcome of one health check."""
 
     healthy: bool | None
+    """Whether the check succeeded; None if a local problem made it inconclusive."""
     reason: Reason
 
     @property
     def message(self) -> str:
-        """The text for operators."""
+        """The reason as display text."""
         return str(self.reason)
 
     @property
     def failure(self) -> Reason | None:
-        """The reason, unless the check succeeded."""
+        """The reason if the check failed or was inconclusive; None if it succeeded."""
         return None if self.healthy else self.reason
 
 
 class RunningCheck(Protocol):
-    """A check under way, as its starter holds it. ``delayed_s``: for how long its answer has lain
-    here unread, since other checks kept us busy. ``is_connected``: whether the endpoint has taken
-    the connection, so that only its answer is missing."""
+    """A handle for a check in flight.
+
+    ``delayed_s`` is how long the check has waited for this process, which was busy with other
+    checks. ``is_connected`` is True once the endpoint has accepted the connection and only its
+    response is outstanding.
+    """
 
     @property
     def delayed_s(self) -> float: ...
@@ -47,7 +51,7 @@ class RunningCheck(Protocol):
 
 
 class CheckFailed(Exception):
-    """Carries the result of a check that cannot go on, inside this package."""
+    """Internal exception that aborts a check and carries its result."""
 
     def __init__(self, result: CheckResult) -> None:
         super().__init__(result.reason)
@@ -56,9 +60,9 @@ class CheckFailed(Exception):
 
 SUCCESS = CheckResult(True, Reason("other", "success"))
 AGAIN = CheckResult(None, Reason("other", "to be made again"))
-"""A check that failed while a connection was held, which may have taken its place (`held`)."""
+"""The result of a check to retry, because an idle connection may have caused its failure."""
 NOTHING_ASKED = CheckResult(True, Reason("other", "unknown"))
-"""Protocol ``none``, in healthagent's word."""
+"""The result for protocol ``none``, with the message that the Go healthagent uses."""
 
 REFUSED = Reason("refused")
 _WORDS = {
@@ -91,9 +95,9 @@ _LOCAL_WORDS = {
     errno.EPERM: "this machine's firewall forbids it",
     errno.EAFNOSUPPORT: "this machine does not speak that kind of address",
 }
-# What the other side can make of an attempt before `connect` returns. All else that fails there
-# never left this machine: connect(2) reports our routes, filters and lack of ports at once, and
-# what a host or router on the way says only later, through SO_ERROR.
+# The only errors from `connect` itself that can come from the remote side. All others are local:
+# connect(2) reports local routing, firewall and port exhaustion errors immediately, whereas errors
+# from remote hosts and routers arrive later through SO_ERROR.
 _REMOTE_AT_ONCE = frozenset({errno.ECONNREFUSED, errno.ECONNRESET, errno.ETIMEDOUT})
 _LOCAL_LATER = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL, errno.ENETDOWN}
@@ -101,17 +105,17 @@ _LOCAL_LATER = frozenset(
 
 
 def failed_at_once(code: int) -> CheckResult:
-    """For an errno of ``socket`` or of ``connect`` itself."""
+    """Return the check result for an errno raised directly by ``socket`` or ``connect``."""
     return _remote(code) if code in _REMOTE_AT_ONCE else _local(code)
 
 
 def failed_later(code: int) -> CheckResult:
-    """For an errno of a connection under way or made."""
+    """Return the check result for an errno on a pending or established connection."""
     return _local(code) if code in _LOCAL_LATER else _remote(code)
 
 
 def failed(text: str) -> CheckResult:
-    """Return a failure of a kind that no decision depends on."""
+    """Return a failed result with the free-form message ``text``."""
     return CheckResult(False, Reason("other", text))
 
 
@@ -121,6 +125,7 @@ def timed_out(timeout_s: float) -> CheckResult:
 
 
 def not_checked(why: str) -> CheckResult:
+    """Return an inconclusive result, for a check that a local problem prevented."""
     return CheckResult(None, Reason("not-checked", bounded_message(why)))
 
 

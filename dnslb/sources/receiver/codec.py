@@ -1,10 +1,11 @@
-"""Monitor lists and statuses as healthd and healthagent write them; pure. Both ends of the protocol
-are here, so that they change together.
+"""Encoding and decoding of the agent protocol: monitor lists and statuses. No I/O.
 
-The *legacy* form is that of the Go programs: a list of ``protocol://ipv4:port``, and statuses in
-the order of that list, which name no protocol. The *rich* form is ours: a list of objects with an
-id, and statuses with that id. A status that could belong to several monitors counts for none: their
-vote is unknown.
+Both the agent's and the receiver's side are here, so that they change together.
+
+The *legacy* format is that of the Go healthd and healthagent: a list of ``protocol://ipv4:port``,
+and statuses in the same order that do not name the protocol. The *rich* format is dnslb's: a list
+of objects with an id, and statuses with that id. If statuses cannot be attributed to one monitor
+and they disagree, the vote is unknown.
 """
 
 from __future__ import annotations
@@ -29,29 +30,36 @@ from dnslb.model.reason import Reason
 
 MONITORS_TYPE = "application/vnd.dnslb.monitors+json"
 DOUBTS_TYPE = "application/vnd.dnslb.doubts+json"
-"""Ids of monitors that other agents see fail. A GET for them is answered when there are some."""
+"""The media type of a long poll for the ids of monitors that other agents see failing."""
 ANEW = "anew:"
-"""Stands there before the id of a monitor that is to be checked whatever the agent believes of it.
-Agents of older releases do not know such an id, and ignore it."""
+"""The prefix of a monitor id in a long poll response that requests an unconditional recheck.
+
+Agents of older releases ignore it as an unknown id.
+"""
 DOUBTS_HEADER = "x-agent-doubts"
-"""A receiver that answers such a GET sends this with its monitor list."""
+"""The header on the monitor list by which a receiver announces support for `DOUBTS_TYPE`."""
 REASONS_HEADER = "x-agent-reasons"
-"""A receiver that sends this with its monitor list knows rich statuses without an address, but with
-a message: the check proves nothing, for that reason."""
+"""The header on the monitor list by which a receiver announces support for inconclusive results.
+
+Such a result is a rich status with no address, whose message gives the reason.
+"""
 DOUBTS_WAIT_S = 25.0
 DOUBTS_MAX = 100
 STATUSES_BYTES_MAX = 1_000_000
-"""What healthd takes in one POST, the Go program: some 12,000 endpoints."""
+"""The largest POST body that the Go healthd accepts: about 12,000 endpoints."""
 BODY_BYTES_MAX = 4_000_000
-"""What dnslb takes: 20,000 endpoints that are down, each with the reason that a healthagent gives
-for it (170 bytes on average), or 10,000 with the longest that dnslb keeps."""
+"""The largest POST body that dnslb accepts.
+
+It fits 20,000 failed endpoints with the Go healthagent's messages (170 bytes on average), or 10,000
+with the longest message that dnslb keeps.
+"""
 
 YEAR_10000 = 253_402_300_800
-"""In seconds since 1970; no certificate ends later (RFC 5280 4.1.2.5)."""
+"""The Unix time that no certificate's expiry can exceed (RFC 5280 4.1.2.5)."""
 
 CONTRADICTION = Reason("other", "this agent's statuses contradict each other")
 UNPRINTABLE = Reason("other", "(message left out)")
-# Cleaning a message that is not plain costs; this many of one report bound the time it takes.
+# Sanitizing a message is slow, so only this many per report are sanitized; the rest are dropped.
 CLEANED_MAX = 200
 
 _FIELDS = {
@@ -65,7 +73,7 @@ _FIELDS = {
 
 
 class Status(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS):
-    """One entry of a legacy POST. IP "" and Port 0: its first check has not ended."""
+    """One entry of a legacy POST. An empty IP and port 0 mean that there is no result yet."""
 
     ip: str
     port: int
@@ -75,7 +83,7 @@ class Status(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS):
 
 
 class RichStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS, omit_defaults=True):
-    """One entry of a POST of type `MONITORS_TYPE`."""
+    """One entry of a POST in the rich format (`MONITORS_TYPE`)."""
 
     id: str
     ip: str
@@ -87,18 +95,22 @@ class RichStatus(msgspec.Struct, gc=False, frozen=True, rename=_FIELDS, omit_def
 
 
 class WireHttp(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`HttpOptions`. ``ca``: certificates in PEM, or the number of the entry that has them."""
+    """The wire form of `HttpOptions`."""
 
     method: Method = "GET"
     headers: dict[str, str] = {}
     body: str = ""
     ca: str | int | None = None
+    """PEM certificates, or the index of an earlier list entry that contains them."""
     server_name: str | None = None
 
 
 class RichMonitor(msgspec.Struct, frozen=True):
-    """One entry of a list of type `MONITORS_TYPE`; times in seconds. If there is ``http``, the URL
-    stands in ``check``: older agents need ``url``, and so leave out what they would check wrong."""
+    """One entry of a monitor list in the rich format (`MONITORS_TYPE`). Times are in seconds.
+
+    If ``http`` is set, the URL is in ``check`` instead of ``url``. Older agents require ``url``, so
+    they skip the entry rather than check it incorrectly.
+    """
 
     id: str
     url: str | msgspec.UnsetType = msgspec.UNSET
@@ -126,7 +138,7 @@ _decode_objects = msgspec.json.Decoder(list[msgspec.Raw]).decode
 _decode_rich_monitor = msgspec.json.Decoder(RichMonitor).decode
 _encode = msgspec.json.encode
 
-# msgspec's message, such as: Expected `int`, got `str` - at `$[3].Port`
+# Parses msgspec's error messages, such as: Expected `int`, got `str` - at `$[3].Port`
 _MESSAGE = re.compile(
     r"(?P<what>.*?)(?: - at `\$(?:\[(?P<index>\d+)\])?\.?(?P<key>[^`]*)`)?", re.DOTALL
 )
@@ -134,47 +146,46 @@ _MESSAGE = re.compile(
 
 @dataclass(frozen=True, slots=True)
 class Matched:
-    """Statuses held against a monitor list: one vote per monitor.
-
-    ``complete``: the agent has checked everything it was given at least once. ``how``: what told
-    the monitors apart. ``strangers``: how many statuses are no monitor's of ours. ``expiring``: as
-    in `Report`.
-    """
+    """The result of matching an agent's statuses to a monitor list: one vote per monitor."""
 
     votes: bytes
     reasons: Mapping[int, Reason]
     complete: bool
+    """Whether the agent has checked each of its monitors at least once."""
     how: How
+    """How the statuses were matched to monitors."""
     strangers: int = 0
+    """The number of statuses that match no monitor."""
     expiring: Mapping[int, float] = field(default_factory=dict)
+    """See `Report.expiring`."""
 
 
 class WireMonitors:
-    """One monitor list in both forms, and what statuses mean against it.
+    """A monitor list encoded in both wire formats, with indexes for matching statuses to it.
 
-    Costs some 30 µs per monitor to make, then it serves as long as the list does.
+    Building it costs about 30 µs per monitor, so it is reused until the list changes.
     """
 
     def __init__(self, monitors: MonitorList) -> None:
         self.monitors = monitors
-        # The legacy list leaves out what old agents cannot parse or would check differently.
+        # The legacy list omits monitors that Go agents cannot parse or would check differently.
         slots = [i for i in monitors.slots if monitors.monitors[i].is_plain]
         plain = [monitors.monitors[i] for i in slots]
         self._slots = slots
         self._ips = [monitor.host for monitor in plain]
         self._ports = [monitor.port for monitor in plain]
-        # Every monitor once, in order: then votes need no translation.
+        # If every monitor appears once and in order, votes need no reindexing.
         self._is_direct = slots == list(range(len(monitors)))
         self._by_address: dict[tuple[str, int], list[int]] = {}
         for i in dict.fromkeys(slots):
             monitor = monitors.monitors[i]
             self._by_address.setdefault((monitor.host, monitor.port), []).append(i)
         self._is_alone = len(self._by_address) == len(slots)
-        """Whether each ip:port has one monitor, so that a place tells no more than it does."""
+        """Whether each ip:port has only one monitor, so that the address identifies it."""
         self._ids = [monitor.id for monitor in monitors.monitors]
         self._index_by_id = monitors.index_by_id
         self.legacy_body = _encode([monitor.plain_url for monitor in plain])
-        # Agents run no commands, whoever names them.
+        # exec checks are never sent: remote agents do not run commands.
         told = [(i, one) for i, one in enumerate(monitors.monitors) if one.protocol != EXEC]
         ca_entries: dict[str, int] = {}
         self.rich_body = _encode(
@@ -184,13 +195,13 @@ class WireMonitors:
             ]
         )
         self.left_out = tuple(m.url for m in monitors.monitors if not m.is_plain)
-        """URLs of the monitors that old agents never see."""
+        """The URLs of the monitors that the legacy list omits."""
 
     def match(self, body: bytes, *, rich: bool, trust_position: bool = True) -> Matched:
-        """The votes in a POST's body; raises `SourceError` with a sentence that names the place.
+        """Parse the body of a POST into votes; raise `SourceError` if it is malformed.
 
-        ``trust_position``: this agent is known to have fetched this very list. Without it the
-        monitors of a legacy list are told apart by ip:port alone.
+        ``trust_position`` means that the agent is known to have fetched this exact list. Without
+        it, legacy statuses are matched by ip:port only.
         """
         if rich:
             told = _decoded(_decode_rich_statuses, body, "status")
@@ -212,25 +223,25 @@ class WireMonitors:
         return self._match_addresses(statuses)
 
     def _are_in_order(self, statuses: list[Status]) -> bool:
-        """Whether each status is of the ip:port at its position, and none is blank."""
+        """Return whether every status has the ip:port expected at its position, with no blanks."""
         return [status.ip for status in statuses] == self._ips and [
             status.port for status in statuses
         ] == self._ports
 
     def _fits(self, statuses: list[Status]) -> bool:
-        """Whether each status is of the ip:port at its position, or blank."""
+        """Return whether every status is blank or has the ip:port expected at its position."""
         return all(
             (status.ip == ip and status.port == port) or _is_blank(status)
             for status, ip, port in zip(statuses, self._ips, self._ports, strict=True)
         )
 
     def _match_addresses(self, statuses: list[Status]) -> Matched:
-        """Every status of an ip:port speaks for each monitor on it; they have to agree."""
+        """Match statuses by ip:port; each applies to all monitors there, and they must agree."""
         found = [(self._by_address.get((s.ip, s.port), ()), s) for s in statuses]
         pairs = ((i, status) for targets, status in found for i in targets)
         strangers = sum(not targets and not _is_blank(status) for targets, status in found)
         matched = _tally(pairs, len(self.monitors), "address", strangers)
-        # A blank status does not say whose it is.
+        # A blank status cannot be attributed to a monitor.
         return replace(matched, complete=not any(map(_is_blank, statuses)))
 
     def _match_ids(self, statuses: list[RichStatus]) -> Matched:
@@ -244,8 +255,10 @@ class WireMonitors:
 
 
 class Matcher:
-    """Matches the statuses of one agent, but only if they or their meaning may have changed.
-    ``counts``: ``unchanged`` is how often they had not."""
+    """Matches one agent's statuses to monitors, and reuses the result while nothing changes.
+
+    Each reuse increments ``counts["unchanged"]``.
+    """
 
     def __init__(self, counts: Counter[str]) -> None:
         self._counts = counts
@@ -261,8 +274,11 @@ class Matcher:
         trust_position: bool,
         read: Callable[[], bytes] | None = None,
     ) -> Matched:
-        """As `WireMonitors.match`. ``read``: takes the statuses out of ``told``, if it has more."""
-        # A hash, since the posts of all agents together can have many megabytes.
+        """Return the votes in ``told``, like `WireMonitors.match`, but cached.
+
+        If ``told`` contains more than the statuses, ``read`` must return just those.
+        """
+        # Keep only a hash, because the bodies of all agents together can take many megabytes.
         basis = (hash(told), wire, rich, trust_position)
         last = self._found
         if last is not None and basis == self._basis:
@@ -271,7 +287,7 @@ class Matcher:
         statuses = told if read is None else read()
         found = wire.match(statuses, rich=rich, trust_position=trust_position)
         if last is not None:
-            # Equal values are the same objects, so that comparing them is fast.
+            # Reuse equal objects, so that later comparisons succeed by identity.
             votes = last.votes if found.votes == last.votes else found.votes
             reasons = last.reasons if found.reasons == last.reasons else found.reasons
             found = replace(found, votes=votes, reasons=reasons)
@@ -280,7 +296,7 @@ class Matcher:
 
 
 def _straight(statuses: Sequence[AnyStatus], how: How) -> Matched:
-    """All monitors checked, in their own order: how nearly every report looks."""
+    """Convert statuses to votes in the common case: one per monitor, in order, none blank."""
     votes = bytes([DOWN - status.healthy for status in statuses])
     if how == "id":
         told = [i for i, status in enumerate(statuses) if status.message]
@@ -292,7 +308,7 @@ def _straight(statuses: Sequence[AnyStatus], how: How) -> Matched:
 def _tally(
     pairs: Iterable[tuple[int, AnyStatus]], count: int, how: How, strangers: int = 0
 ) -> Matched:
-    """One vote per monitor out of (monitor, status); statuses that disagree make it unknown."""
+    """Combine (monitor index, status) pairs into votes; conflicting statuses give unknown."""
     votes = bytearray(count)
     spoken: dict[int, AnyStatus] = {}
     contradicted: dict[int, Reason] = {}
@@ -318,8 +334,10 @@ def _is_blank(status: Status | RichStatus) -> bool:
 
 
 def _reasons(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, Reason]:
-    """What agents say of what is not well. That a check succeeded needs no words; only the legacy
-    form has some."""
+    """Return the failure or warning reason in each status, by monitor index.
+
+    The "success" messages of the legacy format are skipped.
+    """
     reasons: dict[int, Reason] = {}
     cleaned = 0
     for i, status in statuses:
@@ -340,7 +358,10 @@ def _reasons(statuses: Iterable[tuple[int, AnyStatus]]) -> dict[int, Reason]:
 def _to_wire_http(
     options: HttpOptions | None, entry: int, ca_entries: dict[str, int]
 ) -> WireHttp | None:
-    """``ca_entries``: the first entry with each CA, since thousands may have the same."""
+    """Return the wire form of ``options``, sending each CA only once per list.
+
+    ``ca_entries`` records the first entry that contains each CA, because thousands may share one.
+    """
     if options is None:
         return None
     ca: str | int | None = None
@@ -352,7 +373,10 @@ def _to_wire_http(
 
 
 def _from_wire_http(wire: WireHttp, entry: int, cas: dict[int, str]) -> HttpOptions:
-    """``cas``: by entry. Values have no source here, so nothing shows them."""
+    """Decode HTTP options; ``cas`` collects the CA certificates by list entry.
+
+    The decoded values have no ``source``, so they are never displayed.
+    """
     ca = cas.get(wire.ca) if isinstance(wire.ca, int) else wire.ca
     if wire.ca is not None and ca is None:
         raise InvalidValue(f"entry {wire.ca}, whose CA it has, has none")
@@ -386,24 +410,23 @@ def _to_rich(monitor: Monitor, names: tuple[str, ...], http: WireHttp | None) ->
 
 @dataclass(frozen=True)
 class Announced:
-    """A monitor list as an agent got it.
-
-    ``monitors``: those it understands, each once. ``entries``: for each entry of the list the
-    index of its monitor, or None where ``problems`` says why not. ``ids``: rich form only.
-    """
+    """A monitor list as an agent received it."""
 
     rich: bool
     monitors: MonitorList = MonitorList()
+    """The distinct monitors that the agent could parse."""
     entries: tuple[int | None, ...] = ()
+    """For each list entry, the index of its monitor; None if it is invalid (see ``problems``)."""
     ids: tuple[str, ...] = ()
+    """The id of each entry; empty in the legacy format."""
     problems: tuple[str, ...] = ()
 
 
 def read_monitors(body: bytes, *, rich: bool, interval_s: float = 1.0) -> Announced:
-    """A fetched list; ``interval_s`` is for the legacy form, which names none.
+    """Parse a fetched monitor list. ``interval_s`` applies to the legacy format, which has none.
 
-    One entry that is not understood spoils only itself: it is never checked, so it is no vote.
-    Raises `SourceError` when it is no list at all.
+    An invalid entry affects only itself: it is never checked and gets no vote. Raises `SourceError`
+    if the body is not a list.
     """
     index: dict[Monitor, int] = {}
     names: list[tuple[str, ...]] = []
@@ -469,12 +492,14 @@ def write_statuses(
     expiring: Mapping[int, float] = MappingProxyType({}),
     has_reasons: bool = False,
 ) -> bytes:
-    """The body to POST: one status per entry of the list, in its form and order.
+    """Encode an agent's votes as a POST body, in the format and order of the fetched list.
 
-    ``votes`` and ``reasons`` go by ``announced.monitors``. ``changed``: indices whose vote is
-    another than in the last POST. An unknown vote is a blank status: not checked yet. When all
-    was checked (``complete``) and the vote is unknown all the same, the rich form leaves it out, or
-    says why if ``has_reasons``.
+    ``votes`` and ``reasons`` are indexed like ``announced.monitors``. ``changed`` holds the indexes
+    whose vote differs from the last POST.
+
+    An unknown vote is sent as a blank status, which means "not checked yet". Once all monitors have
+    been checked (``complete``), the rich format omits unknown votes instead, or gives their reason
+    if ``has_reasons``.
     """
     messages = {i: encode_reason(reason) for i, reason in reasons.items()}
     body = b""
@@ -493,12 +518,12 @@ def write_statuses(
                 of_unknown,
             )
             for slot, i in enumerate(announced.entries)
-            # In the legacy form the place counts: there is no leaving out.
+            # The legacy format is positional, so no entry can be omitted.
             if not announced.rich
             or (i is not None and (not complete or votes[i] != UNKNOWN or i in of_unknown))
         ]
         body = _encode(statuses)
-        # A mass failure has many messages: it must not become too large to be told.
+        # In a mass failure, shorten the messages until the body fits the size limit.
         if len(body) <= STATUSES_BYTES_MAX:
             break
     return body
@@ -515,7 +540,10 @@ def _to_status(
     expiring: Mapping[int, float],
     of_unknown: Mapping[int, str],
 ) -> Status | RichStatus:
-    """``of_unknown``: the messages of votes that are unknown, though their checks have ended."""
+    """Build the status of one list entry.
+
+    ``of_unknown`` has the messages of inconclusive checks.
+    """
     ip, port, healthy, message = "", 0, False, ""
     if i is not None and votes[i] != UNKNOWN:
         monitor = announced.monitors.monitors[i]
@@ -537,12 +565,12 @@ def write_doubts(ids: Iterable[str]) -> bytes:
 
 
 def read_doubts(body: bytes) -> list[str]:
-    """Raises `SourceError`."""
+    """Parse the monitor ids in a `DOUBTS_TYPE` response. Raises `SourceError`."""
     return _decoded(_decode_ids, body, "doubt")[:DOUBTS_MAX]
 
 
 def _decoded(decode: Callable[[bytes], Decoded], body: bytes, noun: str) -> Decoded:
-    """Translates what msgspec raises into a sentence that counts entries from one."""
+    """Decode ``body``; on failure raise a `SourceError` that names the entry, counting from 1."""
     try:
         return decode(body)
     except RecursionError as error:
@@ -553,7 +581,7 @@ def _decoded(decode: Callable[[bytes], Decoded], body: bytes, noun: str) -> Deco
         match = _MESSAGE.fullmatch(str(error))
         assert match is not None
         what = match["what"].replace("`", "")
-        if what[1:2].islower():  # not an abbreviation
+        if what[1:2].islower():  # keep acronyms in upper case
             what = what[0].lower() + what[1:]
         if match["index"] is not None:
             place = f"{noun} {int(match['index']) + 1}"

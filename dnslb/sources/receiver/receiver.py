@@ -1,8 +1,9 @@
-"""The healthd-compatible receiver: agents fetch the monitor list by GET and POST their statuses.
+"""The healthd-compatible HTTPS server from which agents GET monitors and to which they POST
+statuses.
 
-An agent speaks only for itself: a post counts when the client certificate names the agent in
-X-Agent-Name and that agent is configured. Anything else is refused, counted and logged, and does
-not affect other agents.
+An agent can report only for itself: the name in X-Agent-Name must be in its client certificate and
+in the configuration. Any other request is rejected, counted and logged, and does not affect other
+agents.
 """
 
 from __future__ import annotations
@@ -50,13 +51,13 @@ POSTS_BURST = 50.0
 LISTS_PER_S = 5.0
 LISTS_BURST = 20.0
 DOUBT_S_MAX = 2.0
-"""Later the regular checks have found it, too."""
+"""A recheck request is dropped after this long, when regular checks have found the failure too."""
 WAITING_MAX = 32
-"""Requests of one agent that wait for their turn; more are told to come back later."""
+"""The limit on one agent's POSTs that wait for the rate limit; further ones get status 429."""
 
 
 class RateLimit:
-    """A token bucket; the time is an argument."""
+    """A token bucket rate limiter. The current time is passed in."""
 
     def __init__(self, per_s: float, burst: float) -> None:
         self._per_s = per_s
@@ -65,7 +66,7 @@ class RateLimit:
         self._at_mono: float | None = None
 
     def take(self, at_mono: float) -> bool:
-        """Whether one more is within the allowance; if so, it is used."""
+        """Take a token if one is available, and return whether it was."""
         self._refill(at_mono)
         if self._left < 1:
             return False
@@ -73,7 +74,7 @@ class RateLimit:
         return True
 
     def reserve(self, at_mono: float) -> float:
-        """Uses the next one in advance; in so many seconds it is within the allowance."""
+        """Take a token in advance, and return the seconds to wait until it is available."""
         self._refill(at_mono)
         self._left -= 1
         return max(0.0, -self._left / self._per_s)
@@ -87,7 +88,7 @@ class RateLimit:
 
 @dataclass(frozen=True, slots=True)
 class Post:
-    """One POST: its body, its form, and the instant at which its last byte arrived."""
+    """An agent's POST: its body, its format, and when its last byte arrived."""
 
     body: bytes
     rich: bool
@@ -95,12 +96,12 @@ class Post:
 
 
 class TooFast(SourceError):
-    """An agent posts faster than it may. Its newest post is kept, and reported in its turn."""
+    """An agent exceeds the POST rate limit. Its newest POST is kept and delivered later."""
 
 
 @dataclass(slots=True)
 class _Turn:
-    """Posts that wait for the same moment; only the newest of them is reported."""
+    """The POSTs of one agent that wait for the next token; only the newest is delivered."""
 
     post: Post
     waiting: int = 0
@@ -109,7 +110,7 @@ class _Turn:
 
 
 class DoubtQueue:
-    """What others see fail, until the agent has fetched it."""
+    """The monitor ids that one agent should recheck, queued until its long poll fetches them."""
 
     def __init__(self) -> None:
         self.polls = RateLimit(POSTS_PER_S, POSTS_BURST)
@@ -125,8 +126,10 @@ class DoubtQueue:
             self._reader.set()
 
     async def wait(self, closing: trio.Event, clock: Clock) -> list[str]:
-        """Returns as soon as there is any, at the latest after `DOUBTS_WAIT_S`. Only the newest
-        reader gets them: the connection of an older one may be gone."""
+        """Wait up to `DOUBTS_WAIT_S` for queued ids, then remove and return them.
+
+        Only the newest waiter receives them, because an older one's connection may be gone.
+        """
         reader = self._reader = trio.Event()
         self._forget_old(clock.now().mono)
         if not self._told_at:
@@ -143,12 +146,13 @@ class DoubtQueue:
 
 
 class AgentPosts:
-    """Turns one agent's posts into reports, in the order of their arrival.
+    """Converts one agent's POSTs into reports, in order of arrival.
 
-    The newest post is always delivered in the end, and none after a newer one. Above the rate posts
-    wait, and the newest replaces the others. ``positions_trusted``: whether an agent that last
-    fetched the given list (None: from another process, or never) can be taken to have the order of
-    this one.
+    The newest POST is always delivered eventually, and never before an older one. Above the rate
+    limit, POSTs wait and the newest replaces the others.
+
+    ``positions_trusted`` returns whether statuses may be matched by position, given the list that
+    the agent last fetched from this process (None if it has not).
     """
 
     def __init__(
@@ -162,7 +166,7 @@ class AgentPosts:
         self.agent = agent
         self.lists = RateLimit(LISTS_PER_S, LISTS_BURST)
         self.fetched: WireMonitors | None = None
-        """The list that this agent was last given in the legacy form."""
+        """The list that this agent last fetched in the legacy format."""
         self.doubts = DoubtQueue()
         self._posts = RateLimit(POSTS_PER_S, POSTS_BURST)
         self._deliver = deliver
@@ -176,10 +180,11 @@ class AgentPosts:
     async def add(
         self, post: Post, wire: Callable[[], WireMonitors], nursery: trio.Nursery
     ) -> None:
-        """Returns when this post, or a newer one, was reported.
+        """Process a POST, and return once it or a newer one has been delivered.
 
-        Above the rate, a task in ``nursery`` does it later, also if the caller gives up.
-        Raises `SourceError` when it is malformed, `TooFast` when too many wait already.
+        Above the rate limit, a task in ``nursery`` delivers it later, even if the caller is
+        cancelled. Raises `SourceError` if it is malformed, and `TooFast` if too many are already
+        waiting.
         """
         turn = self._turn
         if turn is None:
@@ -233,21 +238,22 @@ class AgentPosts:
 log = logging.getLogger(__name__)
 
 LIMITS = Limits(
-    # One byte more than is taken, so that the answer to a body too large is healthd's.
+    # One byte above the limit, so that an oversized body gets the same response as from healthd.
     body_bytes_max=BODY_BYTES_MAX + 1,
-    # Well above any keep-alive interval: no post should meet a connection just closed.
+    # Well above any keep-alive interval, so that a POST does not race with an idle close.
     idle_s=300.0,
 )
 POSITION_SETTLES_S = 120.0
-"""Four times an agent's sync interval: by then all have fetched a new list from someone."""
+"""How long a list must be unchanged before all agents are assumed to have it: four sync intervals.
+"""
 
 Agents = Callable[[], Collection[str]]
 
 
 class HealthdReceiver:
-    """A `Source`. ``agents``: who is configured, asked at each request.
+    """A `Source` that receives reports from remote agents over HTTPS with mutual TLS.
 
-    ``counters`` are monotonic totals by name, ``http`` the listener's own; both are for metrics.
+    ``agents`` returns the configured agent names, and is called for each request.
     """
 
     def __init__(
@@ -285,40 +291,42 @@ class HealthdReceiver:
 
     @property
     def counters(self) -> Mapping[str, int]:
-        """Totals since the start: ``posts``, ``unchanged``, ``coalesced``, ``lists``, and
-        ``refused_...`` by why."""
+        """Request counts since startup, for the metrics.
+
+        The names are ``posts``, ``unchanged``, ``coalesced``, ``lists`` and ``refused_<reason>``.
+        """
         return self._counts
 
     @property
     def http(self) -> HttpStats:
-        """The HTTP server's own counts, handshakes included."""
+        """The HTTP server's statistics, including TLS handshakes."""
         return self._server.stats
 
     @property
     def port(self) -> int:
-        """The port that is listened on, once open."""
+        """The listening port; once open, the port that is actually bound."""
         return bound_port(self._listeners[0]) if self._listeners else self._port
 
     @property
     def tls_problem(self) -> TlsError | None:
-        """Why the newest certificate files are not in force, if they are not."""
+        """The error that prevented reloading the certificate files, if any."""
         return self._tls.problem if self._tls else None
 
     def doubt(self, monitors: Iterable[Monitor], seen_by: str) -> None:
-        """Tells all other agents that wait for it that ``seen_by`` sees these fail."""
+        """Ask all agents except ``seen_by`` to recheck monitors that ``seen_by`` sees failing."""
         ids, now = [monitor.id for monitor in monitors], self._clock.now()
         for name, posts in self._posts_of.items():
             if name != seen_by:
                 posts.doubts.add(ids, now.mono)
 
     def recheck(self, monitors: Iterable[Monitor]) -> None:
-        """Asks all agents that wait for it to check these at once."""
+        """Ask all agents to check the given monitors immediately, regardless of their votes."""
         ids, now = [ANEW + monitor.id for monitor in monitors], self._clock.now()
         for posts in self._posts_of.values():
             posts.doubts.add(ids, now.mono)
 
     async def open(self) -> None:
-        """Reads the certificates and opens the sockets; `run` does so when nobody has.
+        """Load the certificates and open the listening sockets, unless that is done already.
 
         Raises `TlsError` or `ListenError`.
         """
@@ -328,13 +336,13 @@ class HealthdReceiver:
         self._listeners = await open_tcp(self._port, self._host)
 
     async def aclose(self) -> None:
-        """Closes the sockets of a receiver that never ran, or has ended."""
+        """Close the listening sockets. Must not be called while the server is running."""
         for listener in self._listeners:
             await listener.aclose()
         self._listeners = ()
 
     async def run(self, deliver: Deliver, monitors: Watched[MonitorList]) -> None:
-        """Serves until cancelled. Raises `TlsError` or `ListenError` when it cannot start."""
+        """Serve agents until cancelled. Raises `TlsError` or `ListenError` if it cannot start."""
         await self.open()
         try:
             async with trio.open_nursery() as nursery:
@@ -366,13 +374,16 @@ class HealthdReceiver:
     async def _announce(self, monitors: MonitorList) -> None:
         if self._wire_at_mono is not None and monitors == self._wire.monitors:
             return
-        # In a thread: ten thousand monitors take longer than the event loop may stand still.
+        # Encode in a thread, because ten thousand monitors would stall the event loop.
         wire = await trio.to_thread.run_sync(WireMonitors, monitors)
         self._wire, self._wire_at_mono = wire, self._clock.now().mono
 
     def _positions_trusted(self, fetched: WireMonitors | None) -> bool:
-        """Old agents' statuses name no protocol: their order means something only when they
-        fetched this very list. They may have fetched it elsewhere, which takes them some time."""
+        """Return whether an agent's legacy statuses may be matched to monitors by position.
+
+        The agent must have the current list: either it fetched it here, or the list is old enough
+        to have been fetched elsewhere.
+        """
         assert self._wire_at_mono is not None
         settled_s = self._clock.now().mono - self._wire_at_mono
         return fetched is self._wire or settled_s >= POSITION_SETTLES_S
@@ -403,7 +414,7 @@ class HealthdReceiver:
         return Response()
 
     def _authenticated(self, request: Request) -> str:
-        """The agent that this is, beyond doubt and configured; raises `HttpError`."""
+        """Authenticate the request and return the configured agent's name, or raise `HttpError`."""
         name = request.headers.get("x-agent-name", "")
         if not name:
             raise self._refusal("no_name", 400, "Expected the header X-Agent-Name.")
@@ -508,7 +519,7 @@ class HealthdReceiver:
         self._refused.add(severity, bounded_message(name), peer.account, sentence, step)
 
     def _on_refused(self, kind: Refusal, peer: Peer, sentence: str) -> None:
-        """What the server refused before it was a request; how often is in `http`."""
+        """Log a connection that the HTTP server rejected before reading a request."""
         if kind in (Refusal.DISCONNECTED, Refusal.EVICTED, Refusal.GRACE_ENDED):
             return
         self._warn((kind, peer.account), "%s: %s", peer, bounded_message(sentence))

@@ -1,6 +1,6 @@
-"""Alerts about agents that reach this instance, and are refused.
+"""Alerts about agents whose requests this instance rejects.
 
-Without them an agent would only be silent, and its reason stand in two logs.
+Without them, such an agent would only appear as not reporting, with the cause buried in the logs.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dnslb.ports import Alerts
 
 AGENT_REFUSED = "agent-refused"
 TOLD_S = 75.0
-"""An agent of any release tries again within half a minute."""
+"""How long an alert lasts after the last rejection. Agents of all releases retry within 30 s."""
 LOOK_S = 5.0
 NAMES_MAX = 100
 
@@ -28,8 +28,11 @@ class _Refused:
 
 
 class RefusedAgents:
-    """``account``: whose connection it is (`Peer.account`); another machine may use the same name,
-    and be accepted."""
+    """Raises an alert for each rejected agent, and clears it on success or when attempts stop.
+
+    ``account`` identifies the client (`Peer.account`), so that another machine that is accepted
+    under the same name does not clear the alert.
+    """
 
     def __init__(self, alerts: Alerts, clock: Clock) -> None:
         self._alerts = alerts
@@ -49,7 +52,7 @@ class RefusedAgents:
             self._clear(name)
 
     async def run(self) -> None:
-        """Forgets those that do not try any more; until cancelled."""
+        """Clear the alerts of agents that have stopped retrying; runs until cancelled."""
         while True:
             await trio.sleep(LOOK_S)
             since = self._clock.now().mono - TOLD_S

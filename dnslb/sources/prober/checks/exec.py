@@ -1,5 +1,8 @@
-"""The check ``exec``: a command of the operator, with the exit codes of Nagios plugins
-(https://nagios-plugins.org/doc/guidelines.html). It sees no secret of the daemon."""
+"""The ``exec`` check: runs a configured command and interprets Nagios plugin exit codes.
+
+The command's environment contains none of the daemon's secrets. For the exit codes, see
+https://nagios-plugins.org/doc/guidelines.html.
+"""
 
 from __future__ import annotations
 
@@ -14,14 +17,13 @@ from dnslb.net.subprocesses import run_command, without_secrets
 from dnslb.sources.prober.result import SUCCESS, CheckResult, failed, not_checked
 
 AT_ONCE_MAX = 16
-"""Commands that run at the same time."""
+"""The maximum number of check commands that run concurrently."""
 
 
 async def check(monitor: Monitor) -> CheckResult:
-    """Without a time-out: it is killed when it is cancelled.
+    """Run the monitor's command and return the result; cancelling the call kills the command.
 
-    Nagios, too, takes a host for up while its check says WARNING, unless it is told otherwise
-    (use_aggressive_host_checking).
+    WARNING counts as healthy, as it does in Nagios by default (use_aggressive_host_checking).
     """
     program = monitor.arguments[0]
     try:
@@ -31,7 +33,7 @@ async def check(monitor: Monitor) -> CheckResult:
     except (OSError, ValueError) as error:
         why = (error.strerror if isinstance(error, OSError) else None) or str(error)
         return not_checked(f"{program} cannot be started: {why}")
-    said = end.last_words.partition("|")[0].strip()  # performance data follows
+    said = end.last_words.partition("|")[0].strip()  # strip performance data
     if end.code == CRITICAL or end.code in monitor.dead_codes:
         return failed(bounded_message(said or f"{program} ended with code {end.code}"))
     if end.code == OK:

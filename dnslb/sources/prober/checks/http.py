@@ -1,9 +1,9 @@
-"""The checks ``http`` and ``https``: one request over a new connection. The status code decides,
-and the body where the monitor expects something of it.
+"""The ``http`` and ``https`` checks, which send each request over a new connection.
 
-Every connection goes to the monitor's own address, those of redirects included, so no check asks
-DNS. Over TLS the certificate must be for the host that is asked: the monitor's address, its host
-header, or where a redirect leads.
+The result depends on the status code and, if configured, the body. Every connection goes to the
+monitor's own address, even after a redirect, so a check never queries DNS. With TLS, the
+certificate must match the requested host: the monitor's address, its Host header, or the redirect
+target.
 """
 
 from __future__ import annotations
@@ -55,13 +55,13 @@ from dnslb.sources.prober.result import (
 _PORTS = {"http": 80, "https": 443}
 _HAS_SITE = re.compile(HAS_SITE)
 _SHOWN_MAX = 100
-# What a request's target may hold besides letters and digits (RFC 3986 2.2), and the percent sign
-# of what is encoded already.
+# The characters allowed in a request target besides letters and digits (RFC 3986 2.2), plus "%" so
+# that existing escapes are preserved.
 _TARGET_SAFE = "!$%&'()*+,/:;=?@[]~"
 
 
 class RedirectRefused(Exception):
-    """A redirect that is not followed; ``reason`` lacks only the status code."""
+    """A redirect cannot be followed. The caller adds the status code to ``reason``."""
 
     def __init__(self, reason: Reason) -> None:
         super().__init__(reason)
@@ -69,28 +69,28 @@ class RedirectRefused(Exception):
 
 
 class RequestTarget(NamedTuple):
-    """What one request asks for: the monitor's own target, or where a redirect leads.
-
-    ``port``: of the monitor's address, to which every connection goes. ``host``: for whom the
-    certificate must be. ``authority``: the Host header. ``method``: None for the monitor's own.
-    """
+    """The destination of one HTTP request: the monitor's own URL or a redirect target."""
 
     secure: bool
     host: str
+    """The host name that the certificate must match."""
     port: int
+    """The port to connect to, always on the monitor's own address."""
     authority: str
+    """The value of the Host header."""
     target: str
     redirected: bool = False
     method: Method | None = None
+    """The request method; None uses the monitor's."""
 
     def __str__(self) -> str:
-        """Its URL for people. Without the query, which may be another each time."""
+        """Return the URL for display, without the query, which may differ on each request."""
         url = f"{_scheme(self.secure)}://{self.authority}{re.split('[?;]', self.target)[0]}"
         return url if len(url) <= _SHOWN_MAX else url[: _SHOWN_MAX - 1] + "…"
 
 
 def first_target(monitor: Monitor) -> RequestTarget:
-    """What the monitor itself names."""
+    """Return the target of a check's first request, as configured in the monitor."""
     return RequestTarget(
         secure=monitor.protocol == "https",
         host=server_name(monitor),
@@ -101,8 +101,10 @@ def first_target(monitor: Monitor) -> RequestTarget:
 
 
 def server_name(monitor: Monitor) -> str:
-    """Whom the certificate must be for. Python sends it as SNI unless it is an address. Names have
-    no final dot there (RFC 6066, 3)."""
+    """Return the TLS server name for a monitor, without a trailing dot (RFC 6066, 3).
+
+    The certificate must match it. Python also sends it as SNI, unless it is an IP address.
+    """
     if monitor.http is not None and monitor.http.server_name is not None:
         return monitor.http.server_name.removesuffix(".")
     if monitor.host_header is None:
@@ -113,9 +115,10 @@ def server_name(monitor: Monitor) -> str:
 def redirect_target(
     monitor: Monitor, place: RequestTarget, location: bytes, names: Collection[str]
 ) -> RequestTarget:
-    """The target of ``location``, found at ``place``. Only a redirect to the endpoint itself is
-    followed: to its address, its host header, or a name or address that it is published under.
-    Raises `RedirectRefused`.
+    """Resolve the Location header of the response to ``place`` into the next request target.
+
+    Only redirects to the endpoint itself are followed: to its address, its Host header, or a name
+    or address under which it is published. Raises `RedirectRefused` for any other.
     """
     text = location.decode("utf-8", "surrogateescape")
     try:
@@ -139,8 +142,10 @@ def redirect_target(
 
 
 def _authority(scheme: str, host: str, port: int) -> str:
-    """As browsers and curl send it: without the port that the scheme implies. Servers repeat it in
-    redirects to https."""
+    """Return ``host[:port]``, omitting the scheme's default port as browsers and curl do.
+
+    This matters because servers copy the value into their redirects to https.
+    """
     host = f"[{host}]" if ":" in host else host
     return host if port == _PORTS.get(scheme, 0) else f"{host}:{port}"
 
@@ -150,8 +155,11 @@ def _scheme(secure: bool) -> str:
 
 
 def _origin(monitor: Monitor) -> tuple[str, str, int]:
-    """Scheme, host and port by which the endpoint is asked. With a host header these say nothing of
-    the port that is connected to: a redirect to the same origin has to come back to that."""
+    """Return the scheme, host and port of the request as the server sees them.
+
+    With a configured Host header, this port may differ from the one connected to. A redirect to the
+    same origin must then go to the monitor's port again.
+    """
     if monitor.host_header is None:
         return monitor.protocol, monitor.host, monitor.port
     host, port = _split(monitor.host_header)
@@ -159,7 +167,7 @@ def _origin(monitor: Monitor) -> tuple[str, str, int]:
 
 
 def _split(authority: str) -> tuple[str, int | None]:
-    """Host and port of a Host header."""
+    """Split a Host header into the host and the port, if any."""
     if authority.startswith("["):
         host, _, rest = authority[1:].partition("]")
         port = rest.removeprefix(":")
@@ -171,7 +179,7 @@ def _split(authority: str) -> tuple[str, int | None]:
 
 
 def _host(parts: SplitResult) -> str:
-    """Raises ValueError for a URL without a host, or with one that is no name."""
+    """Return the canonical host of a URL; raise ValueError if it has none."""
     if not parts.hostname:
         raise ValueError("a URL without a host")
     return _canonical(parts.hostname)
@@ -191,12 +199,12 @@ def _canonical(host: str) -> str:
 def _is_own(host: str, monitor: Monitor, names: Iterable[str]) -> bool:
     if host in (monitor.host, _canonical(server_name(monitor))):
         return True
-    # A wildcard publishes all that is below it.
+    # A wildcard name matches all of its subdomains.
     return any(host == name or (name[:2] == "*." and host.endswith(name[1:])) for name in names)
 
 
 def _target(text: str) -> str:
-    """``text`` as the target of a request: absolute, encoded, without a fragment."""
+    """Return ``text`` as a request target: an absolute, percent-encoded path without a fragment."""
     target = text.partition("#")[0]
     target = target if target.startswith("/") else f"/{target}"
     return quote(target, safe=_TARGET_SAFE, errors="surrogateescape")
@@ -205,16 +213,16 @@ def _target(text: str) -> str:
 DAY_S = 86_400.0
 SOON_S = 14 * DAY_S
 SOON_SHARE = 1 / 6
-"""Of its whole time, for a certificate that is made for days."""
+"""A short-lived certificate counts as expiring only in this last fraction of its lifetime."""
 
 
 class Trust:
-    """The TLS contexts of https checks: one for all, and one for each CA that monitors name. A
-    machine that trusts no CA can judge no server: its https checks prove nothing.
+    """The TLS contexts of https checks: a default one, and one per CA configured in a monitor.
 
-    ``expiring``: when certificates of endpoints end, in seconds since 1970, if that is soon.
+    If the machine has no CA certificates, https checks are inconclusive rather than failed.
 
-    ``files``: the CA file to use instead of the machine's, and a client certificate to show.
+    ``files`` optionally replaces the system CAs and supplies a client certificate. ``expiring``
+    maps monitors to the Unix time at which their certificate expires, if that is soon.
     """
 
     def __init__(self, files: TlsFiles | None = None) -> None:
@@ -224,13 +232,15 @@ class Trust:
         self.expiring: dict[Monitor, float] = {}
 
     async def prepare(self) -> None:
-        """Reads the certificates, again if they were read before: some 20 ms, in a thread."""
+        """Load or reload the CA certificates, in a thread because it takes about 20 ms."""
         self._by_ca.clear()
         self._context = await trio.to_thread.run_sync(self._build)
 
     def context(self, ca_pem: str | None = None) -> ssl.SSLContext:
-        """What was read last, or the context for another CA. Raises `CheckFailed` when that is of
-        no use."""
+        """Return the default TLS context, or the one that trusts ``ca_pem``.
+
+        Raises `CheckFailed` if the context could not be built.
+        """
         if ca_pem is not None:
             context = self._by_ca.get(ca_pem)
             if context is None:
@@ -242,11 +252,11 @@ class Trust:
         return context
 
     def retain(self, monitors: Container[Monitor]) -> None:
-        """Forgets what is known of others."""
+        """Forget the certificate expiry times of all monitors except the given ones."""
         self.expiring = {one: ends for one, ends in self.expiring.items() if one in monitors}
 
     def note_certificate(self, monitor: Monitor, certificate: Mapping[str, Any]) -> None:
-        """``certificate``: what ``getpeercert()`` gives of one that was verified."""
+        """Record whether a verified certificate, as returned by ``getpeercert()``, expires soon."""
         begins, ends = (
             ssl.cert_time_to_seconds(certificate[key]) for key in ("notBefore", "notAfter")
         )
@@ -266,40 +276,43 @@ class Trust:
 
 
 REQUESTS_MAX = 10
-"""Of one check; where Go's http.Client stops, too (net/http, defaultCheckRedirect)."""
+"""The maximum number of requests per check, as in Go's net/http (defaultCheckRedirect)."""
 CHUNK = 4096
 _HUNG_UP_CODES = frozenset({errno.ECONNRESET, errno.EPIPE})
 _TOO_MANY = failed(f"stopped after {REQUESTS_MAX} redirects")
 _NOT_YET_VALID = 9  # x509_vfy.h
 _CERTIFICATE_REASONS = {10: Reason("certificate-expired"), 62: Reason("certificate-name")}
-"""By X509_V_ERR_* code."""
+"""Failure reasons by OpenSSL's X509_V_ERR_* code."""
 
 _Stream = trio.abc.Stream
 
 
 class Keeper(Protocol):
-    """Takes the connections of good answers, to keep them open."""
+    """The services that the prober offers to an HTTP check.
+
+    It takes over connections, limits TLS handshakes and runs regular expressions.
+    """
 
     def begin(self, port: int) -> bool:
-        """A request to this port of the endpoint begins; whether its connection is wanted."""
+        """Announce a request to ``port``; return whether its connection should be kept alive."""
 
     def connected(self) -> None:
-        """The endpoint has taken the connection of the request that has begun."""
+        """Report that the endpoint has accepted the current request's connection."""
 
     def keep(self, sock: socket.socket) -> None:
-        """Takes the connection of the last request."""
+        """Take over the last request's socket, to keep it open as an idle connection."""
 
     def dismiss(self, sock: socket.socket) -> None:
-        """Takes the connection of an answer that has decided, to close it behind the rest."""
+        """Take over a socket, to close it once the rest of the response has arrived."""
 
     async def wait_for_server(self, port: int) -> None:
-        """Returns when a handshake may begin, since servers have time for it."""
+        """Wait until the concurrency limit allows another TLS handshake."""
 
     async def wait_turn(self) -> None:
-        """Returns when there is time for what takes some milliseconds of CPU."""
+        """Wait for a turn to do CPU-intensive work, such as verifying a certificate."""
 
     async def search(self, expression: str, body: bytes) -> bool | None:
-        """Whether a regular expression matches anywhere; None if that takes too long."""
+        """Return whether ``expression`` matches in ``body``; None if the search times out."""
 
 
 async def check(
@@ -310,10 +323,10 @@ async def check(
     *,
     redirected_to: RequestTarget | None = None,
 ) -> CheckResult:
-    """Whether the answer's status code is one of those expected; without a time-out.
+    """Run an HTTP check, following redirects. The caller enforces the timeout.
 
-    ``names``: the names and addresses that the endpoint is published under, which redirects may
-    lead to. ``redirected_to``: by an answer to a first request, which somebody else has made.
+    ``names`` are the endpoint's published names and addresses, to which redirects may lead.
+    ``redirected_to`` continues a check whose first request was made elsewhere and got a redirect.
     """
     trust = trust or Trust()
     place = redirected_to or first_target(monitor)
@@ -324,7 +337,7 @@ async def check(
             if not isinstance(result, CheckResult):
                 place = result
             elif result.healthy and (expression := expression_of(monitor)) is not None:
-                if expression == HAS_SITE:  # it takes no time, so it needs no process
+                if expression == HAS_SITE:  # known to be fast, so it can run in-process
                     has_site = _HAS_SITE.search(answer.body.decode(errors="replace"))
                     return result if has_site else _told(place, CheckResult(False, NO_SITE))
                 assert keeper is not None, "a regular expression needs a process"
@@ -337,7 +350,7 @@ async def check(
 
 
 class GoodAnswer(CheckResult):
-    """`SUCCESS` by an answer with this status code."""
+    """A successful `CheckResult` that also carries the HTTP status code."""
 
     status: int
 
@@ -357,14 +370,17 @@ def _bad(status: int) -> CheckResult:
 def judge(
     monitor: Monitor, place: RequestTarget, answer: Answer, names: Collection[str]
 ) -> CheckResult | RequestTarget:
-    """What an answer proves, or where it redirects to. An expression is still to be searched."""
+    """Evaluate a response, and return the check's result or the redirect target.
+
+    A regular expression for the body is left for the caller to apply.
+    """
     if answer.is_expected:
         text = "" if monitor.http is None else monitor.http.text
         if text.encode() in answer.body:
             return _good(answer.status)
         return _told(place, failed(f"the answer lacks {text!r}"))
     if answer.status == SWITCHING_PROTOCOLS:
-        return NOT_HTTP  # nobody asked for another protocol
+        return NOT_HTTP  # we never request an upgrade
     if not answer.location:
         return _told(place, _bad(answer.status))
     try:
@@ -375,15 +391,17 @@ def judge(
 
 
 def _method_after(monitor: Monitor, place: RequestTarget, status: int) -> Method | None:
-    """RFC 9110, 15.4: behind a 303 a GET or HEAD follows, and behind a 301 or 302 a POST becomes a
-    GET, as in every browser."""
+    """Return the method for the request that follows a redirect (RFC 9110, 15.4).
+
+    As in browsers, 303 turns every method but HEAD into GET, and 301 and 302 turn POST into GET.
+    """
     method = place.method or ("GET" if monitor.http is None else monitor.http.method)
     becomes_get = method == "POST" if status in (301, 302) else status == 303 and method != "HEAD"
     return "GET" if becomes_get else place.method
 
 
 def expression_of(monitor: Monitor) -> str | None:
-    """The regular expression that the answer must match."""
+    """Return the regular expression that the response body must match, if any."""
     return None if monitor.http is None else monitor.http.expression
 
 
@@ -394,7 +412,7 @@ def _searched(found: bool | None) -> CheckResult:
 
 
 def _told(place: RequestTarget, result: CheckResult) -> CheckResult:
-    """The result of a request that a redirect led to says so."""
+    """Add the redirect target to the result's reason, if the request followed a redirect."""
     if result.healthy is None or not place.redirected:
         return result
     return result._replace(reason=result.reason._replace(redirected_to=str(place)))
@@ -403,8 +421,8 @@ def _told(place: RequestTarget, result: CheckResult) -> CheckResult:
 async def ask(
     monitor: Monitor, place: RequestTarget, trust: Trust, keeper: Keeper | None
 ) -> Answer:
-    """One request. Raises `CheckFailed`."""
-    # Before anything is sent: without certificates to believe, nothing can be proved.
+    """Send one HTTP request and return its response. Raises `CheckFailed`."""
+    # Get the TLS context first: without CA certificates the check is inconclusive anyway.
     ca = None if monitor.http is None or monitor.http.ca is None else monitor.http.ca.value
     context = trust.context(ca) if place.secure else None
     is_wanted = keeper is not None and keeper.begin(place.port)
@@ -430,7 +448,8 @@ async def ask(
         while (answer := exchange.receive(await _receive(stream, exchange))) is None:
             pass
         if keeper and is_wanted and answer.is_expected and exchange.stays_open(answer):
-            # The TLS state is not needed any more: nothing is sent, and what arrives is dropped.
+            # The TLS state can be discarded, because an idle connection sends nothing and ignores
+            # what it receives.
             keeper.keep(sock)
             is_taken = True
         elif keeper and (not is_wanted or exchange.is_last(answer)):
@@ -452,23 +471,25 @@ async def _receive(stream: _Stream, exchange: Exchange) -> bytes | bytearray:
     except trio.BrokenResourceError:
         if not exchange.has_begun:
             raise
-        return b""  # a server that closes with our request half read resets the connection
+        return b""  # a server that closes without reading the whole request sends a reset
 
 
 # ------------------------------------------------------------------------------------- the stream
 
 
 class _TakingTurns(trio.abc.HalfCloseableStream):
-    """What a server sends in the handshake is handed on when it is this check's turn: to verify it
-    takes milliseconds, and hundreds of that in one turn of the event loop would hold up all else,
-    until every check has timed out."""
+    """A stream wrapper that lets only one check at a time process TLS handshake data.
+
+    Verifying a certificate takes milliseconds of CPU. Hundreds of handshakes in one event loop
+    iteration would block everything else until all checks had timed out.
+    """
 
     def __init__(self, plain: trio.SocketStream, keeper: Keeper) -> None:
         self._plain = plain
         self._keeper: Keeper | None = keeper
 
     def be_free(self) -> None:
-        """The handshake is over: the rest costs little."""
+        """Stop throttling reads, because the handshake is complete."""
         self._keeper = None
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes | bytearray:
@@ -510,7 +531,7 @@ async def _handshake(
 
 
 def _broken(error: trio.BrokenResourceError) -> CheckResult:
-    """A connection that failed under a stream, whose own words say nothing."""
+    """Return the check result for a broken stream, derived from the underlying exception."""
     cause: BaseException | None = error
     while cause is not None:
         if isinstance(cause, ssl.SSLError) and is_hang_up(cause):
@@ -529,6 +550,6 @@ def _broken(error: trio.BrokenResourceError) -> CheckResult:
 
 
 def broken_off(error: OSError) -> CheckResult:
-    """For a connection that failed once it was made."""
-    # Whether a close arrives as an end or as a reset hangs on what was still unread over there.
+    """Return the check result for an error on an established connection."""
+    # Treat a reset like EOF: which one we get depends only on whether the server had unread data.
     return HUNG_UP if error.errno in _HUNG_UP_CODES else failed_later(error.errno or 0)

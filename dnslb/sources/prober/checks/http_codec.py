@@ -1,5 +1,7 @@
-"""One HTTP request and its answer, without I/O. The status line decides, and the body where the
-monitor expects something of it."""
+"""Builds the HTTP request of a health check and parses the response. No I/O.
+
+The parser reads only what it needs: the status line and, if the monitor checks it, the body.
+"""
 
 from __future__ import annotations
 
@@ -15,25 +17,25 @@ from dnslb.model.reason import Reason
 from dnslb.sources.prober.result import CheckFailed, CheckResult, failed
 
 HEAD_BYTES_MAX = 300 * 1024
-"""Of an answer's status line and headers, interim answers included; curl's own limit."""
+"""The size limit of the status line and headers, including 1xx responses; the same as in curl."""
 BODY_BYTES_MAX = 32 * 1024
-"""Of an answer whose connection is to stay open: what arrives of it is thrown away."""
+"""The largest response body that is read and discarded to keep a connection open."""
 SEARCHED_BYTES_MAX = 64 * 1024
-"""Of a body that the monitor expects something of."""
+"""How many bytes of the body are searched for the expected text or regular expression."""
 SWITCHING_PROTOCOLS = 101
 HUNG_UP = failed("hung up before answering")
 NOT_HTTP = CheckResult(False, Reason("not-http"))
 
 _REDIRECTS = frozenset({301, 302, 303, 307, 308})
 _WITHOUT_BODY = frozenset({204, 304})
-# Those that count, with the lines that continue them (an obsolete form, RFC 9112 5.2).
+# Matches the headers that we use, including obsolete line folding (RFC 9112 5.2).
 _HEADER = re.compile(
     rb"\n(location|connection|content-length|transfer-encoding)[ \t]*:([^\n]*(?:\n[ \t][^\n]*)*)",
     re.IGNORECASE,
 )
 _LINE_END = re.compile(rb"\r?\n")
 _BLANK_LINE = re.compile(rb"\n\r?\n")
-# What curl takes: any case, any reason or none, a code that something else may follow at once.
+# As lenient as curl: any letter case, an optional reason phrase, and any non-digit after the code.
 _STATUS_LINE = re.compile(
     rb"HTTP/(?:1\.[01]|[23](?:\.0)?) +([1-9][0-9]{2})(?![0-9])", re.IGNORECASE
 )
@@ -43,21 +45,22 @@ _TOO_LONG = failed(f"the answer's head is longer than {HEAD_BYTES_MAX} bytes")
 
 
 class Answer(NamedTuple):
-    """``location``: where it redirects to, as sent; empty where it does not. ``body``: its
-    beginning, if the monitor expects something of it."""
+    """The parts of an HTTP response that a health check needs."""
 
     status: int
     is_expected: bool
     location: bytes = b""
+    """The raw Location header of a redirect to follow; otherwise empty."""
     is_http_1_0: bool = False
     body: bytes = b""
+    """The start of the body, if the monitor checks the body."""
 
 
 _PLAIN = HttpOptions()
 
 
 def _header_lines(options: HttpOptions, keeps: bool) -> str:
-    """All but Host."""
+    """Return all request header lines except Host."""
     headers = {
         "User-Agent": f"dnslb/{__version__}",
         "Accept": "*/*",
@@ -81,9 +84,14 @@ def _request(target: str, authority: str, options: HttpOptions, keeps: bool) -> 
 
 
 class Exchange:
-    """Send `request`, then give `receive` what arrives until it returns the answer. ``keeps``: the
-    connection is to stay open. ``is_open``: others can read what is sent, and the monitor's headers
-    are not for them. ``method``: another one than the monitor's."""
+    """One HTTP request and the incremental parser for its response.
+
+    Send `request`, then feed incoming data to `receive` until it returns the response.
+
+    ``keeps`` requests a keep-alive connection. ``is_open`` means that an https check was redirected
+    to plain http, so the monitor's custom headers, which may be secret, are omitted. ``method``
+    overrides the monitor's method.
+    """
 
     __slots__ = (
         "_buffer",
@@ -129,12 +137,14 @@ class Exchange:
 
     @property
     def has_begun(self) -> bool:
-        """Whether anything has arrived."""
+        """Whether any response data has arrived."""
         return self._left < HEAD_BYTES_MAX
 
     def receive(self, data: bytes | bytearray) -> Answer | None:
-        """``data``: empty at the end of the connection. None: there must be more. Raises
-        `CheckFailed`."""
+        """Feed received data (empty at EOF); return the response, or None if more data is needed.
+
+        Raises `CheckFailed`.
+        """
         self._left -= len(data)
         if self._left < 0:
             raise CheckFailed(_TOO_LONG)
@@ -148,8 +158,7 @@ class Exchange:
         return None
 
     def is_last(self, answer: Answer) -> bool:
-        """Whether the server closes the connection behind this answer, as far as its headers have
-        arrived."""
+        """Return whether the headers received so far say that the server closes the connection."""
         if self._closes is None:
             self._closes = self._says_close(answer)
         return self._closes
@@ -167,9 +176,12 @@ class Exchange:
         return self._headers
 
     def stays_open(self, answer: Answer) -> bool:
-        """Whether the server keeps the connection open behind this answer (RFC 9112 9.3), and the
-        answer has an end (6.3) that is not far. The result must not wait for headers that have not
-        arrived; a server that says more in them shows it by what it does."""
+        """Return whether the connection can be kept open after this response.
+
+        The server must support keep-alive (RFC 9112 9.3), and the body must be delimited (6.3) and
+        not too long. This never waits for outstanding headers: if they would have said otherwise,
+        the server will close the connection.
+        """
         if self.is_last(answer):
             return False
         headers = self._arrived_headers()
@@ -182,12 +194,13 @@ class Exchange:
             or (length.isdigit() and len(length) < 10 and int(length) <= BODY_BYTES_MAX)
         )
 
-    # These yield when they need more than has arrived.
+    # The following generators yield whenever they need more data.
 
     def _read_answer(self) -> Generator[None, None, Answer]:
-        """The final answer: the first complete status line that is not of an interim answer
-        decides, whatever follows it. Headers are only read behind interim answers, for Location,
-        and where the body counts."""
+        """Parse the final response, which is the first one without an interim (1xx) status.
+
+        Headers are read only to skip an interim response, to find Location, or to reach the body.
+        """
         while (line := (yield from self._read_line(_PREFIX))) is not None:
             if (match := _STATUS_LINE.match(line)) is None:
                 raise CheckFailed(NOT_HTTP)
@@ -215,7 +228,7 @@ class Exchange:
         )
 
     def _read_body(self, status: int, headers: dict[bytes, bytes]) -> Generator[None, None, bytes]:
-        """Its first `SEARCHED_BYTES_MAX` bytes, or as many as arrive (RFC 9112 6.3)."""
+        """Read up to `SEARCHED_BYTES_MAX` bytes of the response body (RFC 9112 6.3)."""
         if status in _WITHOUT_BODY:
             return b""
         if b"transfer-encoding" not in headers:
@@ -228,11 +241,11 @@ class Exchange:
             if not _CHUNK_SIZE.fullmatch(digits) or (size := int(digits, 16)) == 0:
                 break
             body += yield from self._read_bytes(min(size, SEARCHED_BYTES_MAX - len(body)))
-            yield from self._read_line()  # the line end behind the chunk
+            yield from self._read_line()  # the CRLF after the chunk
         return body
 
     def _read_bytes(self, size: int) -> Generator[None, None, bytes]:
-        """Fewer if the connection ends before."""
+        """Read ``size`` bytes, or fewer if the connection closes first."""
         while len(self._buffer) < size and not self._has_ended:
             yield
         data = bytes(self._buffer[:size])
@@ -240,8 +253,10 @@ class Exchange:
         return data
 
     def _read_headers(self, headers: dict[bytes, bytes]) -> Generator[None, None, None]:
-        """Those of `_HEADER`, by their names in lower case; of several with one name the first.
-        They may break off."""
+        """Read the headers that `_HEADER` matches into ``headers``, by lower-case name.
+
+        The first of several with the same name wins. Truncated headers are tolerated.
+        """
         buffer, searched = self._buffer, 0
         while (
             blank := _LINE_END.match(buffer) or _BLANK_LINE.search(buffer, searched)
@@ -257,8 +272,10 @@ class Exchange:
         del buffer[:after]
 
     def _read_line(self, prefix: bytes = b"") -> Generator[None, None, bytes | None]:
-        """The next one, whichever way it ends; None when the connection ended before. Raises
-        `CheckFailed` for a line that does not begin with ``prefix``."""
+        """Read a line ending in LF or CRLF; return None if the connection closes first.
+
+        Raises `CheckFailed` as soon as an incomplete line is seen not to start with ``prefix``.
+        """
         buffer, searched = self._buffer, 0
         while (end := buffer.find(b"\n", searched)) < 0:
             if buffer[: len(prefix)].upper() != prefix[: len(buffer)]:

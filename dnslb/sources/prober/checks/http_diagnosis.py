@@ -1,7 +1,8 @@
-"""Why a web server's answer does not count as healthy: what was asked, and which setting helps.
+"""Diagnoses failed HTTP checks: reports what was requested and which setting would help.
 
-An endpoint that never lived is often only asked in a wrong way. A setting is named once a check has
-succeeded with it. All this happens once for each failure, beside the checks.
+An endpoint that has never been healthy is often just checked with the wrong protocol, path or Host
+header. A setting is suggested only after a trial request has succeeded with it. Diagnosis runs once
+per failure, in the background.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _MAY_BE_SECRET = re.compile(r"[@=]|pass|secret|token|key|credential", re.IGNOREC
 async def explain(
     monitor: Monitor, names: Collection[str], trust: Trust, why: Reason, *, has_lived: bool
 ) -> str:
-    """What to say behind ``why``, the reason of a check that failed with an answer."""
+    """Return diagnostic text to append to ``why``, the reason of a check with a bad response."""
     asked = f" at {http.first_target(monitor)}"
     if not has_lived and http.expression_of(monitor) is None:
         for attempt, settings in _attempts(monitor, names):
@@ -58,7 +59,7 @@ def _has_login(monitor: Monitor) -> bool:
 
 
 def _attempts(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monitor, list[str]]]:
-    """Other ways to ask the same server for the same thing."""
+    """Yield variants of the monitor to try, each with the settings that would configure it."""
     if monitor.http is not None and monitor.http.method == "POST":
         return
     hosts = [monitor.host_header, *[name for name in names if _is_host(name)][:1]]
@@ -66,7 +67,8 @@ def _attempts(monitor: Monitor, names: Collection[str]) -> Iterator[tuple[Monito
     protocols = [monitor.protocol]
     if monitor.protocol == "http":
         protocols.append("https")
-    elif monitor.http is None or not monitor.http.headers:  # these are not for everybody to read
+    # never send custom headers in clear text
+    elif monitor.http is None or not monitor.http.headers:
         protocols.append("http")
     for protocol in protocols:
         for path in paths:
@@ -88,10 +90,10 @@ def _is_host(name: str) -> bool:
 
 
 async def _first_words(monitor: Monitor, trust: Trust) -> str:
-    """Of the answer, as far as they can hold no secret."""
+    """Return the start of the response body as plain text; "" if it might contain a secret."""
     options = monitor.http or HttpOptions()
     if options.headers or options.method == "HEAD":
-        return ""  # some servers repeat what they refuse
+        return ""  # some servers echo rejected credentials
     any_answer = replace(monitor, expect=(200, 599), http=replace(options, body="any"))
     try:
         answer = await http.ask(any_answer, http.first_target(monitor), trust, None)

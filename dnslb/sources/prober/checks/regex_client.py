@@ -1,5 +1,7 @@
-"""Searches answers for regular expressions, in a process of its own (`regex_worker`): Python's
-``re`` can take for ever, and nothing but the end of its process stops it."""
+"""Matches regular expressions against response bodies in a subprocess (`regex_worker`).
+
+Python's ``re`` can run practically forever, and only killing its process stops it.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +14,15 @@ from dnslb.sources.prober.checks.regex_worker import SIZES
 from dnslb.sources.prober.result import CheckFailed, not_checked
 
 _COMMAND = (sys.executable, "-P", "-m", "dnslb.sources.prober.checks.regex_worker")
-"""-P: the daemon's working directory is no place to import from."""
+"""The worker's command line. -P prevents imports from the daemon's working directory."""
 _GONE = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 
 class Searcher:
-    """One search at a time; ``nursery`` keeps the process, which starts with the first."""
+    """Runs one regular expression search at a time in a worker process.
+
+    The process is started on first use and is supervised in ``nursery``.
+    """
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self._nursery = nursery
@@ -29,8 +34,10 @@ class Searcher:
             self._process.kill()
 
     async def search(self, expression: str, text: bytes) -> bool | None:
-        """Whether ``expression`` matches anywhere; None if that takes too long to find out. Raises
-        `CheckFailed` when no process can be started."""
+        """Return whether ``expression`` matches anywhere in ``text``; None if the search times out.
+
+        Raises `CheckFailed` if the worker process cannot be started.
+        """
         message = expression.encode(errors="surrogatepass")
         async with self._turns:
             process = self._process
@@ -43,9 +50,9 @@ class Searcher:
                 await process.stdin.send_all(SIZES.pack(len(message), len(text)) + message + text)
                 found = bytes(await process.stdout.receive_some(1))
             except _GONE:
-                pass  # it was ended in the middle of a long text
+                pass  # the worker was killed during the search
             finally:
-                if not found:  # also if this check was cancelled, and its answer is still to come
+                if not found:  # also on cancellation, when a reply is still outstanding
                     process.kill()
                     self._process = None
             return found == b"\x01" if found else None

@@ -1,7 +1,7 @@
-"""A program that searches texts for regular expressions until its input ends. The kernel ends it
-when a search has taken `CPU_S_MAX` seconds of processor time.
+"""The worker process that runs regular expression searches read from standard input.
 
-Imports little, so that it starts soon.
+The kernel kills it if one search uses more than `CPU_S_MAX` seconds of CPU. It imports few modules,
+so that it starts quickly.
 """
 
 from __future__ import annotations
@@ -13,7 +13,10 @@ import sys
 
 CPU_S_MAX = 0.1
 SIZES = struct.Struct("!II")
-"""Before each expression and its text: how many bytes both have. The answer is one byte."""
+"""The request header: the lengths in bytes of the expression and the text.
+
+The reply is one byte.
+"""
 
 
 def serve() -> None:

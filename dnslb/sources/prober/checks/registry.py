@@ -26,7 +26,7 @@ Runner = Literal["task", "command", "constant", "epoll-tcp", "epoll-http"]
 - ``command``: likewise, but it runs a local program. Only a few run at once, a timeout says nothing
   about the network, and ``dnslb check`` skips it.
 - ``constant``: always healthy, so it is never scheduled and ``dnslb check`` skips it.
-- ``epoll-tcp``, ``epoll-http``: the fast paths in `checker`, which give the result of
+- ``epoll-tcp``, ``epoll-http``: the fast paths in `check_runner`, which give the result of
   `CheckType.run` without the cost of a task.
 """
 
@@ -44,7 +44,7 @@ class CheckContext(NamedTuple):
 
 
 class Diagnose(typing.Protocol):
-    """Returns text to append to ``why``, the reason of a check that got a bad response."""
+    """A function that returns diagnostic text to append to a failed check's reason ``why``."""
 
     async def __call__(
         self,
@@ -59,14 +59,17 @@ class Diagnose(typing.Protocol):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CheckType:
-    """How one protocol is checked. No field has a default, so each type decides each of them."""
+    """The implementation of one check protocol.
+
+    No field has a default, so that a new type must set each of them deliberately.
+    """
 
     run: Callable[[Monitor, CheckContext], Awaitable[CheckResult]]
-    """Makes one check. The caller enforces the timeout by cancelling it."""
+    """Runs one check. The caller enforces the timeout by cancelling it."""
     runner: Runner
     diagnose: Diagnose | None
     needs_trust: bool
-    """Whether it may verify certificates, so that the CA certificates are loaded beforehand."""
+    """Whether the check may verify certificates, so that CA certificates must be loaded first."""
     is_costly: bool
     """Whether each check takes milliseconds of CPU, so that the schedule spreads them out."""
 
@@ -131,7 +134,7 @@ CHECK_TYPES: Mapping[Protocol, CheckType] = {name: _check_type(name) for name in
 
 
 async def check_once(monitor: Monitor, context: CheckContext) -> CheckResult:
-    """Make one check of any type outside the prober, within the monitor's timeout."""
+    """Run one check of any type outside the prober, within the monitor's timeout."""
     with trio.move_on_after(monitor.timeout_s):
         return await CHECK_TYPES[monitor.protocol].run(monitor, context)
     return timed_out(monitor.timeout_s)

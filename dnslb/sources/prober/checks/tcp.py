@@ -1,8 +1,8 @@
-"""The check ``tcp``: a connection is made and closed. http and https checks connect here, too.
+"""The ``tcp`` check, which opens and closes a connection. HTTP checks also connect through here.
 
-In three steps (`begin`, wait until writable, `finish`), so that `checker` can wait for thousands at
-once. A good check ends with `close_in_order`. All other sockets are closed with a reset, which
-leaves nothing behind at either end.
+Connecting has three steps (`begin`, wait until writable, `finish`), so that `check_runner` can wait
+for thousands of sockets at once. A successful check ends with `close_in_order`. All other sockets
+are closed with a reset, which leaves no state behind at either end.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ from dnslb.sources.prober.result import (
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)  # struct linger, socket(7)
 _END_ON_CLOSE = struct.pack("ii", 0, 0)
 _STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK | socket.SOCK_CLOEXEC
-# Reported for a connection that was made, then reset: one that was refused says ECONNREFUSED.
-# Whether the reset is seen before we look is luck, and a vote must not hang on that.
+# These errors mean that the connection was established and then reset; a refusal is ECONNREFUSED.
+# They count as success, because whether we see the reset first is a race.
 _MADE_THEN_RESET = frozenset({errno.ECONNRESET, errno.EPIPE})
 _UNPRIVILEGED = 1024
 
 
 def begin(host: str, port: int) -> socket.socket:
-    """A socket whose connection is under way; `finish` it once it is writable, then close it.
+    """Start a non-blocking connection to the IP address ``host``, and return the socket.
 
-    ``host`` is an address. Raises `CheckFailed`.
+    Call `finish` once it is writable, and then close it. Raises `CheckFailed`.
     """
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     try:
@@ -54,7 +54,7 @@ def begin(host: str, port: int) -> socket.socket:
 
 
 def finish(sock: socket.socket, port: int) -> CheckResult:
-    """What became of the connection of a socket that is writable now."""
+    """Return the result of a connection attempt whose socket has become writable."""
     code = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
     if code and code not in _MADE_THEN_RESET:
         return failed_later(code)
@@ -64,8 +64,10 @@ def finish(sock: socket.socket, port: int) -> CheckResult:
 
 
 def _is_own_echo(sock: socket.socket, port: int) -> bool:
-    """Whether the socket is connected to itself: for a dead endpoint on this machine, whose port
-    the kernel happened to choose as ours too (simultaneous open, RFC 9293 3.5)."""
+    """Return whether the socket has connected to itself (simultaneous open, RFC 9293 3.5).
+
+    This happens if a local endpoint is down and the kernel picks its port as our source port.
+    """
     try:
         own = sock.getsockname()
         return bool(own[1] == port and own == sock.getpeername())
@@ -74,12 +76,14 @@ def _is_own_echo(sock: socket.socket, port: int) -> bool:
 
 
 def close_in_order(sock: socket.socket, *, leaves_port: bool = True) -> None:
-    """The server reads the end of the connection. A reset is an error to many: PostgreSQL logs each
-    one, and Postfix does not learn who it was.
+    """Close a socket gracefully, with FIN instead of RST.
 
-    The kernel keeps the local port for a minute (TIME_WAIT). Without ``leaves_port`` it forgets the
-    connection when the server's kernel has confirmed the end: Linux servers read an end all the
-    same, others may read a reset.
+    Many servers treat a reset as an error: PostgreSQL logs each one, and Postfix cannot identify
+    the client.
+
+    The local port then stays in TIME_WAIT for a minute. With ``leaves_port`` False, the kernel
+    instead drops the connection once the FIN is acknowledged. Linux servers still read EOF; others
+    may see a reset.
     """
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _END_ON_CLOSE)
     if not leaves_port:
@@ -88,7 +92,7 @@ def close_in_order(sock: socket.socket, *, leaves_port: bool = True) -> None:
 
 
 async def connect(host: str, port: int) -> socket.socket:
-    """A connected socket, which the caller closes. Raises `CheckFailed`."""
+    """Connect and return the socket, which the caller must close. Raises `CheckFailed`."""
     sock = begin(host, port)
     try:
         await trio.lowlevel.wait_writable(sock)
@@ -102,7 +106,7 @@ async def connect(host: str, port: int) -> socket.socket:
 
 
 async def check_tcp(monitor: Monitor) -> CheckResult:
-    """Whether a connection can be made; without a time-out."""
+    """Check whether the endpoint accepts a connection. The caller enforces the timeout."""
     try:
         sock = await connect(monitor.host, monitor.port)
     except CheckFailed as failure:
