@@ -1,7 +1,8 @@
-"""How a command line is read: that of the daemon, of each verb and of the health agent.
+"""Command-line parsing for the daemon, its subcommands and the health agent.
 
-As Go's flag package has it: ``-flag value`` or ``-flag=value``, with one dash or two. A switch has
-a value only after ``=``. The name of a configuration file may stand alone, where -cfg is known.
+The syntax is that of Go's flag package: ``-flag value`` or ``-flag=value``, with one dash or two. A
+boolean flag takes a value only after ``=``. Commands that accept ``--config`` also accept the file
+name on its own.
 """
 
 from __future__ import annotations
@@ -16,18 +17,23 @@ from dnslb.config.setting_values import Given
 FILES = (".toml", ".yaml", ".yml")
 CONFIG_FLAG = "cfg"
 _CONFIG_ALIASES = ("config", "c")
-"""Other names of ``-cfg``, on the command line only: ``CONFIG`` is too common a variable."""
+"""Aliases of ``-cfg``.
+
+They have no environment variable, because ``CONFIG`` is too common a name.
+"""
 
 
 class Argument(NamedTuple):
-    """A flag with its value, or a word. ``written``: the one or two texts that it was read from.
-    ``name``: of the flag; "" for a word. ``flag`` None: there is none of that name. ``value`` None:
-    it needs one, and none follows."""
+    """One parsed command-line argument: a flag with its value, or a positional argument."""
 
     written: tuple[str, ...]
+    """The one or two items of argv that this argument was parsed from."""
     name: str = ""
+    """The name of the flag, or "" for a positional argument."""
     flag: Flag[Any] | None = None
+    """The flag's declaration, or None if the flag is unknown."""
     value: str | None = None
+    """The flag's value, or None if it is missing."""
 
     @property
     def written_name(self) -> str:
@@ -54,7 +60,7 @@ def unknown_flag_error(argument: Argument, flags: Collection[str], otherwise: st
 
 
 def scan(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Iterator[Argument]:
-    """``flags``: those that are known, by name."""
+    """Split ``argv`` into flags and positional arguments, given the known ``flags`` by name."""
     rest = list(argv)
     while rest:
         text = rest.pop(0)
@@ -75,7 +81,10 @@ def scan(argv: Sequence[str], flags: Mapping[str, Flag[Any]]) -> Iterator[Argume
 
 
 def _is_next(text: str, flag: Flag[Any] | None, flags: Mapping[str, Flag[Any]]) -> bool:
-    """Whether this is the next flag, and no value of ``flag``. A value may begin with a dash."""
+    """Return whether ``text`` is the next flag rather than the value of ``flag``.
+
+    A value may start with a dash, so after a known flag only another known flag counts.
+    """
     if not text.startswith("-"):
         return False
     return flag is None or _resolve_alias(text.lstrip("-").partition("=")[0], flags) in flags
@@ -84,7 +93,10 @@ def _is_next(text: str, flag: Flag[Any] | None, flags: Mapping[str, Flag[Any]]) 
 def read_arguments(
     argv: Sequence[str], flags: Mapping[str, Flag[Any]], findings: Findings
 ) -> dict[str, Given]:
-    """What was given for each of ``flags``, by name. Reads on after a mistake."""
+    """Return the raw value of each flag in ``argv``, by flag name.
+
+    Errors are recorded in ``findings`` and do not stop parsing.
+    """
     texts: dict[str, list[str]] = {}
     origins: dict[str, FromFlag] = {}
     before: Argument | None = None
@@ -112,14 +124,17 @@ def read_arguments(
 
 
 def _origin(argument: Argument) -> FromFlag:
-    """Return how errors name a flag: ``-name``, or the alias exactly as it was typed."""
+    """Return the origin that errors report for a flag, keeping an alias such as ``-c``."""
     written = argument.written_name.lstrip("-")
     name = written if written in _CONFIG_ALIASES else argument.name
     return FromFlag(name if len(name) == 1 else f"-{name}")
 
 
 def _refuse_word(text: str, before: Argument | None, findings: Findings) -> None:
-    """``before``: the argument before it, which may be a switch that it was meant for."""
+    """Report an unexpected positional argument.
+
+    If it is "true" or "false" and follows the boolean flag ``before``, suggest ``--flag=value``.
+    """
     is_switch = before is not None and before.flag is not None and before.flag.kind.is_switch
     if before and is_switch and "=" not in before.written[0] and text.lower() in ("true", "false"):
         wanted = f"--{before.name}={text.lower()}"

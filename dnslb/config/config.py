@@ -1,8 +1,7 @@
-"""Every setting of dnslb, declared once: as a field of `Config` or of one of its parts.
+"""Declares every setting of dnslb once, as a field of `Config` or of one of its sections.
 
-The flag, the environment variable, the key in a file, the help and
-`docs/reference/configuration.md` follow from the declaration. A `Config` exists only if no setting
-had a mistake.
+The flag, environment variable, TOML key, help text and `docs/reference/configuration.md` are all
+derived from that declaration. A `Config` is created only from valid settings.
 """
 
 from __future__ import annotations
@@ -65,17 +64,11 @@ INTERVAL_S_MAX = 7 * 86400
 
 @dataclass(frozen=True, kw_only=True)
 class Config:
-    """Durations in seconds. Parts that are not wanted are None.
+    """The complete, validated configuration of one dnslb instance.
 
-    ``source``: the file it was read from, if any. ``lb``: load balancers as flags or environment
-    give them; ``loadbalancers``: those in force. ``agents`` is what was given, or this instance;
-    empty in raft mode when none was given: then the voters are the agents. ``port_given``: a
-    taken port is an error. ``by_flag``: the value of each flag before defaults were worked out,
-    by which a reload compares.
-
-    ``providers``: with tables [provider.NAME], a configuration for each of them, with the load
-    balancers that it publishes. There, ``provider_name`` and ``zones`` are as in
-    `ProviderSettings`.
+    Durations are in seconds, and sections that are not in use are None. ``lb`` holds the raw load
+    balancers from flags or the environment; use ``loadbalancers`` instead. ``agents`` defaults to
+    this instance, except in Raft mode, where it stays empty and the voters act as agents.
     """
 
     source: Flag[Path | None] = Flag(
@@ -279,8 +272,10 @@ class Config:
         "journal-max-size", integer(1, 1_000_000), 256, "maximum size of the journal on disk, in MB"
     )
     loadbalancers: tuple[LoadBalancer, ...]
+    """The parsed load balancers that are in effect."""
     guard: GuardSettings
     port_given: bool
+    """Whether the port was set explicitly. If so, a port that is in use is an error."""
     etcd: EtcdConfig | None = None
     healthd: HealthdConfig | None = None
     raft: RaftConfig | None = None
@@ -292,13 +287,21 @@ class Config:
     powerdns: PowerdnsConfig | None = None
     notify: NotifyConfig | None = None
     providers: tuple[Config, ...] = ()
+    """One configuration per [provider.NAME] table, with the load balancers that it publishes."""
     provider_name: str = ""
+    """In an item of ``providers``, the name of its table; otherwise ""."""
     zones: tuple[str, ...] = ()
+    """In an item of ``providers``, its zones.
+
+    Empty means all zones that no other provider lists.
+    """
     warnings: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
-    """Mistakes of load balancers that are marked as faulty."""
+    """Configuration errors of the load balancers that were frozen at startup."""
     secrets: tuple[Secret, ...] = field(default=(), repr=False)
+    """All configured secrets, so that they can be redacted from output."""
     by_flag: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    """The value of each flag before computed defaults were applied. A reload compares these."""
 
     @cached_property
     def verify(self) -> VerifyConfig:
@@ -308,7 +311,7 @@ class Config:
 
     @property
     def local_agent(self) -> str | None:
-        """The agent whose checks run in this process; None where no built-in prober runs."""
+        """The name of the agent that runs in this process, or None if it runs no health checks."""
         if not self.agents or self.instance_id in self.agents:
             return self.instance_id
         return None
@@ -319,7 +322,7 @@ class Config:
 
     @property
     def by_provider(self) -> tuple[Config, ...]:
-        """A configuration for each provider, which is its only one."""
+        """One single-provider configuration for each configured provider."""
         return self.providers or ((self,) if self.provider is not None else ())
 
     @cached_property
@@ -331,24 +334,29 @@ class Config:
         return found
 
     def keepers_of(self, name: str) -> list[Config]:
-        """Those of the providers that keep a zone or any other name; of ``name@provider``, only
-        that one."""
+        """Return the providers responsible for a zone or DNS name.
+
+        A name of the form ``name@provider`` matches only that provider.
+        """
         keepers = of_closest_zone(plain_name(name), self._by_zone) or ()
         return [one for one in keepers if provider_in(name) in ("", one.provider_name)]
 
     def is_kept_by(self, name: str, provider: Config) -> bool:
-        """``provider``: one of `by_provider`."""
+        """Return whether ``provider``, an item of `by_provider`, is responsible for ``name``."""
         return any(one is provider for one in self.keepers_of(name))
 
     @property
     def provider_text(self) -> str:
-        """``bind``, or ``internal (bind), public (autodns)``; "" without one."""
+        """The providers for display, such as ``bind`` or ``internal (bind), public (autodns)``.
+
+        It is "" if no provider is configured.
+        """
         if self.provider_name:
             return f"{self.provider_name} ({self.provider})"
         return ", ".join(one.provider_text for one in self.providers) or self.provider or ""
 
     def to_provider(self, capabilities: Capabilities) -> ProviderSettings:
-        """What the controller needs of the only provider."""
+        """Return the controller's settings for this configuration's only provider."""
         return ProviderSettings(
             self.provider or "",
             self.provider_name,
@@ -362,7 +370,10 @@ class Config:
     def to_settings(
         self, providers: tuple[ProviderSettings, ...] = (), voters: tuple[str, ...] = ()
     ) -> Settings:
-        """What the controller needs. ``voters``: the agents in raft mode when none were given."""
+        """Return the settings that the controller needs.
+
+        In Raft mode, ``voters`` act as the agents if none are configured.
+        """
         return Settings(
             loadbalancers=self.loadbalancers,
             agents=self.agents or voters,
@@ -385,15 +396,17 @@ class Config:
 
     @property
     def _unlisted(self) -> str:
-        """As in `Settings`."""
+        """This instance's ID if it is not an agent and no other agent can report; otherwise ""."""
         others_report = self.raft is not None or self.healthd is not None or self.etcd is not None
         return "" if others_report or self.local_agent else self.instance_id
 
     @cached_property
     def place(self) -> str:
-        """A digest of where DNS is written, and for which owner id; "" without a provider. It
-        includes the name of the key, which may choose the view of a server, but no secrets, since
-        they change."""
+        """A digest that identifies where DNS is written and under which owner ID.
+
+        It is "" without a provider. It includes the name of the TSIG key, which may select a view
+        on the server, but no secrets, because they are rotated.
+        """
         where: tuple[object, ...]
         if self.file is not None:
             where = (os.path.abspath(self.file.directory),)
@@ -410,15 +423,20 @@ class Config:
         return digest_of((self.provider, self.owner_id or "", *where), 8).hex()
 
     def place_after(self, reloaded: Config) -> str:
-        """The place after a reload. Of the place, it can change BIND's server and key."""
+        """Return the value that `place` will have after a reload.
+
+        Of its inputs, a reload can change only the BIND server and key.
+        """
         if self.bind is None or reloaded.bind is None:
             return self.place
         return replace(self, bind=reloaded.bind).place
 
     @cached_property
     def digest(self) -> str:
-        """A digest of all that decisions depend on and that all members must have alike
-        (`safety.md` 3.5)."""
+        """A digest of the settings that affect decisions and must match on all cluster members.
+
+        See `safety.md` 3.5.
+        """
         sources = [(lb.name, lb.sources) for lb in self.loadbalancers if lb.sources]
         visited = [(lb.name, lb.visits.servers) for lb in self.loadbalancers if lb.visits.servers]
         anchors = [self.anchors] if self.anchors else []
@@ -427,11 +445,13 @@ class Config:
 
     @property
     def guesses_servers(self) -> bool:
-        """Whether nobody says which name servers read what is written."""
+        """Whether dnslb must guess the name servers, because zone files are written and none is
+        configured.
+        """
         return self.file is not None and not self.verify.servers
 
     def unverified(self, capabilities: Capabilities) -> str | None:
-        """Why no server is asked whether changes are published."""
+        """Return the reason why DNS updates are not verified, or None if they are."""
         if not self.verify.enabled:
             return "--verify-servers is off"
         if not self.verify.servers and not capabilities.verifiable:
@@ -441,16 +461,17 @@ class Config:
 
 @dataclass(frozen=True, slots=True)
 class VerifyConfig:
-    """``servers`` empty: the name servers of the zone, if the provider has some."""
+    """Settings for verifying that name servers serve each DNS update."""
 
     enabled: bool
     servers: tuple[Address, ...]
+    """The servers to query. Empty means the zone's own name servers, if the provider has any."""
     timeout_s: float
 
 
 @dataclass(frozen=True, slots=True)
 class TlsPaths:
-    """PEM files. The code that uses them checks which ones are needed."""
+    """Paths of the PEM files for TLS. The code that uses them checks which ones are required."""
 
     ca: Path | None = None
     crt: Path | None = None
@@ -459,6 +480,8 @@ class TlsPaths:
 
 @dataclass(frozen=True, kw_only=True)
 class EtcdConfig:
+    """Settings for reading agent reports from etcd."""
+
     needs: ClassVar[Requirement] = ("etcd", "")
     urls: Flag[tuple[str, ...]] = Flag(
         "etcd",
@@ -505,8 +528,11 @@ class EtcdConfig:
 
 @dataclass(frozen=True, kw_only=True)
 class RaftConfig:
-    """``bind``: the address to listen on; without a host, all of them. ``directory``: that of this
-    instance."""
+    """Settings for Raft leader election.
+
+    An empty host in ``bind`` means all interfaces. After loading, ``directory`` is this instance's
+    own subdirectory of ``--raft-dir``.
+    """
 
     needs: ClassVar[Requirement] = ("election", "raft")
     address: Flag[Address] = Flag(
@@ -587,12 +613,16 @@ class RaftConfig:
 
     @property
     def tls(self) -> TlsPaths | None:
-        """None: only loopback addresses are served, unless ``insecure``."""
+        """The TLS files, or None without TLS, which limits Raft to loopback unless ``insecure`` is
+        set.
+        """
         return TlsPaths(self.ca, self.crt, self.key) if self.ca else None
 
 
 @dataclass(frozen=True, kw_only=True)
 class KubernetesConfig:
+    """Settings for leader election with a Kubernetes Lease."""
+
     needs: ClassVar[Requirement] = ("election", "k8s")
     kubeconfig: Flag[Path | None] = Flag(
         "k8s-kubeconfig",
@@ -626,7 +656,7 @@ class KubernetesConfig:
 
 @dataclass(frozen=True, kw_only=True)
 class HealthdConfig:
-    """The receiver of agents' reports."""
+    """Settings of the HTTPS server that receives reports from health agents."""
 
     needs: ClassVar[Requirement] = ("healthd-listen", "")
     listen: Flag[Address] = Flag(
@@ -661,6 +691,8 @@ class HealthdConfig:
 
 @dataclass(frozen=True, kw_only=True)
 class AutodnsConfig:
+    """Settings of the AutoDNS provider."""
+
     needs: ClassVar[Requirement] = ("provider", "autodns")
     username: Flag[str] = Flag(
         "autodns-username", TEXT, None, "user name for the AutoDNS API", "required with autodns"
@@ -689,7 +721,7 @@ class AutodnsConfig:
 
 @dataclass(frozen=True, kw_only=True)
 class BindConfig:
-    """``key``: read from ``key_file``."""
+    """Settings of the BIND (RFC 2136 dynamic update) provider."""
 
     needs: ClassVar[Requirement] = ("provider", "bind")
     server: Flag[Address] = Flag(
@@ -716,10 +748,13 @@ class BindConfig:
         "on",
     )
     key: TsigKey = field(repr=False)
+    """The TSIG key that was read from ``key_file``."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class FileConfig:
+    """Settings of the zone file provider."""
+
     needs: ClassVar[Requirement] = ("provider", "file")
     directory: Flag[Path] = Flag(
         "file-dir",
@@ -754,7 +789,7 @@ class FileConfig:
 
 @dataclass(frozen=True, kw_only=True)
 class OctodnsConfig:
-    """``table``: the table [octodns] of the file."""
+    """Settings of the octoDNS provider."""
 
     needs: ClassVar[Requirement] = ("provider", "octodns")
     class_name: Flag[str] = Flag(
@@ -765,10 +800,13 @@ class OctodnsConfig:
         "required with octodns",
     )
     table: OctodnsTable
+    """The contents of the [octodns] table of the configuration file."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class PowerdnsConfig:
+    """Settings of the PowerDNS provider."""
+
     needs: ClassVar[Requirement] = ("provider", "powerdns")
     url: Flag[str] = Flag(
         "powerdns-url", URL, "http://127.0.0.1:8081", "base URL of the PowerDNS HTTP API"
@@ -794,8 +832,8 @@ FLAGS: tuple[Flag[Any], ...] = tuple(
     )
     for flag in flags_of(part)
 )
-"""In the order of the help and of the reference."""
+"""All flags, in the order in which the help and the reference list them."""
 FLAGS_BY_NAME: dict[str, Flag[Any]] = {flag.name: flag for flag in FLAGS}
 FLAGS_BY_KEY: dict[str, Flag[Any]] = {flag.key: flag for flag in FLAGS if flag.key}
 TABLES = ("lb", "guard", "notify", "octodns")
-"""What a file may have beside flags: `lb` is the flag's name and a table at once."""
+"""The top-level tables of a configuration file. `lb` is both a table and the name of a flag."""

@@ -1,4 +1,4 @@
-"""A configuration as digests of its parts, so that two members find out in what theirs differ."""
+"""Computes digests of the parts of a configuration, so that members can locate differences."""
 
 from __future__ import annotations
 
@@ -7,8 +7,11 @@ from dnslb.model.fingerprint import digest_of
 
 
 def parts_of(config: Config) -> dict[str, dict[str, str]]:
-    """Of all that `Config.digest` covers: a digest of each item, by subject. A load balancer has
-    its addresses and "options"."""
+    """Return a digest of each item that `Config.digest` covers, grouped by subject.
+
+    A subject is a load balancer, "agents", "anchors" or "guard". The items of a load balancer are
+    its addresses, its discovery sources and "options".
+    """
     parts: dict[str, dict[str, str]] = {}
     for lb in config.loadbalancers:
         checks: dict[str, list[str]] = {}

@@ -1,5 +1,4 @@
-"""Reads where endpoints are found that the configuration does not list: behind a host name in an
-endpoint's URL, or in the places that ``endpoints-from`` names."""
+"""Parses discovery sources: a host name in an endpoint's URL, or an ``endpoints-from`` entry."""
 
 from __future__ import annotations
 
@@ -20,7 +19,7 @@ from dnslb.model.loadbalancer import (
 from dnslb.model.names import to_name
 
 SOURCES_MAX = 20
-"""Of one load balancer, by ``endpoints-from``."""
+"""Maximum number of ``endpoints-from`` entries per load balancer."""
 PLACE_LENGTH_MAX = 1024
 SRV = "srv://"
 EXPECTED_PLACE = (
@@ -32,10 +31,12 @@ _NUMBER = re.compile(r"[0-9]+|0x[0-9a-f]*|.", re.IGNORECASE)
 
 
 def split_host_name(url: str) -> tuple[str, str]:
-    """The host name in the URL of an endpoint, and the URL with `ANY_ADDRESS` in its place; "" and
-    the URL as it is, if there is an address, or what was meant as one. A final dot stays: such a
-    name is not searched for in other domains."""
-    # With an @ anywhere, the host may be the name of a user; but commands have such arguments.
+    """Split an endpoint's URL into its host name and the URL with `ANY_ADDRESS` as the host.
+
+    If the host is, or looks like, an IP address, return "" and the unchanged URL. A trailing dot is
+    kept, because it disables the resolver's search domains.
+    """
+    # If the URL contains an @, the apparent host may be a user name. Exec arguments may contain @.
     is_login = "@" in url and not url.startswith(f"{EXEC}:")
     match = None if is_login else _URL.fullmatch(url)
     if match is None or _NUMBER.fullmatch(match[2].removesuffix(".").rpartition(".")[2]):
@@ -50,8 +51,11 @@ def _to_host(text: str) -> str:
 def read_places(
     raw: object, plain: Mapping[str, Any], http: Mapping[str, Any], **options: Any
 ) -> tuple[EndpointSource, ...]:
-    """The value of ``endpoints-from``. ``plain``, ``http``: options of monitors of these kinds;
-    ``options``: those of the endpoints. Raises `InvalidValue`."""
+    """Parse the value of ``endpoints-from`` into discovery sources.
+
+    ``plain`` and ``http`` are the `Monitor` options for TCP and HTTP checks, and ``options`` are
+    the `Endpoint` options. Raises `InvalidValue`.
+    """
     texts = raw if isinstance(raw, list) else [raw]
     if not texts:
         raise InvalidValue(f"expected {EXPECTED_PLACE}, found an empty list")
@@ -82,7 +86,7 @@ def _read_place(
 
 
 def _protocol_of(name: str, slash: str) -> str:
-    """How the targets of an SRV record are checked: as the name of the service says."""
+    """Return the health check protocol for SRV targets, based on the service name."""
     service = name.split(".")[:2]
     if "_https" in service:
         return "https"

@@ -1,7 +1,7 @@
-"""The mistakes in a configuration: collected while it is read, and reported all at once.
+"""Collects configuration errors and warnings, so that all of them are reported at once.
 
-Each names its place: a flag, an environment variable, or a line of the file. No message contains
-any part of a secret.
+Each one names its location: a flag, an environment variable or a line of the file. No message
+contains any part of a secret.
 """
 
 from __future__ import annotations
@@ -23,13 +23,14 @@ _LINE = re.compile(r":([0-9]+)(?:: |\Z)")
 _BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
 
 KeyPath = tuple[str | int, ...]
-"""A key in a TOML document: ``("lb", "www.example.org", "endpoints", 2)``."""
+"""The path to a key in a TOML document, such as ``("lb", "www.example.org", "endpoints", 2)``."""
 
 
 class Problem(NamedTuple):
-    """``place``: a flag, an environment variable, or file, line and key."""
+    """A configuration error or warning with its location."""
 
     place: str
+    """The location: a flag, an environment variable, or a file with line and key. May be empty."""
     sentence: str
 
     def __str__(self) -> str:
@@ -37,7 +38,7 @@ class Problem(NamedTuple):
 
 
 class ConfigProblems(ConfigError):
-    """All mistakes for which a configuration cannot be used, and its warnings."""
+    """Raised for an invalid configuration; carries all of its errors and warnings."""
 
     def __init__(self, problems: tuple[Problem, ...], warnings: tuple[str, ...] = ()) -> None:
         super().__init__("\n".join(map(str, problems)))
@@ -49,8 +50,10 @@ _LOOKALIKES = re.compile("[\u00a0\u2000-\u200b\u2010-\u201f\u202f\u205f\u2212\u3
 
 
 def lookalike(text: str) -> str:
-    """A hint for a line that was copied from a web page or a letter, and has a character that only
-    looks like a blank, a hyphen or a quotation mark."""
+    """Return a hint if ``text`` has a Unicode look-alike of a space, hyphen or quote; otherwise "".
+
+    Such characters usually come from text that was pasted from a web page or a document.
+    """
     found = _LOOKALIKES.search(text)
     if found is None:
         return ""
@@ -63,7 +66,7 @@ def lookalike(text: str) -> str:
 
 
 class Findings:
-    """Collects problems and warnings up to a limit, and counts the rest."""
+    """Collects configuration errors and warnings up to a limit, and counts any further errors."""
 
     def __init__(self) -> None:
         self._problems: dict[Problem, None] = {}
@@ -71,7 +74,7 @@ class Findings:
         self._relative: dict[str, Path] = {}
         self._surplus = 0
         self.source: Path | None = None
-        """The configuration file."""
+        """The path of the configuration file, if there is one."""
 
     def error(self, place: str, sentence: str) -> None:
         if len(self._problems) < PROBLEMS_MAX:
@@ -84,16 +87,19 @@ class Findings:
             self._warnings[Problem(place, sentence)] = None
 
     def note_path(self, name: str, path: Path) -> None:
-        """A path that was given as ``name``. All relative ones are told in one warning: a service
-        or cron starts dnslb in another directory, where a state directory would be new and
-        empty. Whoever starts it beside the configuration file, by hand, means that directory."""
+        """Record the path given for setting ``name``, so that one warning can list all relative
+        paths.
+
+        A service manager or cron starts dnslb in another directory, where a relative state
+        directory would be new and empty. There is no warning if dnslb runs in the configuration
+        file's directory.
+        """
         if not path.is_absolute():
             self._relative[name] = path
 
     @property
     def problems(self) -> tuple[Problem, ...]:
-        """The mistakes of the command line and the environment, then those of the file in its
-        order."""
+        """All errors: first those of flags and variables, then those of the file by line."""
         more = Problem("", f"{self._surplus} more errors are not shown")
         found = sorted(self._problems, key=_line)
         return (*found, more) if self._surplus else tuple(found)
@@ -105,8 +111,11 @@ class Findings:
         return (*told, *(() if is_beside else _relative_paths(self._relative)))
 
     def take_back(self, count: int) -> tuple[Problem, ...]:
-        """Removes all mistakes but the first ``count``, and returns them; none if one of them is
-        about more than its place, or not known."""
+        """Remove and return all errors recorded after the first ``count``.
+
+        Nothing is removed if one of them has no location (it affects the whole configuration), or
+        if some errors were dropped at the limit.
+        """
         later = tuple(self._problems)[count:]
         if self._surplus or not all(problem.place for problem in later):
             return ()
@@ -116,7 +125,7 @@ class Findings:
 
     @property
     def count(self) -> int:
-        """Of the mistakes until now."""
+        """The number of errors recorded so far."""
         return len(self._problems) + self._surplus
 
     @property
@@ -143,7 +152,7 @@ def _line(problem: Problem) -> int:
 
 
 def found(value: object) -> str:
-    """What was found instead, short and printable, for the end of a sentence."""
+    """Return a short, printable "found ..." phrase that describes an invalid value."""
     match value:
         case bool():
             return f"found {str(value).lower()}"
@@ -170,7 +179,7 @@ def _is_short(value: object) -> bool:
 
 
 def key_text(path: Iterable[str | int]) -> str:
-    """A key as it is written in TOML, with indexes from 0: ``lb."www.example.org".ttl``."""
+    """Format a key path in TOML notation, such as ``lb."www.example.org".endpoints[0]``."""
     text = ""
     for part in path:
         if isinstance(part, int):
@@ -197,12 +206,16 @@ def similar(word: str, words: Iterable[str]) -> str:
 
 
 class Origin(Protocol):
+    """The source of a configuration value, used to give errors a location."""
+
     def place(self, *below: str | int) -> str:
-        """The place, or of what lies below it: a key in a table, an index in a list."""
+        """Return the location of the value, or of the key or list index ``below`` it."""
 
 
 @dataclass(frozen=True, slots=True)
 class FromFlag:
+    """The origin of a value given as a command-line flag."""
+
     name: str
 
     def place(self, *below: str | int) -> str:
@@ -211,6 +224,8 @@ class FromFlag:
 
 @dataclass(frozen=True, slots=True)
 class FromVariable:
+    """The origin of a value given in an environment variable."""
+
     name: str
 
     def place(self, *below: str | int) -> str:
@@ -219,7 +234,7 @@ class FromVariable:
 
 @dataclass(frozen=True)
 class FromText:
-    """One text that carries its own key, such as a `-lb` on the command line."""
+    """The origin of a named item within a flag or variable, such as one load balancer in `--lb`."""
 
     outer: Origin
     key: str

@@ -1,7 +1,7 @@
-"""What a flag is, and the kinds of value that it can have.
+"""Defines `Flag`, the declaration of a setting, and the value types that a setting can have.
 
-Every kind reads text. A TOML value is read by way of the same text, so a flag means the same
-wherever it is given.
+Every type parses text. TOML values are converted to text first, so a value means the same in a
+flag, an environment variable and the file.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ T = TypeVar("T")
 LIST_LENGTH_MAX = 1000
 TEXT_LENGTH_MAX = 4096
 NAME_LENGTH_MAX = 255
-_BOOLEANS = {  # as Go's strconv.ParseBool has them
+_BOOLEANS = {  # the spellings that Go's strconv.ParseBool accepts
     **dict.fromkeys(("1", "t", "T", "true", "TRUE", "True"), True),
     **dict.fromkeys(("0", "f", "F", "false", "FALSE", "False"), False),
 }
@@ -45,7 +45,7 @@ _HOST = re.compile(r"(?=.{1,253}\Z)[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[
 
 
 class Unshown(InvalidValue):
-    """The message must not quote the value, since that may hold a secret."""
+    """An invalid value that the error message must not quote, because it may contain a secret."""
 
 
 class Address(NamedTuple):
@@ -64,25 +64,29 @@ class Address(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Kind(Generic[T]):
-    """``read`` raises `InvalidValue` with a message of its own, or any other ValueError; then the
-    message is made of ``expected``. ``split`` cuts the text of a list into the items for ``read``.
-    ``word`` stands for the value in the help. ``toml_types``: the types that it may have in TOML.
-    ``is_table``: the items are ``name=value``, and may be a table in TOML.
-    """
+    """The type of a setting's value: how to parse it and how to describe it."""
 
     word: str
+    """The placeholder for the value in the help, such as ``PATH``."""
     expected: str
+    """The description of a valid value, which follows "expected" in errors."""
     read: Callable[[str], Any]
+    """The parser. It raises `InvalidValue` with a custom message, or another ValueError to report
+    ``expected``.
+    """
     toml_types: tuple[type, ...] = (str,)
+    """The Python types that the value may have in TOML."""
     split: Callable[[str], list[str]] | None = None
+    """For a list, the function that splits text into the items passed to ``read``."""
     is_switch: bool = False
     is_secret: bool = False
     is_table: bool = False
+    """Whether the items have the form ``name=value`` and may be written as a TOML table."""
     choices: tuple[str, ...] = ()
     """All valid values, if they are a few fixed words. Shell completion offers them."""
 
     def called(self, word: str) -> Kind[T]:
-        """The same with another word in the help."""
+        """Return a copy of this type with a different placeholder in the help."""
         return replace(self, word=word)
 
 
@@ -91,12 +95,15 @@ def _commas(text: str) -> list[str]:
 
 
 def listed(kind: Kind[T], split: Callable[[str], list[str]] = _commas) -> Kind[tuple[T, ...]]:
-    """Several of a kind: a list in TOML, elsewhere repeated or separated as ``split`` says."""
+    """Return the type of a list of ``kind`` values.
+
+    It is an array in TOML. Elsewhere, the flag is repeated or its text is divided by ``split``.
+    """
     return replace(kind, split=split)  # type: ignore[return-value]
 
 
 def repeated(kind: Kind[T]) -> Kind[tuple[T, ...]]:
-    """Several of a kind, each with a flag of its own."""
+    """Return the type of a list that is given only by repeating the flag, without separators."""
     return listed(kind, lambda text: [text])
 
 
@@ -166,7 +173,7 @@ SHARE: Kind[float] = Kind("N%", EXPECTED_SHARE, parse_share)
 
 
 def number_or_share(low: int, high: int) -> Kind[int | float]:
-    """A share is a float, also where it is 0% or 100%."""
+    """Return the type of a count (parsed as int) or a percentage (float, even for 0% and 100%)."""
     number = integer(low, high)
 
     def read(text: str) -> int | float:
@@ -176,7 +183,7 @@ def number_or_share(low: int, high: int) -> Kind[int | float]:
 
 
 def word(pattern: str, expected: str, hint: str, refused: str = "") -> Kind[str]:
-    """Text that matches ``pattern`` whole and is not ``refused``."""
+    """Return the type of a string that fully matches ``pattern`` and is not ``refused``."""
     compiled = re.compile(pattern)
 
     def read(text: str) -> str:
@@ -200,7 +207,7 @@ def _command(text: str) -> str:
 
 
 def _path(text: str) -> Path:
-    # Bytes that are no text in this locale become surrogates, which are not printable.
+    # Bytes that the locale cannot decode become surrogates: unprintable, but valid in a path.
     if not text.isascii() and any("\ud800" <= c <= "\udfff" for c in text):
         text.encode(errors="surrogateescape")
     elif not text.isprintable():
@@ -229,10 +236,10 @@ def _host(text: str) -> str:
     try:
         return _ip_address(text.removeprefix("[").removesuffix("]"))
     except ValueError:
-        # Numbers and dots would be looked up as a name, and never found.
+        # Reject a malformed IP address, which would otherwise be looked up as a host name.
         if not _HOST.fullmatch(text) or re.fullmatch(r"[0-9.]+", text):
             raise
-        # With the full stop, resolvers look for it in DNS instead of /etc/hosts.
+        # With a trailing dot, resolvers look up localhost in DNS instead of /etc/hosts.
         return "localhost" if text.lower() == "localhost." else text.lower()
 
 
@@ -251,7 +258,7 @@ HOST: Kind[str] = Kind("HOST", "an IP address or a host name", _host)
 
 
 def is_name(host: str) -> bool:
-    """Whether the host has to be looked up."""
+    """Return whether ``host`` is a host name rather than an IP address."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -260,7 +267,7 @@ def is_name(host: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Whether an address or name is this machine's own, as far as its text shows."""
+    """Return whether ``host`` is a loopback address or "localhost", without resolving it."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -268,7 +275,7 @@ def is_loopback(host: str) -> bool:
 
 
 def host_port(default_port: int | None = None) -> Kind[Address]:
-    """``host:port``; the port may be left out where there is a default for it."""
+    """Return the type of a ``host:port`` value. The port is optional if ``default_port`` is set."""
 
     def read(text: str) -> Address:
         text = text.strip()
@@ -325,7 +332,7 @@ ANCHOR: Kind[Monitor] = Kind("URL", "a URL such as tcp://192.0.2.1:53", _anchor)
 
 
 def lb_items(text: str) -> list[str]:
-    # A comma separates endpoints, so several load balancers in one text need something else.
+    # Commas separate endpoints, so load balancers are separated by semicolons or whitespace.
     return [item for item in re.split(r"[;\s]+", re.sub(r"\s*+([,=])\s*+", r"\1", text)) if item]
 
 
@@ -344,7 +351,7 @@ def _member(text: str) -> tuple[str, Address]:
 
 
 MEMBER: Kind[tuple[str, Address]] = Kind("ID=HOST:PORT", "ID=HOST:PORT of a member", _member)
-# `monitors` is where healthd keeps the list of monitors, beside the agents' own keys.
+# "monitors" is reserved: healthd stores the monitor list under that key, next to the agents' keys.
 AGENT_NAME = word(
     r"[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?",
     "an agent name (letters, digits, '-', '_' or '.'; \"monitors\" is reserved)",
@@ -380,33 +387,40 @@ VERIFY_SERVER: Kind[Address] = Kind("HOST,...|off", HOST.expected, host_port(53)
 
 
 Requirement = tuple[str, str]
-"""A flag and its value, or "" for any value."""
+"""The name of a flag and the value that it must have, where "" means any value."""
 
 
 @dataclass(eq=False)
 class Flag(Generic[T]):
-    """One setting, declared as a field of a configuration class.
+    """The declaration of one setting, as a field of a configuration class.
 
-    It is a descriptor: ``Config.port`` is the flag, ``config.port`` its value. A class whose
-    settings have no effect without another one names that in ``needs``.
-
-    ``default`` None where T has no None: there is no default, or it is worked out when the
-    configuration is loaded; ``shown_default`` tells which. ``live``: a reload puts a change into
-    force; else it takes a restart. ``toml_key``: the key in a file where it is not the name; ""
-    for none.
+    It is a descriptor: ``Config.port`` is the flag, and ``config.port`` is its value. If the
+    settings of a class take effect only together with another setting, the class names that in
+    ``needs``.
     """
 
     name: str
     kind: Kind[Any]
     default: T | None
+    """The default value. None may also mean required or computed at load time; see
+    ``shown_default``.
+    """
     meaning: str
+    """The help text."""
     shown_default: str = ""
+    """The default as the help describes it, if it is not simply ``default``."""
     live: bool = False
+    """Whether a reload applies a change. Otherwise a change requires a restart."""
     toml_key: str | None = None
+    """The TOML key if it differs from the name, or "" if the setting is not allowed in a file."""
     for_provider: bool = False
+    """Whether each provider table has its own value, although the setting is not specific to a
+    provider type.
+    """
     field_name: str = field(default="", init=False)
     owner: type = field(default=object, init=False)
     belongs_to: Requirement | None = field(default=None, init=False)
+    """The setting that must be present for this one to take effect."""
 
     def __set_name__(self, owner: type, name: str) -> None:
         self.field_name, self.owner = name, owner
@@ -421,36 +435,38 @@ class Flag(Generic[T]):
         return self if config is None else vars(config)[self.field_name]
 
     def __set__(self, config: object, value: T) -> None:
-        # For a field that is not given, a dataclass passes the descriptor itself.
+        # When the field is omitted, the dataclass passes the descriptor itself as the default.
         is_given = cast("object", value) is not self
         vars(config)[self.field_name] = value if is_given else self.default
 
     @property
     def is_of_provider(self) -> bool:
-        """Whether each provider has its own, where there are several."""
+        """Whether each provider has its own value of this setting, if there are several."""
         return self.for_provider or (
             self.belongs_to is not None and self.belongs_to[0] == "provider"
         )
 
     @property
     def variable(self) -> str:
-        """The environment variable that means this flag."""
+        """The name of the environment variable for this flag."""
         return self.name.upper().replace("-", "_")
 
     @property
     def key(self) -> str:
-        """The key that means this flag in a TOML file; "" for none."""
+        """The TOML key for this flag, or "" if it has none."""
         return self.name if self.toml_key is None else self.toml_key
 
 
 def flags_of(part: type) -> list[Flag[Any]]:
-    """The settings that a configuration class declares, in their order."""
+    """Return the flags of a configuration class in declaration order."""
     return [value for value in vars(part).values() if isinstance(value, Flag)]
 
 
 def _pairs(table: dict[str, object]) -> list[object]:
-    """``name=value`` for each entry. A name with dots may lack its quotation marks: then TOML has
-    made tables of it."""
+    """Flatten a TOML table into ``name=value`` strings.
+
+    TOML parses an unquoted name with dots as nested tables, so their keys are joined again.
+    """
     pairs: list[object] = []
     open_ = [("", table)]
     while open_:
@@ -465,9 +481,9 @@ def _pairs(table: dict[str, object]) -> list[object]:
 
 
 class Reader:
-    """Turns what was given into values of one kind, and notes what does not fit.
+    """Parses the raw value of one setting according to its `Kind`, and records any errors.
 
-    No message quotes what was given for a secret.
+    No error message quotes the value of a secret.
     """
 
     def __init__(
@@ -526,7 +542,7 @@ class Reader:
         return None
 
     def _warn_if_open(self, text: str) -> None:
-        """Of a file with a secret in it that everybody here can read."""
+        """Warn if the file that holds the secret is world-readable."""
         path = None
         if text.startswith("file:"):
             path = Path(text.removeprefix("file:"))
@@ -536,7 +552,7 @@ class Reader:
             self._findings.warn(self._origin.place(), open_to_all(path))
 
     def _text(self, raw: object) -> str | None:
-        """A fitting value as text; None for one of a wrong type."""
+        """Convert a raw value to text, or return None if it has the wrong TOML type."""
         if isinstance(self._origin, FromFile) and type(raw) not in self._kind.toml_types:
             return None
         if isinstance(raw, bool):
@@ -548,7 +564,9 @@ class Reader:
         return repr(raw)
 
     def _quotes(self, raw: object) -> str:
-        """Advice for a fitting value that only has, or lacks, quotation marks in TOML."""
+        """Return a hint if the TOML value would be valid with quotes added or removed; otherwise
+        "".
+        """
         if not raw or not isinstance(raw, str | int | float) or type(raw) in self._kind.toml_types:
             return ""
         try:

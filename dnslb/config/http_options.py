@@ -1,5 +1,4 @@
-"""The keys ``headers`` and ``ca`` of a load balancer, whose values stand elsewhere, and the login
-that becomes a header."""
+"""Parses the headers, credentials and CA file of HTTP health checks and webhooks."""
 
 from __future__ import annotations
 
@@ -47,7 +46,10 @@ HEADERS: Kind[Any] = replace(
 def read_headers(
     pairs: tuple[tuple[str, str], ...], environ: Mapping[str, str]
 ) -> tuple[tuple[str, Sourced], ...]:
-    """With what ``env:`` and ``file:`` name. Raises `InvalidValue`."""
+    """Return the headers with their ``env:`` and ``file:`` references resolved.
+
+    Raises `InvalidValue`, also for a credential header that is written in plain text.
+    """
     headers = []
     for name, given in pairs:
         if given.startswith(("env:", "file:")):
@@ -65,20 +67,22 @@ def read_headers(
 
 
 LOGIN = ("user", "password", "token")
-"""Keys that become one header."""
+"""The keys that are combined into the Authorization header."""
 AUTHORIZATION = "Authorization"
 
 
 def read_login(
     user: str | None, password: Secret | None, token: Secret | None, environ: Mapping[str, str]
 ) -> str | None:
-    """The value of the header by which a server knows who asks (RFC 7617, RFC 6750); None without a
-    login. Raises `InvalidValue`."""
+    """Return the Authorization header value for Basic (RFC 7617) or Bearer (RFC 6750) credentials.
+
+    Returns None without credentials. Raises `InvalidValue` if they are incomplete or conflicting.
+    """
     if token is not None:
         if user is not None or password is not None:
             raise InvalidValue("expected either a token or user and password, found both")
         text = token.reveal()
-        # RFC 6750 allows no blank in a token, so this one has its scheme already.
+        # RFC 6750 allows no space in a token, so a value with one already includes its scheme.
         return text if " " in text else f"Bearer {text}"
     if user is None and password is None:
         return None
@@ -91,7 +95,7 @@ def read_login(
 
 
 def _forms(value: str) -> Iterator[str]:
-    """A secret header, and what is secret in it by itself."""
+    """Yield the strings to redact for a header: its value, token and any Basic password."""
     yield value
     scheme, _, rest = value.partition(" ")
     if rest:
@@ -102,13 +106,13 @@ def _forms(value: str) -> Iterator[str]:
 
 
 def secrets_in(headers: Iterable[tuple[str, Sourced]]) -> set[Secret]:
-    """What ``env:`` and ``file:`` named, and what a login became."""
+    """Return the secrets in headers that came from ``env:``, ``file:`` or credentials."""
     values = {value.value for _, value in headers if value.source != value.value}
     return {Secret(form) for value in values for form in _forms(value) if form}
 
 
 def files_open_to_all(headers: Iterable[tuple[str, Sourced]]) -> Iterator[Path]:
-    """Those with secrets that every user of this machine can read."""
+    """Yield the world-readable files among those that header values are read from."""
     for _, value in headers:
         if value.source.startswith("file:"):
             path = Path(value.source.removeprefix("file:"))
@@ -117,14 +121,16 @@ def files_open_to_all(headers: Iterable[tuple[str, Sourced]]) -> Iterator[Path]:
 
 
 def secrets_in_headers(loadbalancers: Iterable[LoadBalancer]) -> set[Secret]:
-    """What no log may show."""
+    """Return the secrets in all health check headers, which must be redacted from logs."""
     options = {e.monitor.http for lb in loadbalancers for e in lb.configured if e.monitor.http}
     return secrets_in({header for one in options for header in one.headers})
 
 
 def read_ca(path: Path) -> tuple[Sourced, str | None]:
-    """The certificates in a PEM file, without what else stands there, and a warning if one of them
-    is not whole. Raises `InvalidValue`."""
+    """Read the certificates from a PEM file, dropping any other content.
+
+    Also returns a warning if a certificate is incomplete. Raises `InvalidValue`.
+    """
     import ssl  # noqa: PLC0415 - lazy: few need it
 
     try:

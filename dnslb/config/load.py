@@ -1,4 +1,4 @@
-"""Makes a `Config` from arguments, environment and file, or reports all mistakes."""
+"""Builds a `Config` from flags, environment variables and the file, or reports all errors."""
 
 from __future__ import annotations
 
@@ -49,10 +49,12 @@ IN_A_POD = "KUBERNETES_SERVICE_HOST"
 def load_config(
     argv: Sequence[str], environ: Mapping[str, str], *, at_start: bool = False
 ) -> Config:
-    """Reads ``argv`` (flags only), ``environ`` and the file that they name. A reload does the same
-    again. ``at_start``: a load balancer with a mistake is marked as faulty, so that the others run.
+    """Load the configuration from ``argv`` (flags only), ``environ`` and the file that they name.
 
-    Raises `ConfigProblems` with every mistake and every warning.
+    A reload calls this again. With ``at_start``, a load balancer with an error is marked as faulty
+    instead of failing the load, so that the others can run.
+
+    Raises `ConfigProblems` with all errors and warnings.
     """
     findings = Findings()
     values = gather(argv, environ, findings)
@@ -90,12 +92,12 @@ def _name_instance(values: Values, findings: Findings) -> None:
 
 
 def _earlier_name(values: Values, name: str, findings: Findings) -> str | None:
-    """A raft member that had the host name for its id keeps it if the host is renamed."""
+    """Return the ID that this Raft member had before its host was renamed, or None."""
     directory, address = values.get(RaftConfig.directory), values.get(RaftConfig.address)
     if values[Config.election] != "raft" or directory is None or address is None:
         return None
     earlier = None
-    with contextlib.suppress(OSError):  # the start finds out what is wrong there, and says so
+    with contextlib.suppress(OSError):  # startup reports any problem with this directory
         if not in_time((directory / name).exists):
             from dnslb.election.raft.sibling_directories import earlier_name  # noqa: PLC0415
 
@@ -113,7 +115,7 @@ def _earlier_name(values: Values, name: str, findings: Findings) -> str | None:
 def _read_loadbalancers(
     values: Values, environ: Mapping[str, str], findings: Findings, *, spares: bool
 ) -> tuple[tuple[LoadBalancer, ...], tuple[Problem, ...]]:
-    """With the mistakes of those that are marked as faulty."""
+    """Return the load balancers, and the errors of those that were marked as faulty."""
     defaults = _read_defaults(values, findings)
     reading = Reading(findings, environ, spares, keepers(values), defaults=defaults)
     in_file = values.document.values.get("lb") if values.document else None
@@ -122,7 +124,7 @@ def _read_loadbalancers(
         if not values.is_given(Config.lb):
             reading.add_table(in_file, table)
         else:
-            # They are not used, but their mistakes are reported.
+            # The flag overrides the file's load balancers, but their errors are still reported.
             Reading(findings, environ).add_table(in_file, table)
             findings.warn(values.place(Config.lb), f"overrides all of {table.place()}")
     if (origin := values.origins.get(Config.lb.name)) is not None:
@@ -175,7 +177,7 @@ def _compose(
     environ: Mapping[str, str],
     findings: Findings,
 ) -> Config:
-    """The value itself; whatever a part needs is known to be there."""
+    """Build the `Config` from validated values; all required settings are known to be present."""
     election, instance_id = v[Config.election], v[Config.instance_id]
     raft = _raft(v) if election == "raft" else None
     secrets = [*provider.secrets, v[EtcdConfig.password], *secrets_in_headers(loadbalancers)]
@@ -205,7 +207,10 @@ def _compose(
 
 
 def _healthd(v: Values, raft: RaftConfig | None) -> HealthdConfig:
-    """Return the receiver's settings. At the member's host name, it listens where raft does."""
+    """Return the settings of the agent report receiver.
+
+    If it is configured on the member's host name, it listens on all interfaces, as Raft does.
+    """
     listen: Address = v[HealthdConfig.listen]
     if raft is not None and not raft.bind.host and listen.host == raft.address.host:
         listen = Address("", listen.port)
@@ -215,7 +220,8 @@ def _healthd(v: Values, raft: RaftConfig | None) -> HealthdConfig:
 def _raft(v: Values) -> RaftConfig:
     address: Address = v[RaftConfig.address]
     if is_name(address.host) and not is_loopback(address.host):
-        # What others find by that name may be no address here, or loopback (Debian's /etc/hosts).
+        # Listen on all interfaces: locally, the name may resolve to a non-local address or to
+        # loopback (Debian's /etc/hosts).
         address = Address("", address.port)
     return v.make(
         RaftConfig,
@@ -225,13 +231,15 @@ def _raft(v: Values) -> RaftConfig:
 
 
 def socket_directories(environ: Mapping[str, str]) -> tuple[Path, ...]:
-    """The directories in which control sockets can be, in order of preference. `dnslbctl` looks
-    there, too."""
+    """Return the candidate directories for control sockets, in order of preference.
+
+    `dnslbctl` searches the same directories.
+    """
     runtime = environ.get("XDG_RUNTIME_DIR", "")
     temporary = environ.get("TMPDIR") or "/tmp"
     return (
         SYSTEM_SOCKETS,
-        # A relative path there is to be ignored, says the XDG Base Directory Specification.
+        # The XDG Base Directory Specification requires ignoring a relative path.
         *([Path(runtime, "dnslb")] if runtime.startswith("/") else []),
         Path(temporary, f"dnslb-{os.geteuid()}"),
     )
@@ -253,7 +261,7 @@ def default_state_dir(environ: Mapping[str, str]) -> Path:
 
 
 def _is_usable(directory: Path) -> bool:
-    """Whether files can be made in it, or the directory itself can be made."""
+    """Return whether ``directory`` is writable or can be created."""
     place = directory if directory.is_dir() else directory.parent
     return place.is_dir() and os.access(place, os.W_OK | os.X_OK)
 
@@ -264,5 +272,5 @@ def _home(environ: Mapping[str, str]) -> str:
     try:
         return pwd.getpwuid(os.geteuid()).pw_dir
     except KeyError:
-        # A user without an entry, as in many containers: the daemon says so if it fails.
+        # Containers often have no passwd entry. If "/" is unusable, the daemon reports it.
         return "/"

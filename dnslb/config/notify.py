@@ -1,4 +1,4 @@
-"""The table ``[notify]`` of a file: how people are told that something needs them."""
+"""Parses the ``[notify]`` table, which configures alert notifications and the heartbeat."""
 
 from __future__ import annotations
 
@@ -29,39 +29,42 @@ from dnslb.model.http_options import HttpOptions, Sourced
 from dnslb.net.file_access import in_time
 
 KEY_BYTES_MIN, KEY_BYTES_MAX = 24, 64
-"""As Standard Webhooks has it."""
+"""The signing key lengths that the Standard Webhooks specification allows."""
 _KEY_PREFIX = "whsec_"
 _URL = re.compile(
     r"([A-Za-z]+://)([\w.~!$&'()*+,;=:%-]*@)?([^/?#@\s]+)([/?][\x21\x22\x24-\x7e]*)?", re.ASCII
 )
-"""Protocol, user and password, host and port, and the rest."""
+"""Matches a URL; the groups are the scheme, credentials, host with port, and path with query."""
 
 
 @dataclass(frozen=True, slots=True)
 class NotifyConfig:
-    """Who is told of problems: ``command``, ``webhook`` or nobody. ``webhook_secret`` None:
-    messages are not signed. ``login``: the header that ``user`` and ``password`` or ``token``
-    become. ``heartbeat``: the URL that is called while all is well."""
+    """The notification settings. Alerts go to ``command`` or ``webhook``; at most one is set."""
 
     command: tuple[str, ...] = ()
     webhook: Secret | None = None
     webhook_secret: Secret | None = None
+    """The key that signs webhook requests, or None to send them unsigned."""
     webhook_headers: tuple[tuple[str, Sourced], ...] = ()
     user: str | None = None
     password: Secret | None = None
     token: Secret | None = None
     login: Secret | None = None
+    """The Authorization header value built from ``user`` and ``password``, or from ``token``."""
     heartbeat: Secret | None = None
+    """The URL that is requested periodically while dnslb is working (a dead man's switch)."""
 
     @property
     def tells(self) -> bool:
-        """Whether anybody is told of problems."""
+        """Whether a command or a webhook is configured to receive alerts."""
         return bool(self.command) or self.webhook is not None
 
     @property
     def receiver(self) -> str | None:
-        """Who gets the messages. The path of a webhook is a secret, as a rule, and so may be
-        arguments."""
+        """A description of the alert receiver that is safe to log.
+
+        It omits the webhook's path and the command's arguments, which may be secret.
+        """
         if self.webhook is not None:
             return f"the webhook at {_host(self.webhook)}"
         return f"the command {self.command[0]}" if self.command else None
@@ -78,14 +81,14 @@ class NotifyConfig:
 
     @property
     def headers(self) -> tuple[tuple[str, Sourced], ...]:
-        """All that the webhook gets."""
+        """All configured webhook headers, including Authorization."""
         login = self.login
         more = ((AUTHORIZATION, Sourced("", login.reveal())),) if login else ()
         return (*self.webhook_headers, *more)
 
     @property
     def key(self) -> bytes | None:
-        """The key that signs messages. Raises ValueError if the secret is none."""
+        """The decoded webhook signing key. Raises ValueError if the secret is not a valid key."""
         if self.webhook_secret is None:
             return None
         key = b64decode(self.webhook_secret.reveal().removeprefix(_KEY_PREFIX), validate=True)
@@ -97,7 +100,7 @@ class NotifyConfig:
 def read_notify(
     table: object, origin: FromFile, environ: Mapping[str, str], findings: Findings
 ) -> NotifyConfig | None:
-    """None after a mistake, which is noted."""
+    """Parse the ``[notify]`` table, or record an error and return None."""
     if not isinstance(table, dict):
         findings.error(origin.place(), f"expected a table [notify], {found(table)}")
         return None
@@ -138,7 +141,10 @@ def read_notify(
 
 
 def with_login(config: NotifyConfig, environ: Mapping[str, str]) -> NotifyConfig:
-    """With the header for user, password and token as they are. Raises `InvalidValue`."""
+    """Return ``config`` with the Authorization header built from its current credentials.
+
+    Raises `InvalidValue`.
+    """
     text = read_login(config.user, config.password, config.token, environ)
     return replace(config, login=None if text is None else Secret(text))
 
@@ -149,10 +155,10 @@ def _read_headers(
     environ: Mapping[str, str],
     findings: Findings,
 ) -> tuple[tuple[str, Sourced], ...] | None:
-    """None after a mistake, which is noted."""
+    """Resolve and validate the webhook headers, or record an error and return None."""
     try:
         headers = read_headers(pairs, environ)
-        HttpOptions(headers=headers)  # refuses what no header may be
+        HttpOptions(headers=headers)  # rejects invalid headers
     except InvalidValue as error:
         findings.error(origin.place(), str(error))
         return None
@@ -162,7 +168,10 @@ def _read_headers(
 
 
 def _check_command(config: NotifyConfig, origin: FromFile, findings: Findings) -> None:
-    """Only warnings: DNS has to be looked after, even if nobody can be told."""
+    """Warn if the notification command cannot be found.
+
+    This is not an error, because failover must work even if notifications do not.
+    """
     program = config.command[0]
     try:
         if in_time(partial(shutil.which, program)) is None:
@@ -176,7 +185,7 @@ def _check_command(config: NotifyConfig, origin: FromFile, findings: Findings) -
 
 
 def _check_url(url: Secret, origin: FromFile, findings: Findings) -> None:
-    """It may be a secret, so it is not quoted."""
+    """Validate a webhook or heartbeat URL without quoting it, because it may be secret."""
     if not is_url(url):
         findings.error(origin.place(), "expected a URL such as https://host/path")
         return

@@ -1,4 +1,4 @@
-"""The tables ``[octodns]`` and ``[guard]`` of a file."""
+"""Parses the ``[octodns]`` and ``[guard]`` tables of the configuration file."""
 
 from __future__ import annotations
 
@@ -19,29 +19,34 @@ from dnslb.model.decision_settings import GuardSettings
 DEPTH_MAX = 8
 OWN_PREFIX = "dnslb-"
 Accepted = Literal["rrset", "gap", "zone"]
-# How octoDNS itself names environment variables; its classes do not read them.
+# octoDNS's own syntax for environment variables, which its provider classes do not expand.
 _OCTODNS_ENV = re.compile(r"env/([A-Za-z_]\w*)(/.*)?")
 
 
 @dataclass(frozen=True, slots=True)
 class OctodnsTable:
-    """``settings``: never shown, since any text there may be secret. ``zones`` empty: those that
-    the class lists. ``accepted``: the least safe way of writing that the operator accepts."""
+    """The parsed ``[octodns]`` table."""
 
     settings: Mapping[str, object] = field(default_factory=dict, repr=False)
+    """The arguments of the provider class.
+
+    They are never displayed, because any of them may be secret.
+    """
     zones: tuple[str, ...] = ()
+    """The zones to manage. Empty means all zones that the class lists."""
     accepted: Accepted = "rrset"
+    """The least safe write mode that the operator accepts."""
     ownership: bool = True
 
 
 def read_octodns(
     table: object, origin: FromFile, environ: Mapping[str, str], findings: Findings
 ) -> OctodnsTable:
-    """Reads the table ``[octodns]``: arguments for the provider's class, and settings of dnslb.
+    """Parse the ``[octodns]`` table into provider class arguments and dnslb's own settings.
 
-    Keys that begin with ``dnslb-`` are settings of dnslb: no Python argument can have such a name.
-    All others go to the class as they are; texts with ``env:`` and ``file:`` go there as secrets.
-    What is wrong is noted, and left out.
+    Keys that start with ``dnslb-`` are dnslb's settings, since no Python argument can have such a
+    name. All others are passed to the class, with ``env:`` and ``file:`` strings resolved as
+    secrets. Invalid values are recorded as errors and omitted.
     """
     if not isinstance(table, dict):
         findings.error(origin.place(), f"expected a table [octodns], {found(table)}")
@@ -56,6 +61,8 @@ def read_octodns(
 
 
 class _Settings:
+    """Converts TOML values to arguments of the provider class, resolving references to secrets."""
+
     def __init__(self, origin: FromFile, environ: Mapping[str, str], findings: Findings) -> None:
         self._origin = origin
         self._environ = environ
@@ -97,7 +104,7 @@ class _Settings:
 
 
 def secrets_within(value: object) -> Iterator[Secret]:
-    """Every secret among the settings."""
+    """Yield every `Secret` in a nested structure of dicts and lists."""
     match value:
         case Secret():
             yield value
@@ -110,7 +117,10 @@ def secrets_within(value: object) -> Iterator[Secret]:
 
 
 def revealed(value: object) -> Any:
-    """The settings in the clear, for the class alone."""
+    """Return ``value`` with its secrets in plain text.
+
+    Pass the result only to the provider class.
+    """
     match value:
         case Secret():
             return value.reveal()
@@ -122,7 +132,10 @@ def revealed(value: object) -> Any:
 
 
 def read_guard(table: object, origin: FromFile, findings: Findings) -> GuardSettings:
-    """Reads the table ``[guard]``; what is wrong is noted, and has its default."""
+    """Parse the ``[guard]`` table.
+
+    An invalid value is recorded as an error and keeps its default.
+    """
     if not isinstance(table, dict):
         findings.error(origin.place(), f"expected a table [guard], {found(table)}")
         return GuardSettings()

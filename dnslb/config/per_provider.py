@@ -1,8 +1,8 @@
-"""Zones that several providers keep: the same name with an address of its own in each view.
+"""Supports split-horizon DNS, where one name has different addresses at different providers.
 
-An endpoint says so by a table: ``address = { inside = "10.0.0.1", outside = "192.0.2.1" }``. So
-may ``fallback`` and ``endpoints-from``. Each provider gets a load balancer of its own
-(`dnslb.model.names`), whose table is made here.
+An endpoint lists them in a table: ``address = { inside = "10.0.0.1", outside = "192.0.2.1"
+}``. ``fallback`` and ``endpoints-from`` accept such tables too. Each provider gets its own load
+balancer (see `dnslb.model.names`), and this module derives its table.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from dnslb.config.errors import found, similar
 from dnslb.config.table_keys import FROM
 
 NOT_THERE = object()
-"""Stands for an endpoint that a provider does not publish."""
+"""Placeholder for an endpoint that a provider does not publish."""
 
 
 def table_for(table: Mapping[str, Any], provider: str) -> dict[str, Any]:
-    """The table of a load balancer as it is for one of its providers."""
+    """Return a load balancer's table with all per-provider values resolved for ``provider``."""
     own = dict(table)
     if isinstance(endpoints := table.get("endpoints"), list):
         own["endpoints"] = [_endpoint_for(one, provider) for one in endpoints]
@@ -41,14 +41,14 @@ def _endpoint_for(item: Any, provider: str) -> Any:
 
 
 def is_published(table: Mapping[str, Any]) -> bool:
-    """Whether the provider of this table, which is from `table_for`, gets any endpoint."""
+    """Return whether a table from `table_for` leaves its provider any endpoint to publish."""
     endpoints = table.get("endpoints")
     is_empty = isinstance(endpoints, list) and all(one is NOT_THERE for one in endpoints)
     return FROM in table or not (endpoints and is_empty)
 
 
 def mistakes(table: Mapping[str, Any], providers: Sequence[str]) -> Iterator[tuple[str | int, str]]:
-    """What is wrong with the tables of addresses: where, and what."""
+    """Yield the key or endpoint index and the message of each error in per-provider tables."""
     endpoints = table.get("endpoints")
     given: list[tuple[str | int, object]] = [(key, table.get(key)) for key in ("fallback", FROM)]
     for i, item in enumerate(endpoints if isinstance(endpoints, list) else ()):

@@ -1,6 +1,6 @@
-"""Finds the value of each flag on the command line, in the environment and in the file.
+"""Resolves the value of each setting from the command line, the environment and the file.
 
-A flag has priority over its environment variable, and that over its key in the file.
+A flag overrides its environment variable, which overrides its key in the file.
 """
 
 from __future__ import annotations
@@ -23,7 +23,9 @@ if TYPE_CHECKING:
 
 
 def gather(argv: Sequence[str], environ: Mapping[str, str], findings: Findings) -> Values:
-    """The effective value of each flag; the document stands there for its tables."""
+    """Return the effective value of each setting, along with the parsed file for reading its
+    tables.
+    """
     by_flag = read_arguments(argv, FLAGS_BY_NAME, findings)
     is_malformed = findings.are_fatal
     by_variable = {
@@ -31,7 +33,7 @@ def gather(argv: Sequence[str], environ: Mapping[str, str], findings: Findings) 
         for flag in FLAGS
         if (text := environ.get(flag.variable))
     }
-    # Any setting may be the one that a mistyped flag meant, so none is reported as missing.
+    # A mistyped flag could have meant any setting, so do not report any as missing.
     values = Values(broken={flag.name for flag in FLAGS} if is_malformed else set())
     named = {**by_variable, **by_flag}
     if (cfg := named.get("cfg")) is not None:
@@ -44,7 +46,7 @@ def gather(argv: Sequence[str], environ: Mapping[str, str], findings: Findings) 
         below = by_file.get(flag.name)
         given = named.get(flag.name, below)
         if below is not None and given is not below:
-            # The value is not used, but its mistakes are reported.
+            # The file's value is overridden, but its errors are still reported.
             read_value(flag, below, Values(), environ, findings)
         if given is not None:
             read_value(flag, given, values, environ, findings)
@@ -84,8 +86,10 @@ def _file_flags(document: Document, findings: Findings) -> dict[str, Given]:
 
 
 def _misplaced(document: Document) -> list[tuple[KeyPath, object]]:
-    """Settings below a ``[table]``, where TOML makes them a part of it: an ``etcd`` below ``[lb]``
-    would be a load balancer. Takes them out of the tables."""
+    """Remove and return top-level settings that were written below a ``[table]`` header.
+
+    TOML makes them part of that table, so ``etcd`` below ``[lb]`` would become a load balancer.
+    """
     found: list[tuple[KeyPath, object]] = []
     tables: list[tuple[KeyPath, object]] = [((key,), document.values.get(key)) for key in TABLES]
     for path, table in tables:
@@ -117,9 +121,9 @@ def _unknown_key(key: str) -> str:
 
 
 def read_tsig_key(values: Values, findings: Findings) -> TsigKey | None:
-    """The key that provider bind signs with; None for another provider, or if the file is wrong.
+    """Load the TSIG key of the bind provider; return None for other providers or an invalid file.
 
-    It is read with the configuration, so that its mistakes are reported with all others.
+    The key is loaded with the configuration so that its errors are reported with all others.
     """
     path = values[BindConfig.key_file]
     if values[Config.provider] != "bind" or path is None:

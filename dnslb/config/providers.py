@@ -1,7 +1,7 @@
-"""The tables ``[provider.NAME]`` of a file: several providers in one daemon.
+"""Parses the ``[provider.NAME]`` tables, which configure several DNS providers in one daemon.
 
-The configuration alone says which of them keep a zone, so that no provider has to be asked before
-another one is used.
+The configuration alone assigns zones to providers, so using one provider never requires a request
+to another.
 """
 
 from __future__ import annotations
@@ -40,12 +40,16 @@ _SHARED = {flag.name for flag in FLAGS if not flag.is_of_provider} - {Config.pro
 
 @dataclass(frozen=True, slots=True)
 class ProviderTable:
-    """``values``: those of the table, and of all settings that are no provider's. ``zones``: these
-    and all below them are written there; none: all that no other provider names."""
+    """One parsed ``[provider.NAME]`` table."""
 
     name: str
     zones: tuple[str, ...]
+    """The zones, including their subzones, that it writes.
+
+    Empty means all that no other provider lists.
+    """
     values: Values
+    """The table's own settings together with all global settings."""
     provider: OneProvider
 
 
@@ -55,7 +59,10 @@ def read_providers(
     environ: Mapping[str, str],
     findings: Findings,
 ) -> list[ProviderTable]:
-    """None of them if the file has no such tables, or if ``-provider`` stands instead of them."""
+    """Parse all provider tables.
+
+    The result is empty if there are none or ``--provider`` overrides them.
+    """
     document = values.document
     tables = document.values.get(Config.provider.key) if document else None
     if document is None or not isinstance(tables, dict):
@@ -80,8 +87,10 @@ def read_providers(
 
 
 def keepers(values: Values) -> dict[str, tuple[str, ...]]:
-    """Zone → the providers that keep it, in the order of their names; "" stands for all zones that
-    no table names. What is wrong in the tables is reported by `read_providers`."""
+    """Return the sorted provider names for each zone; the key "" covers all unlisted zones.
+
+    Errors in the tables are ignored here, because `read_providers` reports them.
+    """
     document = values.document
     tables = document.values.get(Config.provider.key) if document else None
     if document is None or not isinstance(tables, dict) or values.is_given(Config.provider):
@@ -166,7 +175,10 @@ def _warn_of_other_types(own: Values, has_octodns: bool, findings: Findings) -> 
 
 
 def _warn_of_flat_settings(values: Values, findings: Findings) -> None:
-    """Not of variables, which a table may use by ``env:``."""
+    """Warn about provider settings that are outside the provider tables and so have no effect.
+
+    Environment variables are exempt, because a table may refer to them with ``env:``.
+    """
     sentence = "has no effect when [provider.NAME] tables are used; move it into one of them"
     for flag in OWN_FLAGS.values():
         if values.is_given(flag) and not isinstance(values.origins[flag.name], FromVariable):
@@ -177,15 +189,18 @@ def _warn_of_flat_settings(values: Values, findings: Findings) -> None:
 
 @dataclass(frozen=True, slots=True)
 class OneProvider:
-    """``parts``: the fields of `Config` that it has."""
+    """The configuration sections and secrets of one provider."""
 
     parts: Mapping[str, Any]
+    """The provider-specific fields of `Config`, by field name."""
     secrets: tuple[Secret, ...]
 
 
 def read_provider(v: Values, octodns: OctodnsTable, findings: Findings) -> OneProvider:
-    """Reads the TSIG key, too, so that its mistakes are reported with all others. Void if there is
-    any mistake."""
+    """Build the configuration of one provider; the result is empty if any error has been recorded.
+
+    This also loads the TSIG key, so that its errors are reported with all others.
+    """
     key = read_tsig_key(v, findings)
     if findings.are_fatal:
         return OneProvider({}, ())
@@ -205,7 +220,7 @@ def read_provider(v: Values, octodns: OctodnsTable, findings: Findings) -> OnePr
 
 
 def with_providers(config: Config, tables: list[ProviderTable], findings: Findings) -> Config:
-    """Adds a configuration for each provider. Raises `ConfigProblems`."""
+    """Return ``config`` with one sub-configuration per provider table. Raises `ConfigProblems`."""
     secrets = list(config.secrets)
     providers = []
     for table in tables:
@@ -235,7 +250,9 @@ def _with_own_names(provider: Config, whole: Config) -> Config:
 def _check_places(
     providers: Iterable[Config], tables: list[ProviderTable], findings: Findings
 ) -> None:
-    """Two providers at one place would share its limits and its markers."""
+    """Reject two providers with the same destination, which would share rate limits and ownership
+    markers.
+    """
     owners: dict[str, str] = {}
     for one, table in zip(providers, tables, strict=True):
         owner = owners.setdefault(one.place, table.name)
@@ -249,7 +266,9 @@ def _check_places(
 
 
 def _place(path: KeyPath, values: Values) -> str:
-    """In the file, unless a flag stands instead of that table."""
+    """Return the location of a load balancer: its line in the file, or its key if a flag defines
+    it.
+    """
     if values.document is None or values.is_given(Config.lb):
         return key_text(path)
     return values.document.place(path)

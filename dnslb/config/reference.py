@@ -28,7 +28,7 @@ _BARE: dict[type, object] = {
     RequestKeys: HttpOptions(),
     PolicyKeys: Policy(),
 }
-"""Values that have their defaults."""
+"""For each class of keys, a model object with default values, from which the defaults are read."""
 _TITLES = {
     None: "All installations",
     ("election", "raft"): "With -election raft",
@@ -44,7 +44,9 @@ _TITLES = {
 
 
 def default_text(flag: Flag[Any]) -> str:
-    """The default as an operator would write it, or how it is found."""
+    """Return a flag's default as an operator would write it, or a description of how it is
+    computed.
+    """
     if flag.shown_default:
         return flag.shown_default
     default = flag.default
@@ -56,13 +58,13 @@ def default_text(flag: Flag[Any]) -> str:
 
 
 def sections() -> Iterable[tuple[str, list[Flag[Any]]]]:
-    """Titles with their flags, each flag once."""
+    """Yield each section title with its flags. Every flag is in exactly one section."""
     for owner, title in _TITLES.items():
         yield title, [flag for flag in FLAGS if flag.belongs_to == owner]
 
 
 def help_lines(width: int = 80) -> list[str]:
-    """The flags as a list for a terminal."""
+    """Return the help lines of all flags, wrapped to ``width`` columns."""
     import textwrap  # noqa: PLC0415 - lazy: only the help pays for it
 
     lines = []
@@ -76,7 +78,7 @@ def help_lines(width: int = 80) -> list[str]:
 
 
 def flag_tables() -> str:
-    """The flags as Markdown."""
+    """Render the flags as Markdown tables, one per section."""
     lines = []
     for title, members in sections():
         lines += [f"### {title}", ""]
@@ -97,7 +99,7 @@ def flag_tables() -> str:
 
 
 def loadbalancer_table() -> str:
-    """The keys of a load balancer as Markdown; the defaults are those of the model itself."""
+    """Render the load balancer keys as a Markdown table, with the defaults taken from the model."""
     lines = ["| key | value | default | meaning |", "|---|---|---|---|"]
     lines.append(
         "| `endpoints` | a list of endpoints | required unless `endpoints-from` is set | the "
@@ -116,7 +118,7 @@ def loadbalancer_table() -> str:
 
 
 def option_default(option: Flag[Any]) -> str:
-    """The default of a load balancer's key, as it would be written in a file."""
+    """Return the default of a load balancer key in TOML notation, formatted for Markdown."""
     if option.shown_default:
         return option.shown_default
     default = getattr(_BARE[option.owner], option.field_name)

@@ -1,4 +1,4 @@
-"""What was given for each setting, and the typed value that was made of it."""
+"""Holds the raw and the parsed value of each setting while the configuration is loaded."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """Raw values as they were written: texts, or one value from TOML."""
+    """The unparsed value of a setting (strings, or one TOML value) and where it came from."""
 
     raw: tuple[object, ...]
     origin: Origin
@@ -24,18 +24,21 @@ class Given:
 
 @dataclass(slots=True)
 class Values:
-    """The typed value of each flag. ``broken``: flags whose value had a mistake. They have their
-    default here, so no check may conclude anything from them. ``table``: that of the provider whose
-    values these are, where there are several."""
+    """The parsed value and the origin of each setting, by flag name."""
 
     origins: dict[str, Origin] = field(default_factory=dict)
     broken: set[str] = field(default_factory=set)
+    """Flags with an invalid value.
+
+    They read as their default, so validation must not rely on them.
+    """
     document: Document | None = None
     typed: dict[str, object] = field(default_factory=dict)
     table: FromFile | None = None
+    """The provider table that these values belong to, if there are several providers."""
 
     def for_table(self, table: FromFile, shared: Collection[str]) -> Values:
-        """Those of the ``shared`` flags; what the table of a provider has is still to be read."""
+        """Return a copy with only the ``shared`` settings, as the base for a provider ``table``."""
         return Values(
             {name: origin for name, origin in self.origins.items() if name in shared},
             self.broken & set(shared),
@@ -45,25 +48,28 @@ class Values:
         )
 
     def __getitem__(self, flag: Flag[T]) -> T:
-        """The value of a flag that has a default, or is known to be given."""
+        """Return the value of a flag that has a default or is known to be set."""
         return cast("T", self.get(flag))
 
     def get(self, flag: Flag[T]) -> T | None:
         return cast("T | None", self.typed.get(flag.name, flag.default))
 
     def make(self, part: type[P], **others: Any) -> P:
-        """A configuration class with its settings. ``others``: its other fields, and settings
-        whose defaults had to be worked out."""
+        """Instantiate the configuration class ``part`` from these values.
+
+        ``others`` supplies its remaining fields and any computed defaults.
+        """
         return part(**{flag.field_name: self[flag] for flag in flags_of(part)} | others)
 
     def is_given(self, flag: Flag[Any]) -> bool:
         return flag.name in self.origins
 
     def is_known(self, flag: Flag[Any]) -> bool:
-        """Whether the value is the one that the operator gave."""
+        """Return whether the flag's value can be relied on, meaning that it had no parse error."""
         return flag.name not in self.broken
 
     def place(self, flag: Flag[Any], *below: str | int) -> str:
+        """Return the location to report in an error about ``flag``."""
         origin = self.origins.get(flag.name)
         if origin is not None:
             return origin.place(*below)
@@ -79,6 +85,9 @@ def read_value(
     environ: Mapping[str, str],
     findings: Findings,
 ) -> None:
+    """Parse a raw value and store it in ``values``, or record the error and mark the flag as
+    broken.
+    """
     values.origins[flag.name] = given.origin
     reader = Reader(flag.kind, given.origin, findings, environ)
     typed = reader.read(given.raw)

@@ -1,7 +1,7 @@
-"""The keys of the tables in a configuration file, declared once, and which table has which.
+"""Declares the keys of the tables in a configuration file.
 
-A class has the keys whose values belong together. Where its docstring names a class of
-`dnslb.model`, they have the names of its fields, and its defaults.
+Each class groups related keys. If its docstring names a class of `dnslb.model`, the keys use the
+field names and the defaults of that class.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ SITE: Kind[str] = Kind("SITE", "a site name such as fra or eu-west-1a", to_site)
 
 
 class CheckKeys:
-    """Of all checks: fields of `Monitor`."""
+    """Keys that apply to all health checks; they set fields of `Monitor`."""
 
     interval_s = Flag[Any](
         "interval",
@@ -100,7 +100,7 @@ class CheckKeys:
 
 
 class HttpCheckKeys:
-    """Of http and https checks alone: fields of `Monitor`, too."""
+    """Keys that apply only to HTTP and HTTPS checks; they set fields of `Monitor`."""
 
     host_header = Flag[Any](
         "host-header",
@@ -118,7 +118,11 @@ class HttpCheckKeys:
 
 
 class RequestKeys:
-    """What such a check sends and expects: fields of `HttpOptions`. The login becomes a header."""
+    """Keys for the request and expected response of an HTTP check; they set fields of
+    `HttpOptions`.
+
+    The credentials are converted to an Authorization header.
+    """
 
     method = Flag[Any](
         "method",
@@ -181,7 +185,7 @@ class RequestKeys:
 
 
 class CommandKeys:
-    """Of checks by a command: fields of `Monitor`."""
+    """Keys that apply only to exec checks; they set fields of `Monitor`."""
 
     dead_codes = Flag[Any](
         "dead-codes",
@@ -193,7 +197,7 @@ class CommandKeys:
 
 
 class PolicyKeys:
-    """Which addresses are published, and when: fields of `Policy`."""
+    """Keys that control which addresses are published and when; they set fields of `Policy`."""
 
     ttl = Flag[Any](
         "ttl",
@@ -262,7 +266,7 @@ class PolicyKeys:
 
 
 class EndpointKeys:
-    """Of all endpoints that do not say it themselves: fields of `Endpoint`."""
+    """Keys that give defaults for all endpoints; they set fields of `Endpoint`."""
 
     site = Flag[Any](
         "site",
@@ -278,7 +282,7 @@ class EndpointKeys:
 
 
 class GuardKeys:
-    """Fields of `GuardSettings`."""
+    """Keys of the [guard] table (the withdrawal limit); they set fields of `GuardSettings`."""
 
     max_withdraw_total = Flag[Any](
         "max-withdraw-total",
@@ -293,7 +297,7 @@ class GuardKeys:
 
 
 class NotifyKeys:
-    """Who is told of problems, and how."""
+    """Keys of the [notify] table, which configures alert notifications."""
 
     command = Flag[Any](
         "command",
@@ -327,7 +331,7 @@ class NotifyKeys:
 
 
 class OctodnsKeys:
-    """Our own keys among the arguments of the octoDNS class."""
+    """dnslb's own keys in the [octodns] table, whose other keys go to the provider class."""
 
     zones = Flag[Any](
         "dnslb-zones", ZONES, None, "the zones to manage, if the octoDNS class cannot list them"
@@ -350,10 +354,13 @@ def by_key(*tables: type) -> dict[str, Flag[Any]]:
 LB_KEYS = by_key(CheckKeys, HttpCheckKeys, RequestKeys, CommandKeys, PolicyKeys, EndpointKeys)
 FROM = "endpoints-from"
 KEYS = ("endpoints", FROM, *LB_KEYS)
-"""Of a load balancer."""
+"""All valid keys of a load balancer table."""
 DEFAULT_KEYS = {PolicyKeys.ttl.key: PolicyKeys.ttl}
-"""Keys of a load balancer that the top of a file may set for all. They have no flag and no
-environment variable, since an unrelated variable such as ``TTL`` must not take effect."""
+"""Load balancer keys whose default can be set at the top level of the file.
+
+They have no flag or environment variable, because an unrelated variable such as ``TTL`` must not
+take effect.
+"""
 ENDPOINT_KEYS = ("monitor", "address", "priority", "site")
 GUARD_KEYS = by_key(GuardKeys)
 NOTIFY_KEYS = by_key(NotifyKeys)
@@ -367,8 +374,9 @@ _TABLES: dict[str, Iterable[str]] = {
 
 
 def hint(key: str, known: Iterable[str]) -> str:
-    """``; it belongs into [guard]`` if another table has this key, else ``; did you mean ...?`` or
-    nothing. ``known``: the keys that may stand here."""
+    """Return a hint for an unknown key: the table that it belongs in, a similar ``known`` key, or
+    "".
+    """
     for table, keys in _TABLES.items():
         if key in keys:
             return f"; this key belongs in {table}"
@@ -384,7 +392,10 @@ def read_keys(
     *,
     unknown: str = "unknown key",
 ) -> dict[str, Any]:
-    """Field → value. What is wrong is noted, and left out."""
+    """Parse a table into values by field name.
+
+    Invalid entries are recorded as errors and omitted.
+    """
     read = {}
     for key, raw in table.items():
         if (flag := keys.get(key)) is None:

@@ -1,9 +1,9 @@
-"""Reads a list of endpoints that another program wrote, in the format of Prometheus' ``file_sd``.
+"""Reads a service discovery file in the Prometheus ``file_sd`` format (JSON or YAML).
 
     [{"targets": ["10.1.0.2:8081", "http://10.1.0.3:8081/ready"], "labels": {"priority": "1"}}]
 
-A target without a protocol is checked by tcp. Labels that are named like the keys of an endpoint
-mean the same; all others are ignored. The file may be JSON or YAML.
+A target without a protocol gets a TCP check. The labels ``address``, ``priority`` and ``site`` act
+like the endpoint keys of the same name; other labels are ignored.
 """
 
 from __future__ import annotations
@@ -27,10 +27,13 @@ _PROTOCOLS = ("tcp", "http", "https")
 
 
 class ListedTarget(NamedTuple):
-    """``name``: the host name to be looked up; "" if ``target`` has its address. A final dot says
-    that the name is complete."""
+    """One target from a targets file, whose host name may still have to be resolved."""
 
     name: str
+    """The host name to resolve, or "" if ``target`` has an address.
+
+    A trailing dot marks it as fully qualified.
+    """
     target: Target
 
 
@@ -55,7 +58,7 @@ def parse_targets(
     file: str, text: str, warn: Warn = lambda warning: None
 ) -> tuple[ListedTarget, ...]:
     """Parse the text of a targets file. Raises `InvalidValue`, naming the line."""
-    # JSON may be indented by tabs, YAML may not; within its strings JSON has none.
+    # JSON may be indented with tabs, but YAML may not. JSON strings never contain literal tabs.
     parsed = parse_yaml(file, text.replace("\t", " ") if text.lstrip()[:1] in "[{" else text)
     if isinstance(parsed, Problem):
         raise InvalidValue(str(parsed))

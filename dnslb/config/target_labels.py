@@ -34,7 +34,7 @@ class TargetWarning(NamedTuple):
     """A flaw in a targets file that does not prevent its use."""
 
     text: str
-    """Starts with the file and the line."""
+    """The warning message, starting with the file name and line."""
     is_ignored: bool
     """Whether a part of the file has no effect. False if a value was only converted."""
 
@@ -121,13 +121,18 @@ class GroupReader:
         return node if node.text.strip() else None
 
     def _site(self, node: Node) -> str:
-        """Return the site's name. Other programs choose this label, so no text is an error."""
+        """Return the site name from a ``site`` label.
+
+        Other programs generate this label, so an invalid name is converted or ignored, never an
+        error.
+        """
         text = (node.text or "").strip()
         try:
             site = to_site(text)
         except InvalidValue:
             return self._converted_site(node, text)
-        # Of YAML 1.1's booleans, "no" is also Norway.
+        # Warn only for true and false: YAML 1.1 also reads "no" as a boolean, but it may mean
+        # Norway.
         if node.kind == "bool" and site in ("true", "false"):
             self._converted(node, f"site {text} is a boolean, used as the name {site!r}; quote it")
         return site
@@ -136,7 +141,8 @@ class GroupReader:
         letters = unicodedata.normalize("NFKD", text.casefold())
         plain = "".join(one for one in letters if not unicodedata.combining(one))
         try:
-            # Letters without an ASCII form stay, and fail: dropping them could merge two sites.
+            # Letters without an ASCII form are kept and fail validation, because dropping them
+            # could merge two sites.
             site = to_site(re.sub(r"[^\w.]+", "-", plain).strip("-"))
         except InvalidValue:
             self._ignored(

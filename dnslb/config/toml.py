@@ -1,4 +1,4 @@
-"""Reads a TOML file within limits, and finds the lines of its keys."""
+"""Reads a TOML file with a size limit, and finds the line number of each key for error messages."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _SWITCHES = ("true", "false", "yes", "no", "on", "off")
 
 
 def read_document(path: str) -> Document | Problem:
-    """The file's values and text, or why there are none."""
+    """Read and parse a TOML file, or return the error that prevents it."""
     name = path if path.isprintable() else repr(path)
     try:
         content = read_file(path, FILE_BYTES_MAX)
@@ -40,13 +40,13 @@ def read_document(path: str) -> Document | Problem:
 
 
 def parse_document(name: str, text: str) -> Document | Problem:
-    """``text`` as TOML; ``name`` stands for the file in sentences."""
+    """Parse ``text`` as TOML, or return the error. ``name`` is the file name used in errors."""
     try:
         return Document(name, text, tomllib.loads(text))
     except RecursionError:
         return Problem(name, "invalid TOML: lists or tables are nested too deeply")
     except ValueError as error:
-        # tomllib lets ValueErrors of int() and of surrogates through beside its own.
+        # Besides TOMLDecodeError, tomllib raises plain ValueError from int() and for surrogates.
         message = str(error) if isinstance(error, tomllib.TOMLDecodeError) else "Invalid value"
         at = _AT.search(message)
         sentence = _AT.sub("", message)
@@ -61,7 +61,10 @@ def parse_document(name: str, text: str) -> Document | Problem:
 
 
 def _hint(line: str, at: int, sentence: str) -> str:
-    """Advice for what other formats allow. It repeats nothing of the line: that may be a secret."""
+    """Return a hint for a common syntax error, such as INI or YAML syntax in TOML, or "".
+
+    The hint never quotes the line, which may contain a secret.
+    """
     if line.lstrip().startswith((";", "//")):
         return "; a comment begins with #"
     if line.lstrip().startswith("[provider.") and sentence.startswith("cannot overwrite"):
@@ -87,7 +90,7 @@ def _hint(line: str, at: int, sentence: str) -> str:
 
 @dataclass(frozen=True)
 class Document:
-    """A TOML file that was read: its name, its text, and its values."""
+    """A parsed TOML file with its name and source text."""
 
     name: str
     text: str
@@ -98,7 +101,10 @@ class Document:
         return locate(self.text)
 
     def place(self, path: KeyPath) -> str:
-        """``dnslb.toml:12: port``. The file is searched for lines only when one is asked for."""
+        """Return the location of a key, such as ``dnslb.toml:12: port``.
+
+        Line numbers are computed on first use.
+        """
         for length in range(len(path), 0, -1):
             if line := self._lines.get(path[:length]):
                 return f"{self.name}:{line}: {key_text(path)}"
@@ -119,8 +125,8 @@ class FromFile:
         return FromFile(self.document, (*self.path, *path))
 
 
-# No input makes the scan go back over what it has read: quantifiers are possessive (*+), and groups
-# atomic (?>...): possessive ones go wrong in Python 3.11.2, that of Debian 12.
+# The pattern never backtracks: it uses possessive quantifiers (*+) and atomic groups (?>...).
+# Possessive groups are avoided because they are broken in Python 3.11.2 (Debian 12).
 _TOKEN = re.compile(
     r"""
       (?P<blank>[ \t\r]++|\#[^\n]*+)
@@ -141,16 +147,19 @@ _ESCAPED = {"b": "\b", "t": "\t", "n": "\n", "f": "\f", "r": "\r"}
 
 
 def locate(text: str) -> dict[KeyPath, int]:
-    """Key path → line, from 1, of a document that `tomllib` accepts; elements of lists by index.
+    """Return the line number (from 1) of each key path and array element in a valid TOML document.
 
-    `tomllib` does not tell lines, and no other TOML library does. The first mention of a key
-    counts. A document that is read differently here costs a wrong line, never a wrong value.
+    Neither `tomllib` nor any other TOML library reports line numbers. The first occurrence of a key
+    is used. A bug in this scanner can only produce a wrong line number, never a wrong value.
     """
     return _Locator(text).locate()
 
 
 class _Locator:
-    """Reads a document token by token; ``_token`` is the next one, "" at the end."""
+    """A minimal TOML scanner that records the line of each key.
+
+    ``_token`` is the next token, or "" at the end of the input.
+    """
 
     def __init__(self, text: str) -> None:
         self._tokens = _tokens(text)
@@ -173,11 +182,16 @@ class _Locator:
         self._kind, self._token, self._line = next(self._tokens)
 
     def _is_mark(self, marks: str) -> bool:
-        """Also true at the end, so that no loop runs past it."""
+        """Return whether the next token is one of ``marks``, or the end of input (so that loops
+        stop).
+        """
         return not self._token or (self._kind == "mark" and self._token in marks)
 
     def _header(self, elements: dict[KeyPath, int]) -> KeyPath:
-        """``[table]`` or ``[[table]]``. ``elements``: the last index of each list of tables."""
+        """Consume a ``[table]`` or ``[[table]]`` header and return its key path.
+
+        ``elements`` tracks the last index of each array of tables.
+        """
         line, brackets = self._line, 0
         while self._token and self._is_mark("["):
             brackets += 1
@@ -232,7 +246,7 @@ class _Locator:
                     self._pair(path)
             self._advance()
         else:
-            # 1.5 and 1979-05-27 07:32:00 are several tokens.
+            # A scalar such as 1.5 or 1979-05-27 07:32:00 spans several tokens.
             self._advance()
             while self._kind != "newline" and not self._is_mark(",]}"):
                 self._advance()
@@ -245,7 +259,7 @@ class _Locator:
 
 
 def _tokens(text: str) -> Iterator[tuple[str, str, int]]:
-    """Kind, text and line of each token, then the end for ever."""
+    """Yield the kind, text and line of each token, and then the end token indefinitely."""
     line = 1
     for match in _TOKEN.finditer(text):
         kind, token = match.lastgroup or "", match[0]

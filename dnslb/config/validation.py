@@ -1,7 +1,7 @@
-"""Checks that settings fit together, one function for each topic.
+"""Validates combinations of settings, with one function per topic.
 
-Single values were checked before. If one was wrong, that is reported already, and these checks must
-not conclude anything from it.
+Individual values have already been parsed and their errors reported, so these checks skip any value
+that was invalid.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ from dnslb.model.exec_check import EXEC
 from dnslb.model.loadbalancer import ANY_ADDRESS, LoadBalancer
 from dnslb.net import file_access
 
-_CLOCK_DRIFT = 0.1  # the drift between members that the safety argument assumes
-_RETRY_JITTER = 1.2  # as client-go has it: an attempt may be this much later than its period
-_KEEP_ALIVE_S = 30.0  # a health agent posts at least this often
+_CLOCK_DRIFT = 0.1  # the clock drift between members that safety.md assumes
+_RETRY_JITTER = 1.2  # as in client-go, a retry may take this multiple of its period
+_KEEP_ALIVE_S = 30.0  # a health agent sends a report at least this often
 _SOCKET_PATH_BYTES_MAX = 107  # unix(7)
 
 
@@ -50,8 +50,10 @@ def check(
     *,
     has_tables: bool = False,
 ) -> None:
-    """Reports everything that does not fit together. ``has_tables``: the providers have tables of
-    their own, which were checked."""
+    """Record an error or warning for each missing or inconsistent setting.
+
+    ``has_tables`` means that the providers have their own tables, which were validated separately.
+    """
     _check_election(values, findings)
     _check_agents(values, findings)
     if not has_tables:
@@ -118,7 +120,7 @@ def _check_agents(values: Values, findings: Findings) -> None:
 
 
 def check_table(values: Values, findings: Findings) -> None:
-    """The same for one provider of several."""
+    """Validate the settings of one ``[provider.NAME]`` table."""
     _check_provider(values, findings)
     _check_verification(values, findings)
     _check_paths(values, findings, [(FileConfig.directory, _why_no_directory)])
@@ -258,7 +260,7 @@ def _check_etcd(values: Values, findings: Findings) -> None:
 
 
 def _check_complete(values: Values, findings: Findings, flags: Sequence[Flag[Any]]) -> None:
-    """It is a mistake to give some of them but not all."""
+    """Record an error if some, but not all, of ``flags`` are set."""
     missing = [flag for flag in flags if not values.is_given(flag)]
     given = [flag for flag in flags if values.is_given(flag)]
     if given:
@@ -288,7 +290,10 @@ def _check_files(values: Values, findings: Findings) -> None:
 
 
 def _note_paths(values: Values, findings: Findings, *, of_provider: bool) -> None:
-    """``of_provider``: only the settings that the table of one provider has."""
+    """Record the configured paths for the warning about relative paths.
+
+    With ``of_provider``, only per-provider settings are recorded.
+    """
     table = "" if values.table is None else f"{values.table.place()}."
     for flag in FLAGS:
         if flag is Config.source or not values.is_given(flag) or flag.is_of_provider < of_provider:
@@ -303,13 +308,13 @@ def _note_paths(values: Values, findings: Findings, *, of_provider: bool) -> Non
 _PRIVATE = (HealthdConfig.key, RaftConfig.key, EtcdConfig.key, KubernetesConfig.kubeconfig)
 
 Look = Callable[[Path], str | None]
-"""The mistake in a path."""
+"""A function that checks a path and returns an error message, or None."""
 
 
 def _check_paths(
     values: Values, findings: Findings, looks: Iterable[tuple[Flag[Any], Look]]
 ) -> None:
-    """All at once, since several of them may be on one mount that hangs."""
+    """Check all paths concurrently, so that a hung mount costs only one timeout."""
     begun = [
         (flag, path, file_access.Attempt(partial(look, path)))
         for flag, look in looks
@@ -320,9 +325,9 @@ def _check_paths(
         try:
             why = attempt.result(wait_s)
         except OSError as error:
-            # Also if a directory in the path may not be entered.
+            # This includes a parent directory without search permission.
             if isinstance(error, TimeoutError):
-                wait_s = 0.0  # the others have had the same time
+                wait_s = 0.0  # the other checks ran concurrently and have timed out too
             why = f"{str(path)!r} cannot be read: {error.strerror}"
         if why is not None:
             findings.error(values.place(flag), why)
@@ -403,7 +408,7 @@ def _check_commands(
         e.monitor.protocol == EXEC for lb in loadbalancers for e in lb.configured
     ):
         return
-    # Which other agents are instances of dnslb is not known here.
+    # It is not known here which remote agents are dnslb instances, so warn only when certain.
     if instance_id not in agents or (values[Config.election] == "singleton" and len(agents) > 1):
         findings.warn(
             values.place(Config.agents),
@@ -424,6 +429,6 @@ def _check_pitfalls(loadbalancers: Sequence[LoadBalancer], findings: Findings) -
 
 
 def _keeps_credentials(url: str) -> bool:
-    """Whether nobody can read credentials that are sent there."""
+    """Return whether credentials are safe to send to ``url``, which must be HTTPS or loopback."""
     parts = urlsplit(url)
     return parts.scheme == "https" or is_loopback(parts.hostname or "")

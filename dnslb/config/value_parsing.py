@@ -1,4 +1,4 @@
-"""Durations, percentages and secrets, as people write them."""
+"""Parses durations, percentages and secrets from their configuration syntax."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _SHARE = re.compile(rf"({_NUMBER})%")
 
 
 def parse_duration(text: str) -> float:
-    """Seconds in ``text``, as Go's ``time.ParseDuration`` reads it, or a bare number of seconds."""
+    """Parse a Go-style duration such as ``1h30m``, or a bare number of seconds, into seconds."""
     if _PLAIN.fullmatch(text):
         return float(text)
     if not _DURATION.fullmatch(text):
@@ -33,7 +33,7 @@ def parse_duration(text: str) -> float:
 
 
 def format_duration(seconds: float) -> str:
-    """The shortest way to write ``seconds`` that `parse_duration` reads back."""
+    """Format ``seconds`` as a compact duration that `parse_duration` accepts."""
     if 0 < seconds < 1:
         return f"{seconds * 1000:.9g}ms"
     hours, rest = divmod(seconds, 3600)
@@ -45,7 +45,10 @@ def format_duration(seconds: float) -> str:
 
 
 def parse_share(text: str) -> float:
-    """``"50%"`` as 0.5; a bare number is refused, since 1 could mean either."""
+    """Parse a percentage such as ``"50%"`` into a fraction (0.5).
+
+    A bare number is rejected, because 1 could mean 1% or 100%.
+    """
     found = _SHARE.fullmatch(text)
     share = float(found[1]) / 100 if found else -1.0
     if not 0 <= share <= 1:
@@ -59,9 +62,9 @@ _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,127}")
 
 
 class Secret:
-    """A text that is shown as ``***`` in every log, dump, status, error and ``repr``.
+    """A string that appears as ``***`` in logs, dumps, status output, errors and ``repr``.
 
-    Only `reveal` returns it. ``file``: where it was read from.
+    Only `reveal` returns the value. ``file`` is the file that it was read from, if any.
     """
 
     __slots__ = ("__text", "file")
@@ -74,16 +77,19 @@ class Secret:
         return self.__text
 
     def read_again(self) -> Secret:
-        """As its file has it by now; the same one if there is no file, or it cannot be read.
-        Blocks."""
+        """Return a new secret with the current content of its file. This call blocks.
+
+        Returns this object if the secret has no file or the file cannot be read.
+        """
         if self.file is not None:
             with contextlib.suppress(InvalidValue):
                 return Secret(_from_file(str(self.file)), self.file)
         return self
 
     def renew(self) -> bool:
-        """As `read_again`, for all who have this object. Returns whether the text is another one
-        now."""
+        """Reread the secret's file and update this object in place; return whether the value
+        changed.
+        """
         before, self.__text = self.__text, self.read_again().reveal()
         return self.__text != before
 
@@ -104,17 +110,17 @@ class Secret:
         return isinstance(other, Secret) and other.reveal() == self.__text
 
     def __hash__(self) -> int:
-        return hash(Secret)  # the text may change
+        return hash(Secret)  # constant, because the value can change
 
     def __reduce__(self) -> NoReturn:
         raise TypeError("a secret cannot be copied or pickled")
 
 
 def read_secret(text: str, environ: Mapping[str, str]) -> Secret:
-    """The secret that ``text`` is or names: ``env:NAME``, ``file:PATH`` or the text itself.
+    """Resolve a secret given as ``env:NAME``, ``file:PATH`` or a literal value.
 
-    Line ends behind it, as `echo` and editors write them, belong to no secret. Raises
-    `InvalidValue`; its sentence names the variable or the file, never the content.
+    Trailing newlines, as added by `echo` and editors, are removed. Raises `InvalidValue` with a
+    message that names the variable or file but never its content.
     """
     text = _trimmed(text)
     scheme, colon, rest = text.partition(":")
@@ -128,15 +134,17 @@ def read_secret(text: str, environ: Mapping[str, str]) -> Secret:
 
 
 def _trimmed(text: str) -> str:
-    """Without a byte-order mark before it, and without line ends and blank lines behind it. Blanks
-    at the end of the last line stay: they may belong to a password."""
+    """Strip a leading byte-order mark, and trailing newlines and blank lines.
+
+    Spaces at the end of the last line are kept, because they may be part of a password.
+    """
     text = text.removeprefix("\ufeff")
     end = len(text.rstrip())
     return text[:end] + text[end:].partition("\n")[0].rstrip("\r")
 
 
 def _from_variable(name: str, environ: Mapping[str, str]) -> str:
-    # This may be the secret itself, written in the wrong place: it is not quoted.
+    # Do not quote an invalid name: it may be the secret itself, written after env: by accident.
     if not _VARIABLE.fullmatch(name):
         raise InvalidValue("expected the name of an environment variable after env:")
     if not (value := _trimmed(environ.get(name, ""))):
@@ -155,7 +163,7 @@ def _from_file(path: str) -> str:
     try:
         text = _trimmed(to_text(content))
     except UnicodeDecodeError:
-        # Without its cause, which holds the bytes.
+        # Drop the original exception, which contains the secret bytes.
         raise InvalidValue(f"secret file {path!r} is not valid UTF-8") from None
     if not text:
         raise InvalidValue(f"secret file {path!r} is empty")
@@ -163,7 +171,7 @@ def _from_file(path: str) -> str:
 
 
 def is_open_to_all(path: Path) -> bool:
-    """Whether every user of this machine may read it, as far as its own mode says."""
+    """Return whether the file's mode is world-readable; parent directories are not checked."""
     try:
         return bool(in_time(path.stat).st_mode & stat.S_IROTH)
     except (OSError, ValueError):

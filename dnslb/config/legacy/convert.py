@@ -1,8 +1,7 @@
-"""Converts a configuration of the Go program, in YAML, to TOML: key by key, in its order.
+"""Converts the Go program's YAML configuration to TOML, key by key and in the original order.
 
-Keys that the new file does not have stay in it as comments, and so do the operator's own comments.
-If a value cannot be converted, that is an error with its line, and no file is written. No message
-contains a secret.
+Unsupported keys and the operator's own comments are kept as comments. A value that cannot be
+converted is an error with a line number, and no file is written. No message contains a secret.
 """
 
 from __future__ import annotations
@@ -28,10 +27,11 @@ from dnslb.model.normalize import read_url
 
 
 class Becomes(NamedTuple):
-    """``flag``: the new name of the key. ``comment``: what has changed, "" for nothing."""
+    """The dnslb setting that a key of the Go program maps to."""
 
     flag: Flag[Any]
     comment: str = ""
+    """An explanation of what has changed, written above the key; "" if nothing has."""
 
 
 UPLOAD = (
@@ -66,7 +66,7 @@ RAFT_DIR = (
 )
 BOOTSTRAP = "On the first member alone, as before; ignored where there is state."
 
-# In lower case: the Go program's reader (viper) ignores the case of keys.
+# The keys are lower case, because the Go program's parser (viper) ignores case.
 BECOMES: dict[str, Becomes] = {
     "port": Becomes(Config.port),
     "debug": Becomes(Config.debug),
@@ -169,7 +169,10 @@ class Conversion(NamedTuple):
 
 
 def convert(file: YamlFile, owner_id: str | None = None) -> Conversion:
-    """Raises `ConfigProblems` with every mistake. ``owner_id``: chosen by a person."""
+    """Convert a parsed YAML configuration to TOML. Raises `ConfigProblems` with all errors.
+
+    If ``owner_id`` is None, one is derived from the load balancer names.
+    """
     findings = Findings()
     conversion = _Conversion(file, findings)
     conversion.run()
@@ -179,14 +182,16 @@ def convert(file: YamlFile, owner_id: str | None = None) -> Conversion:
 
 @dataclass(slots=True)
 class _Conversion:
+    """The state of one conversion: `run` collects the output lines, and `compose` joins them."""
+
     file: YamlFile
     findings: Findings
     settings: list[str] = field(default_factory=list)
     tables: list[str] = field(default_factory=list)
     given: dict[str, Any] = field(default_factory=dict)
-    """Flag → its value, typed; without those that were wrong or empty."""
+    """The parsed value of each flag by name, omitting invalid and empty ones."""
     names: dict[str, int] = field(default_factory=dict)
-    """Load balancers, and their lines."""
+    """The line number of each load balancer, by name."""
     _carried: int = 0
 
     def run(self) -> None:
@@ -260,7 +265,9 @@ class _Conversion:
         return {name for node in nodes for name in _SEPARATORS.split(node.text or "")}
 
     def _rename(self, key: Node, name: str) -> None:
-        """An instance with the name of an agent would vote as that agent."""
+        """Rename an instance that has an agent's name, because it would otherwise vote as that
+        agent.
+        """
         other = f"dnslb-{name}"
         if self._read(Config.instance_id.kind, key, key, other) is not None:
             self.settings += self._comments(key.end_line)
@@ -270,7 +277,7 @@ class _Conversion:
             self.findings.warn(self._place(key), f"{sentence}, since it would vote as that agent")
 
     def _list(self, flag: Flag[Any], key: Node, node: Node) -> dict[str, int] | None:
-        """Its texts with their lines."""
+        """Return the distinct items of a list with their line numbers, or None on error."""
         items = self._items(node, key)
         if items is None:
             return None
@@ -287,7 +294,7 @@ class _Conversion:
         return texts
 
     def _items(self, node: Node, key: Node) -> list[Node] | None:
-        """The scalars of a list; of a text, its parts between commas or white space."""
+        """Return the items of a list or string, split at separators, or None on error."""
         scalars = [node] if node.text is not None else node.items
         if scalars is None or any(item.text is None or item.is_null for item in scalars):
             wrong = next((i for i in scalars or () if i.text is None or i.is_null), node)
@@ -314,7 +321,7 @@ class _Conversion:
         return None if value is None else text
 
     def _read(self, kind: Kind[Any], key: Node, node: Node, text: str) -> object:
-        """The value as the daemon would read it; None if it has a mistake, which is reported."""
+        """Parse a value as the daemon would, or record the error and return None."""
         if kind.is_secret and text.startswith(("env:", "file:")):
             sentence = "begins with env: or file:, which names another place now"
             self._error(node, key.text, f"{sentence}; write it to a file and give file:PATH")
@@ -337,7 +344,7 @@ class _Conversion:
     # ---------------------------------------------------------------------------- load balancers
 
     def _loadbalancers(self, node: Node) -> None:
-        """A mapping of names; or texts as -lb has them: ``name=url,url``."""
+        """Convert the ``lb`` key: a mapping of names to endpoints, or ``name=url,url`` strings."""
         if node.entries is not None:
             for key, below in node.entries:
                 self.tables += self._comments(key.line - 1)
@@ -401,8 +408,7 @@ class _Conversion:
     # ----------------------------------------------------------------------------------- the file
 
     def compose(self, owner_id: str | None) -> str:
-        """The complete text. ``settings`` and ``tables`` also have those that neither program was
-        given."""
+        """Return the complete TOML text, adding the settings that are new in dnslb."""
         self._add_new(owner_id)
         head = _comment(
             f"Written by dnslb config convert from {self.file.name}. What has changed its meaning "
@@ -446,15 +452,15 @@ class _Conversion:
         self.settings += ["", *_comment(comment), *(f"# {line}" for line in _toml(setting))]
 
     def _keep(self, out: list[str], key: Node, node: Node, *comments: str) -> None:
-        """The lines of the old file, as comments."""
+        """Append an explanation and the key's original YAML lines to ``out``, as comments."""
         end = max(key.end_line, node.end_line)
         lines = self.file.lines[key.line - 1 : end]
-        self._comments(end)  # they stand in these lines
+        self._comments(end)  # discard these comments; the copied lines already contain them
         out += ["", *_comment(*comments)]
         out += [f"#   {_printable(line)}".rstrip() for line in lines]
 
     def _toml_list(self, key: str, items: Mapping[str, int]) -> list[str]:
-        """One item on each line, with the operator's comments."""
+        """Format a TOML array with one item per line, keeping the operator's comments."""
         first, *lines, last = _toml({key: list(items)})
         out = [first]
         for line, number in zip(lines, items.values(), strict=True):
@@ -464,7 +470,7 @@ class _Conversion:
         return [*out, last]
 
     def _comments(self, until_line: int) -> list[str]:
-        """The operator's comments up to a line, if they were not converted yet."""
+        """Return the operator's comments up to ``until_line`` that were not returned yet."""
         some = []
         comments = self.file.comments
         while self._carried < len(comments) and comments[self._carried].line <= until_line:
@@ -481,8 +487,10 @@ class _Conversion:
 
 
 def _owner_id(names: Iterable[str]) -> str:
-    """Made of what the names have in common, so that it is the same on every instance, whatever its
-    own file has."""
+    """Derive an owner ID from the common domain suffix of ``names``.
+
+    This gives the same result on all instances, even if their lists of names differ slightly.
+    """
     common: Sequence[str] | None = None
     for name in names:
         labels = name.split(".")[::-1]
@@ -505,7 +513,7 @@ def _comment(*paragraphs: str) -> list[str]:
 
 
 def _block(comment: str, setting: Mapping[str, object]) -> list[str]:
-    """A setting's lines, with a comment and apart from what stands before it, or neither."""
+    """Format a setting as TOML lines, preceded by a blank line and ``comment`` if there is one."""
     return ["", *_comment(comment), *_toml(setting)] if comment else _toml(setting)
 
 
@@ -514,5 +522,5 @@ def _toml(setting: Mapping[str, object]) -> list[str]:
 
 
 def _printable(text: str) -> str:
-    """A comment in TOML is one line and holds no control characters."""
+    """Replace line breaks and control characters, which a TOML comment cannot contain, with "?"."""
     return "".join(c if c.isprintable() or c == "\t" else "?" for c in text)

@@ -1,7 +1,7 @@
-"""Reads a YAML file as nodes that know their lines, and its comments.
+"""Parses a YAML file into nodes with line numbers, and extracts its comments.
 
-The memory and stack that a file takes are limited before they are taken, aliases included. No tag
-makes an object. No message quotes the file, since any line of it may hold a password.
+Size, nesting depth and alias expansion are limited while parsing. Tags never construct objects.
+Error messages never quote the file, because any line may contain a password.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from dnslb.net.file_access import read_file, to_text
 FILE_BYTES_MAX = 1024 * 1024
 DEPTH_MAX = 20
 NODES_MAX = 100_000
-"""Aliases count as what they stand for; 20,000 endpoints are two fifths of it."""
+"""Maximum number of nodes, with aliases expanded. 20,000 endpoints use two fifths of it."""
 _TAG = "tag:yaml.org,2002:"
 _SCALARS = frozenset(_TAG + name for name in ("str", "int", "float", "bool", "null", "timestamp"))
 _BREAK = re.compile("\r\n|[\r\n\x85\u2028\u2029]")
@@ -28,17 +28,20 @@ _COMMENT = re.compile(r"(?<!\S)#.*")
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """One of ``text`` (a scalar), ``items`` (a list), ``entries`` (a mapping, in its order).
-    ``kind``: str, int, float, bool, null or timestamp, as YAML would have it. Lines from 1.
-    ``count``: how many nodes it is with all below it."""
+    """A YAML scalar, list or mapping with its first and last line, counted from 1.
+
+    Exactly one of ``text`` (scalar), ``items`` (list) and ``entries`` (mapping, in order) is set.
+    """
 
     line: int
     end_line: int
     text: str | None = None
     kind: str = ""
+    """The YAML type of a scalar: str, int, float, bool, null or timestamp."""
     items: tuple[Node, ...] | None = None
     entries: tuple[tuple[Node, Node], ...] | None = None
     count: int = 1
+    """The number of nodes in this subtree, including this one."""
 
     @property
     def is_null(self) -> bool:
@@ -68,7 +71,7 @@ class _Refused(Exception):
 
 
 def read_yaml(path: str) -> YamlFile | Problem:
-    """The file's nodes, or why there are none."""
+    """Read and parse a YAML file, or return the error that prevents it."""
     name = path if path.isprintable() else repr(path)
     try:
         content = read_file(path, FILE_BYTES_MAX)
@@ -85,7 +88,7 @@ def read_yaml(path: str) -> YamlFile | Problem:
 
 
 def parse_yaml(name: str, text: str) -> YamlFile | Problem:
-    """``text`` as YAML; ``name`` stands for the file in sentences."""
+    """Parse ``text`` as YAML, or return the error. ``name`` is the file name used in errors."""
     try:
         reading = _Reading(yaml.SafeLoader(text))
         root = reading.document()
@@ -94,12 +97,12 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         said = error.problem or ""
-        # What is quoted there may be part of a password.
+        # Omit PyYAML's message if it quotes the input, which may be part of a password.
         why = f": {said}" if said and "'" not in said and '"' not in said else ""
         if r"'\t'" in said:
             why = ": a tab stands where blanks belong"
         line = mark.line + 1 if mark else 1
-        # The line before may only look like a key with a value.
+        # Check the previous line too: a look-alike character there can cause the error here.
         hint = lookalike("".join(_BREAK.split(text)[max(line - 2, 0) : line]))
         return Problem(f"{name}:{line}", f"is no valid YAML{why}{hint}")
     except yaml.YAMLError as error:
@@ -112,11 +115,11 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
 
 @dataclass(slots=True)
 class _Reading:
-    """Makes nodes of PyYAML's events, which come one by one and build nothing."""
+    """Builds `Node` trees from PyYAML's event stream, without constructing Python objects."""
 
     loader: yaml.SafeLoader
     spans: dict[int, list[tuple[int, int]]] = field(default_factory=dict)
-    """Line → columns that belong to a scalar."""
+    """For each line, the column ranges that are inside a scalar."""
     anchors: dict[str, Node] = field(default_factory=dict)
     total: int = 0
 
@@ -159,7 +162,7 @@ class _Reading:
         return replace(node, line=line, end_line=line)
 
     def _scalar(self, event: yaml.ScalarEvent, line: int) -> Node:
-        # A text in a block ends where the next line begins.
+        # PyYAML puts the end of a block scalar at the start of the following line.
         end = max(line, event.end_mark.line + (event.end_mark.column > 0))
         for number in range(line, end + 1):
             start = event.start_mark.column if number == line else 0
@@ -198,7 +201,12 @@ class _Reading:
         return line
 
     def _closed(self, line: int, inner: list[Node], node: Node) -> Node:
-        """With its end: the mark behind a block stands where the next one begins."""
+        """Consume the end event of a list or mapping, and return ``node`` with its last line and
+        size.
+
+        The end mark of a block collection is at the start of the next one, so the last child gives
+        the line.
+        """
         event = self.loader.get_event()
         is_block = event.start_mark.index == event.end_mark.index
         end = (
@@ -208,7 +216,7 @@ class _Reading:
 
 
 def _comments(lines: tuple[str, ...], spans: dict[int, list[tuple[int, int]]]) -> Iterator[Comment]:
-    """What begins with ``#`` outside of every scalar."""
+    """Yield the comments of the file, ignoring any ``#`` inside a scalar."""
     for number, line in enumerate(lines, 1):
         if "#" not in line:
             continue
