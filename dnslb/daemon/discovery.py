@@ -144,7 +144,7 @@ class Discovery:
                 changed_mono = None
             known = self.in_force.get(place, ())
             if is_unstored:
-                text = f"what is new at {place} could not be stored"
+                text = f"the endpoints newly discovered from {place} could not be stored"
                 self._put(place, text, len(known), "see why: dnslbctl events")
             else:
                 self._note(place, problems, len(known))
@@ -247,11 +247,14 @@ class Discovery:
         if others:
             first += f" (and {plural(len(others), 'more problem')})"
         # Both suggested commands use the search domains in /etc/resolv.conf, as dnslb does.
-        step = f"see what `getent ahosts {place}` finds on this machine"
+        step = f"run `getent ahosts {place}` on this machine to check the lookup"
         if place.startswith(SRV):
-            step = f"see what `dig +search {place.removeprefix(SRV)} SRV` answers on this machine"
+            step = (
+                f"run `dig +search {place.removeprefix(SRV)} SRV` on this machine to check the "
+                "lookup"
+            )
         elif place.startswith("/"):
-            step = "put the file right; it is read again at once"
+            step = "fix the file; it is reread automatically"
         self._put(place, first, known, step)
 
     def _report_warnings(self, place: str) -> None:
@@ -267,10 +270,10 @@ class Discovery:
         self._alerts.put(severity, ALERT, place, first.text + more, step)
 
     def _put(self, place: str, sentence: str, known: int, step: str) -> None:
-        stays = "nothing was found there before, so DNS stays as it is"
+        stays = "no endpoints were discovered there before, so DNS is unchanged"
         if known:
-            stays = f"{plural(known, 'endpoint')} from before, whose checks go on"
-            stays = f"dnslb goes on with {stays}"
+            stays = plural(known, "previously discovered endpoint")
+            stays = f"still using and checking {stays}"
         self._alerts.put("warning", ALERT, place, f"{sentence}; {stays}", step)
 
 

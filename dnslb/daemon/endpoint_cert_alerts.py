@@ -11,7 +11,7 @@ from dnslb.ports import Alerts
 
 EXPIRES = "certificate-expires"
 ROWS_MAX = 20
-_STEP = "renew it, and see why that did not happen by itself; then reload the server"
+_STEP = "renew the certificate, reload the server, and check why automatic renewal did not run"
 
 
 class ExpiringCertificates:
@@ -51,5 +51,5 @@ class ExpiringCertificates:
             self._alerts.clear(EXPIRES, day)
         self._days = frozenset(days)
         for day in days:
-            sentence = f"the certificate of {listed(by_day[day], 3)} ends on {day}"
+            sentence = f"the certificate of {listed(by_day[day], 3)} expires on {day}"
             self._alerts.put("warning", EXPIRES, day, sentence, _STEP)

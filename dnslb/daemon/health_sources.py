@@ -217,8 +217,8 @@ class Sources:
             self._alerts.clear(CHECKS_LATE)
             return
         step = (
-            "give dnslb more CPU time, set a longer interval, or name a dnslb agent that runs "
-            "elsewhere in its place under agents"
+            "give dnslb more CPU time, set a longer check interval, or replace this instance "
+            "in agents with a dnslb agent on another machine"
         )
         self._alerts.put("warning", CHECKS_LATE, self._config.instance_id, sentence, step)
 

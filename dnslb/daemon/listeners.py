@@ -183,7 +183,7 @@ class Listeners:
 
     def _failed(self, error: Exception) -> None:
         self._counters.faults += 1
-        log.error("a request could not be answered", exc_info=error)
+        log.error("internal error while handling a request", exc_info=error)
 
     def _refused(self, listener: str) -> OnRefused:
         def count(kind: Refusal, peer: Peer, sentence: str) -> None:
@@ -311,12 +311,20 @@ class RaftListener:
         if problem is None:
             alerts.clear(NOT_IN_FORCE, subject)
         else:
-            sentence = f"{problem}; the old one is in force, and the next start will fail"
-            alerts.put("warning", NOT_IN_FORCE, subject, sentence, "put the right files there")
+            sentence = (
+                f"{problem}; the old certificate is still in use, and the next start will fail"
+            )
+            alerts.put(
+                "warning",
+                NOT_IN_FORCE,
+                subject,
+                sentence,
+                "replace the certificate files with valid ones",
+            )
         if (said := _said_of(own, wall)) is None:
             alerts.clear(ENDS, subject)
         else:
-            step = f"put a new pair in its place, as dnslb cluster renew {subject} makes it"
+            step = f"install a new certificate and key; dnslb cluster renew {subject} creates them"
             severity, sentence = said
             alerts.put(severity, ENDS, subject, sentence, step)
 
@@ -396,7 +404,7 @@ class RaftListener:
 
     def _failed(self, error: Exception) -> None:
         self._counters.faults += 1
-        log.error("a request could not be answered", exc_info=error)
+        log.error("internal error while handling a request", exc_info=error)
 
     def _refused(self, kind: Refusal, peer: Peer, sentence: str) -> None:
         self._counters.refused[(LISTENER, kind.value)] += 1
@@ -425,9 +433,9 @@ def _said_of(own: OwnCertificate, wall: float) -> tuple[Severity, str] | None:
     ends, begins = to_time(own.ends_wall), to_time(own.begins_wall)
     soon_s = min(ENDS_SOON_S, ENDS_SOON_SHARE * (own.ends_wall - own.begins_wall))
     if own.ends_wall <= wall:
-        return "critical", f"this member's certificate expired at {ends}: no other speaks to it"
+        return "critical", f"this member's certificate expired at {ends}: other members reject it"
     if own.begins_wall > wall:
         return "critical", f"this member's certificate is not valid before {begins}"
     if own.ends_wall <= wall + soon_s:
-        return "warning", f"this member's certificate is valid until {ends} only"
+        return "warning", f"this member's certificate expires at {ends}"
     return None

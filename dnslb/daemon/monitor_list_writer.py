@@ -136,7 +136,7 @@ class MonitorListWorker:
             self._observe_s(self._clock.now().mono - began_mono)
             log.info("the monitor list was written")
             return True
-        raise SourceError("the write was cut off, so whether it was done is not known")
+        raise SourceError("the write was interrupted; its outcome is unknown")
 
     # --------------------------------------------------------------------------------- a rival
 
@@ -147,8 +147,8 @@ class MonitorListWorker:
             self._writes.popleft()
         if len(self._writes) >= RIVAL_WRITES:
             sentence = (
-                "dnslb writes the monitor list again and again, since somebody else replaces it; "
-                f"it waits up to {_AFTER_RIVAL.max_s / 60:g} minutes each time"
+                "another program keeps overwriting the monitor list; dnslb restores it with a "
+                f"backoff of up to {_AFTER_RIVAL.max_s / 60:g} minutes"
             )
             step = "find the other writer: a second installation, or the Go program"
             self._alerts.put("warning", CONTESTED, "monitors", sentence, step)
@@ -159,8 +159,6 @@ class MonitorListWorker:
 
     def _say_failed(self, error: SourceError) -> None:
         self._on_error()
-        sentence = (
-            f"the monitor list cannot be written, so agents go on with the one they have: {error}"
-        )
-        step = "see the sentence; dnslb goes on trying"
+        sentence = f"the monitor list cannot be written, so agents keep their current list: {error}"
+        step = "fix the reported etcd error; dnslb keeps retrying"
         self._alerts.put("warning", FAILED, "monitors", sentence, step)

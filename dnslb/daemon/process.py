@@ -56,7 +56,7 @@ def run_process(config: Config, load: Load) -> int:
     except BaseExceptionGroup as group:
         leaves = tuple(leaves_of(group))
         if any(not isinstance(leaf, DnslbError) for leaf in leaves):
-            log.critical("dnslb cannot go on: this is a defect in it", exc_info=group)
+            log.critical("dnslb cannot continue: this is a bug in dnslb", exc_info=group)
             return 1
         for sentence in dict.fromkeys(_told(leaf, config) for leaf in leaves):
             log.critical("%s", sentence)
@@ -136,7 +136,7 @@ async def _heed_signals(
                 continue
             name = signal.Signals(number).name
             if stopping:
-                log.warning("%s again: ending at once", name)
+                log.warning("%s again: exiting immediately", name)
                 os._exit(1)
             stopping = True
             log.info("%s: stopping", name)
@@ -192,4 +192,4 @@ class _StopAsked:
 
 
 def _last_words() -> None:
-    log.error("something did not end within %g s; ending without it", EXIT_S_MAX)
+    log.error("shutdown did not finish within %g s; forcing exit", EXIT_S_MAX)

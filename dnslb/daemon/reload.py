@@ -77,7 +77,7 @@ def change_of_providers(old: Config, new: Config) -> str | None:
     if old.providers and new.providers and not is_other:
         return None
     texts = (old.provider_text or "none", new.provider_text or "none")
-    return "the providers were {} and are to be {}, which takes a restart".format(*texts)
+    return "changing the providers from {} to {} requires a restart".format(*texts)
 
 
 def _shown(value: object) -> str:
@@ -160,7 +160,7 @@ class Reloader:
         started.
         """
         if self._is_busy:
-            log.warning("a reload is under way already; another one follows when it has ended")
+            log.warning("a reload is already running; another one will follow it")
         self._next.asked.set()
         return self._next
 
@@ -198,14 +198,14 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     why = change_of_providers(running, config)
     if why is not None:
         log.error("%s", why)
-        sentence = f"the changed configuration is not in force, the older one is: {why}"
+        sentence = f"reload rejected, the previous configuration is still active: {why}"
         _tell_refused(instance, sentence, "restart this instance")
         return CommandReply(False, (sentence,))
     try:
         instance.reconfigure(config)
     except DnslbError as error:
         log.error("%s", error)  # noqa: TRY400 - a configuration error needs no traceback
-        sentence = f"the changed configuration is not in force, the older one is: {error}"
+        sentence = f"reload rejected, the previous configuration is still active: {error}"
         _tell_refused(instance, sentence, "correct it, then reload again")
         return CommandReply(False, (sentence,))
     instance.alerts.clear(CONFIG_REFUSED)
@@ -215,13 +215,13 @@ async def reload(instance: Instance, load: Callable[[], Config]) -> CommandReply
     waiting = differences_needing_restart(running, config)
     for setting, sentence in waiting.items():
         instance.alerts.put(
-            "info", RESTART, setting, sentence, "restart this instance when it suits"
+            "info", RESTART, setting, sentence, "restart this instance when convenient"
         )
     instance.counters.reloads += 1
     lbs, later = len(config.loadbalancers), len(waiting)
     message = f"the configuration was reloaded: {phrases.plural(lbs, 'load balancer')}"
     if later:
-        message += f"; {phrases.plural(later, 'setting')} to be in force after a restart"
+        message += f"; {phrases.plural(later, 'setting')} pending a restart"
     instance.note("config-reloaded", message)
     return CommandReply(True, (message, *map(str, config.warnings), *waiting.values()))
 
@@ -230,12 +230,12 @@ def _refuse(instance: Instance, problems: ConfigProblems) -> None:
     for problem in problems.problems:
         log.error("%s", problem)
     count = len(problems.problems)
-    what = "one mistake" if count == 1 else f"{count} mistakes"
+    what = "1 error" if count == 1 else f"{count} errors"
     sentence = (
-        f"the changed configuration has {what} and is not in force, the older one is; "
-        f"the first: {problems.problems[0]}"
+        f"reload rejected ({what}), the previous configuration is still active; first error: "
+        f"{problems.problems[0]}"
     )
-    step = "correct it (dnslb check -cfg FILE names every mistake), then reload again"
+    step = "fix it (dnslb check --config FILE lists every error), then reload again"
     _tell_refused(instance, sentence, step)
 
 

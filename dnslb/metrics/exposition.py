@@ -39,7 +39,7 @@ class Family:
     def __post_init__(self) -> None:
         for name in (self.name, *self.labels):
             if not _NAME.fullmatch(name):
-                raise ValueError(f"{name!r} is no name of a metric or label")
+                raise ValueError(f"invalid metric or label name {name!r}")
 
     def pieces(self) -> Iterator[str]:
         """Yield the metric's text in chunks that each take a millisecond or two to produce."""
@@ -64,7 +64,7 @@ class Histogram:
 
     def __init__(self, name: str, help_: str, bounds: tuple[float, ...]) -> None:
         if not _NAME.fullmatch(name) or list(bounds) != sorted(set(bounds)):
-            raise ValueError(f"{name!r} with bounds {bounds} is no histogram")
+            raise ValueError(f"invalid histogram {name!r} with bounds {bounds}")
         self.name = name
         self._help = help_
         self._bounds = bounds

@@ -101,7 +101,7 @@ class Counters:
     applied_to_published_s: Histogram = field(
         default_factory=lambda: Histogram(
             "dnslb_applied_to_published_seconds",
-            "Time from the provider's acceptance of a change until all servers answer it.",
+            "Time from the provider accepting a change until all name servers serve it.",
             SECONDS_BOUNDS,
         )
     )
@@ -321,13 +321,19 @@ def _build_labels(s: _Scrape) -> dict[tuple[str, ...], float]:
 _PROCESS: tuple[_Metric[_Process], ...] = (
     _counter("process_cpu_seconds_total", "CPU time of this process.", lambda s: process.cpu_s()),
     _gauge("process_open_fds", "Open file descriptors.", lambda s: process.open_files()),
-    _gauge("process_max_fds", "How many may be open.", lambda s: process.files_max()),
+    _gauge(
+        "process_max_fds", "Maximum number of open file descriptors.", lambda s: process.files_max()
+    ),
     _gauge(
         "process_virtual_memory_bytes",
         "Virtual memory.",
         lambda s: process.memory_bytes(resident=False),
     ),
-    _gauge("process_virtual_memory_max_bytes", "Its limit.", lambda s: process.memory_bytes_max()),
+    _gauge(
+        "process_virtual_memory_max_bytes",
+        "Virtual memory limit in bytes.",
+        lambda s: process.memory_bytes_max(),
+    ),
     _gauge(
         "process_resident_memory_bytes",
         "Memory in RAM.",
@@ -338,7 +344,7 @@ _PROCESS: tuple[_Metric[_Process], ...] = (
 _CHECKS: tuple[_Metric[_Process], ...] = (
     _gauge(
         "dnslb_held_connections",
-        "Connections that the built-in checks keep open to notice the end of a server.",
+        "Idle connections that the built-in checks keep open to detect a server failure.",
         lambda s: s.counters.checks().held,
     ),
     _counter(
@@ -348,7 +354,7 @@ _CHECKS: tuple[_Metric[_Process], ...] = (
     ),
     _counter(
         "dnslb_checks_missed_total",
-        "Health checks left out because this machine was too slow.",
+        "Health checks skipped because this instance was overloaded.",
         lambda s: s.counters.checks().missed,
     ),
 )
@@ -362,7 +368,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _counter(
         "dnscontroller_lb_updates_total",
-        "How often the list of living endpoints changed.",
+        "Changes to the set of healthy endpoints.",
         lambda s: s.total("living_changes"),
     ),
     _counter(
@@ -396,7 +402,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "etcdcontroller_agent_healthy_endpoints",
-        "Monitors that are up in the agent's newest report, while it counts.",
+        "Monitors that are up in the agent's latest report; 0 if it is stale.",
         lambda s: {a.name: a.healthy if a.fresh else 0 for a in s.agents},
         by=("agent",),
     ),
@@ -408,13 +414,13 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "etcdcontroller_lb_healthy_endpoints",
-        "Endpoints that count as living, also after overrides.",
+        "Endpoints that count as healthy, after overrides.",
         lambda s: {lb.name: lb.living for lb in s.lbs},
         by=("lb",),
     ),
     _gauge(
         "etcdcontroller_lb_unhealthy_endpoints",
-        "Endpoints that count as dead, drained or unknown.",
+        "Endpoints that count as unhealthy, drained or unknown.",
         lambda s: {lb.name: lb.total - lb.living for lb in s.lbs},
         by=("lb",),
     ),
@@ -427,43 +433,43 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_lb_dead_endpoints",
-        "Endpoints that the agents call dead, without those that operators took out.",
+        "Endpoints that the agents report as down, excluding those removed by an override.",
         lambda s: {lb.name: lb.dead for lb in s.lbs},
         by=("lb",),
     ),
     _gauge(
         "dnslb_endpoint_up",
-        "1 for an endpoint that most agents call up, 0 for one that they call down.",
+        "1 if a majority of agents reports the endpoint as up, 0 if as down.",
         _endpoints_up,
         by=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_down_seconds_total",
-        "For how long most agents called it down.",
+        "Total time for which the endpoint was down.",
         _of_endpoints(lambda one: one.seen.down_s),
         by=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_outages_total",
-        "How often it went down.",
+        "Number of times the endpoint went down.",
         _of_endpoints(lambda one: one.seen.outages),
         by=_ENDPOINT,
     ),
     _gauge(
         "dnslb_endpoint_outage_seconds_max",
-        "Its longest outage since the start.",
+        "The endpoint's longest outage since startup.",
         _of_endpoints(lambda one: one.seen.longest_s),
         by=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_withdrawals_total",
-        "How often this instance took its address out of DNS while it was down.",
+        "Times that this instance withdrew the endpoint from DNS while it was down.",
         _of_endpoints(lambda one: one.withdrawals),
         by=_ENDPOINT,
     ),
     _counter(
         "dnslb_endpoint_withdrawal_seconds_total",
-        "How long that took, from the beginning of each outage until the provider's acceptance.",
+        "Total time from the start of each outage until the provider accepted the withdrawal.",
         _of_endpoints(lambda one: one.withdrawal_s),
         by=_ENDPOINT,
     ),
@@ -475,7 +481,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_site_addresses",
-        "Addresses at each site: all, living, and dead by the agents' verdict.",
+        "Addresses per site: all, healthy (living) and unhealthy (dead).",
         lambda s: {
             (site.name, state): count
             for site in s.status.sites
@@ -489,11 +495,11 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_frozen",
-        "1 for a load balancer whose evaluation failed, or whose configuration has a mistake.",
+        "1 for a load balancer that is frozen by an evaluation or configuration error.",
         lambda s: {lb.name: 1 for lb in s.lbs if lb.frozen is not None},
         by=("lb",),
     ),
-    _gauge("dnslb_verdicts", "Monitors by the agents' verdict.", _verdicts, by=("verdict",)),
+    _gauge("dnslb_verdicts", "Monitors by health state.", _verdicts, by=("verdict",)),
     _gauge("dnslb_votes", "Votes that count, by agent.", _votes, by=("agent", "vote")),
     _gauge(
         "dnslb_agent_suspect",
@@ -518,30 +524,33 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         _oldest_changes,
         by=("state",),
     ),
-    _gauge("dnslb_paused", "Pauses in force.", lambda s: len(s.status.operator.pauses)),
-    _gauge("dnslb_overrides", "Overrides in force.", lambda s: len(s.status.operator.overrides)),
+    _gauge("dnslb_paused", "Active pauses.", lambda s: len(s.status.operator.pauses)),
+    _gauge("dnslb_overrides", "Active overrides.", lambda s: len(s.status.operator.overrides)),
     _gauge(
         "dnslb_attention",
-        "What needs a person, by severity.",
+        "Firing alerts, by severity.",
         lambda s: _count((row.severity for row in _effects(s.status)), SEVERITIES),
         by=("severity",),
     ),
     _gauge(
         "dnslb_attention_rows",
-        "The same by kind, as `dnslbctl --json status` names it; absent when there is none.",
+        "Firing alerts, by kind (as in `dnslbctl --json status`) and severity; absent if none.",
         lambda s: Counter((row.kind, row.severity) for row in _effects(s.status)),
         by=("kind", "severity"),
     ),
     _gauge(
         "dnslb_outages",
-        "Outages, each of endpoints that died together. `dnslb_attention` counts their effects.",
+        "Outages (groups of endpoints that failed together). `dnslb_attention` counts their "
+        "effects.",
         lambda s: _count(
             (row.severity for row in s.status.attention if row.kind == OUTAGE), SEVERITIES
         ),
         by=("severity",),
     ),
     _gauge(
-        "dnslb_gate_closed", "1 while no write may go out yet.", lambda s: s.status.gate is not None
+        "dnslb_gate_closed",
+        "1 while the startup gate blocks DNS writes.",
+        lambda s: s.status.gate is not None,
     ),
     _gauge(
         "dnslb_zone_last_success_timestamp_seconds",
@@ -557,7 +566,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_zone_failures",
-        "Failures in a row at the zone.",
+        "Consecutive failed provider calls for the zone.",
         lambda s: {zone.name: zone.failures for zone in s.zones},
         by=("zone",),
     ),
@@ -569,7 +578,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_zone_server_lagging",
-        "RRsets that were applied and that the server does not answer yet; absent when none.",
+        "Written RRsets that the name server does not serve yet; absent if none.",
         lambda s: {
             (z.name, lag.server): lag.count for z in s.zones for lag in z.lagging if lag.is_fault
         },
@@ -577,7 +586,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_zone_server_lag_seconds",
-        "How long ago the oldest of them was applied.",
+        "Age of the oldest written RRset that the name server does not serve yet.",
         lambda s: {
             (z.name, lag.server): max(s.now.wall - lag.since_wall, 0.0)
             for z in s.zones
@@ -588,7 +597,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_zone_unverified",
-        "1 if servers of the zone should be asked whether changes are published, but none can be.",
+        "1 if verification is enabled but none of the zone's name servers can be queried.",
         lambda s: {z.name: 1 for z in s.zones if z.is_verified and z.unverified is not None},
         by=("zone",),
     ),
@@ -610,7 +619,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     lambda s: s.counters.applied_to_published_s,
     _counter(
         "dnslb_controller_total",
-        "What the controller has counted, by name.",
+        "The controller's internal counters, by name.",
         lambda s: {
             name: s.total(name)
             for name in sorted({key.partition(":")[0] for key in s.status.counters})
@@ -629,7 +638,7 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _gauge(
         "dnslb_loop_stall_seconds_max",
-        "The longest stall since the start.",
+        "The longest event loop stall since startup.",
         lambda s: s.counters.stalled_s_max,
     ),
     *_CHECKS,
@@ -646,16 +655,16 @@ _METRICS: tuple[_Metric[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
     ),
     _counter(
         "dnslb_reloads_refused_total",
-        "Reloads refused because of mistakes.",
+        "Reloads rejected because of configuration errors.",
         lambda s: s.counters.reloads_refused,
     ),
-    _gauge("dnslb_dry_run", "1 with `-dry-run`.", lambda s: s.status.dry_run),
+    _gauge("dnslb_dry_run", "1 if running with `--dry-run`.", lambda s: s.status.dry_run),
     _gauge(
         "dnslb_start_time_seconds", "When this process started.", lambda s: s.build.started.wall
     ),
     _gauge(
         "dnslb_build_info",
-        "Always 1.",
+        "Always 1; the labels describe this instance.",
         _build_labels,
         by=("version", "election", "provider", "instance"),
     ),

@@ -113,16 +113,17 @@ class Outside:
             DELEGATED,
             zone,
             elsewhere
-            and f"{zone} is delegated to {elsewhere}: people do not get what dnslb writes",
-            f"let the registrar delegate {zone} to its own name servers, or let dnslb write where "
-            "it is served",
+            and f"{zone} is delegated to {elsewhere}: clients do not get the records that dnslb "
+            "writes",
+            f"fix the delegation of {zone} at the registrar, or point dnslb at the provider "
+            "that serves it",
         )
         ended = await self._ended(zone, servers) if referral.is_signed else ""
         self._tell(
             SIGNATURES,
             zone,
-            ended and f"{ended}: resolvers that validate give no answer for {zone}",
-            f"let that server sign {zone} anew; else remove the DS record at the registrar",
+            ended and f"{ended}: validating resolvers cannot resolve {zone}",
+            f"re-sign {zone} on that server, or remove the DS record at the registrar",
         )
 
     def _tell(self, kind: str, zone: str, sentence: str, step: str) -> None:
@@ -206,7 +207,7 @@ class Outside:
                 for rdata in rrs.rdatas
             ]
             if ends and max(ends) < self._clock.now().wall - ENDED_S:
-                return f"the signatures of {server} ended at {to_time(max(ends))}"
+                return f"the DNSSEC signatures on {server} expired at {to_time(max(ends))}"
         return ""
 
 

@@ -57,7 +57,7 @@ class Records:
         if self.alias is not None:
             return f"answers a CNAME to {self.alias}"
         if not self.values:
-            return "answers that nothing is there"
+            return "answers with no records"
         shown = ", ".join(sorted(self.values)[:_SHOWN_MAX])
         more = len(self.values) - _SHOWN_MAX
         return f"answers {shown}{f' and {more} more' if more > 0 else ''} (TTL {self.ttl})"
@@ -329,10 +329,10 @@ async def _exchange(
         except (NotSigned, PeerRefusal):
             raise
         except BadMessage:
-            return Silence("answers by TCP, but not this question", not_serving=True)
+            return Silence("returns an invalid response over TCP", not_serving=True)
         except (OSError, trio.BrokenResourceError) as e:
             why = f" ({_no_answer(e)})"
-    return Silence(f"gives no answer by TCP, which one of this length needs{why}", rcode=NO_TCP)
+    return Silence(f"sends a truncated response and does not answer over TCP{why}", rcode=NO_TCP)
 
 
 def _no_answer(error: BaseException) -> Silence:
@@ -343,7 +343,7 @@ def _no_answer(error: BaseException) -> Silence:
     if number is None and cause is not None:
         return _no_answer(cause)
     if number is None:
-        return Silence("breaks the connection off")
+        return Silence("closes the connection")
     why = os.strerror(number).lower()
     if number in _NO_WAY:
         return Silence(f"cannot be reached from here: {why}", unreachable=True)

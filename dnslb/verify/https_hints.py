@@ -76,10 +76,10 @@ class Hints:
             "warning",
             DEAD_HINT,
             name,
-            f"the HTTPS record of {name} hints at {', '.join(sorted(dead))}, which is dead: "
-            "browsers may try it first",
-            "remove ipv4hint and ipv6hint from that record: browsers then use the A and AAAA "
-            "records, which dnslb keeps",
+            f"the HTTPS record of {name} has an address hint for {', '.join(sorted(dead))}, "
+            "which is down: browsers may try it first",
+            "remove ipv4hint and ipv6hint from that record, so that browsers use the A and "
+            "AAAA records that dnslb manages",
         )
 
 

@@ -41,7 +41,7 @@ _EXAMPLES = tuple(
 )
 """The address ranges reserved for documentation (RFC 5737, 3849 and 9637), which are never queried.
 """
-_FOR_EXAMPLES = "an address for documentation, where nobody answers"
+_FOR_EXAMPLES = "an address reserved for documentation"
 _NOTHING_THERE = frozenset({socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)})
 
 LookUp = Callable[[str], Awaitable[tuple[str, ...]]]
@@ -189,7 +189,10 @@ class ServerFinder:
                 place = address, port
                 servers.setdefault(place, Server(address, port, name, place in has_key))
         some = tuple(servers.values())[:SERVERS_MAX]
-        left_out += [f"{s} is one too many" for s in list(servers.values())[SERVERS_MAX:]]
+        left_out += [
+            f"{s} exceeds the limit of {SERVERS_MAX} servers"
+            for s in list(servers.values())[SERVERS_MAX:]
+        ]
         if not some:
             raise NotKnown("; ".join(left_out))
         return Found(some, tuple(left_out))

@@ -80,7 +80,7 @@ class DaemonOperations:
         before, given = published_of(self._status.value), self._clock.now()
         answer: Answer | None = None
         limit = f"{round(timeout_s, 1):g} s"
-        late: tuple[str, ...] = (f"not all of it shows in DNS after {limit}",)
+        late: tuple[str, ...] = (f"the change is not fully visible in DNS after {limit}",)
         with trio.move_on_after(timeout_s) as patience:
             if command.kind == "clear":
                 # Check again: results from before the server's restart say nothing about its health
@@ -105,8 +105,8 @@ class DaemonOperations:
             late = ()
         if answer is None:
             sentence = (
-                f"no answer within {limit}: it may or may not be done; "
-                "look at dnslbctl status and dnslbctl events"
+                f"no response within {limit}: the command may or may not have been applied; "
+                "check dnslbctl status and dnslbctl events"
             )
             return CommandReply(False, (sentence,))
         detail = sentences(before, self._status.value, command, answer)
@@ -128,7 +128,10 @@ class DaemonOperations:
         while why is None:
             status, revision = self._status.value, self._status.revision
             if status.lease is None:
-                raise NoLeader("this instance does not lead any more; the order stands: repeat it")
+                raise NoLeader(
+                    "this instance is no longer the leader; the override is stored: repeat the "
+                    "command"
+                )
             found_wall = waiting.since_wall(status, command, answer, self.began_wall)
             done_wall = found_wall and min(found_wall, done_wall or found_wall)
             # Convert to monotonic time, because the wall clock may be stepped while we wait.
@@ -166,7 +169,7 @@ class DaemonOperations:
             raise CommandRefused("this instance is stopping; nothing was changed")
         if len(self._waiting) >= COMMANDS_MAX:
             raise CommandRefused(
-                f"{COMMANDS_MAX} commands wait already; nothing was changed, try again"
+                f"{COMMANDS_MAX} commands are already pending; nothing was changed, try again"
             )
         ticket = next(self._tickets)
         event, box = trio.Event(), list[Answer]()

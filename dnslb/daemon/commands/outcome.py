@@ -65,7 +65,7 @@ def sentences(
     """Return the detail lines of a command's reply, such as one per load balancer and address."""
     if command.kind == "pause":
         if not is_settled(status, command, answer, 0.0):
-            return ("a write that had begun before is still under way",)
+            return ("a write that started before the pause is still in progress",)
         return ()
     if command.kind == "sync":
         return tuple(_of_zone(status.zones[name]) for name in _synced(status, command))
@@ -77,7 +77,8 @@ def sentences(
         return (
             *(f"the records of {name} are gone" for name in gone),
             *(
-                f"the records of {name} still stand: {_why_standing(status, name) or _UNDER_WAY}"
+                f"the records of {name} are not deleted yet: "
+                f"{_why_standing(status, name) or _UNDER_WAY}"
                 for name in waiting
             ),
         )
@@ -105,7 +106,7 @@ def _of_address(before: Published, status: Status, name: str, address: str) -> s
         return f"what is published at {name} is not known yet{_because(status, name)}"
     was, wanted = address in (before.get(name) or ()), address in view.desired
     if is_unsure(status, view) and wanted == (address in view.published):
-        return f"whether {address} stays as it is at {name} is not known{_because(status, name)}"
+        return f"the DNS state of {address} at {name} is unconfirmed{_because(status, name)}"
     if address in view.published:
         if not wanted:
             return f"{address} is still published at {name}{_because(status, name)}"
@@ -141,7 +142,7 @@ def _of_site(before: Published, status: Status, answer: Answer) -> Iterable[str]
     if not (left or entered or open_):
         yield "nothing had to change in DNS"
     for why, names in open_.items():
-        yield f"DNS is not as wanted yet at {listed(names)}: {why}"
+        yield f"DNS is not updated yet for {listed(names)}: {why}"
 
 
 def _reason(view: LoadBalancerView, address: str) -> str:
@@ -193,7 +194,7 @@ def why_stopped(status: Status, view: LoadBalancerView) -> str | None:
 
 
 def why_held(change: ChangeView) -> str:
-    return f"held as {change.id} until a person decides: {change.reason}"
+    return f"held as {change.id}, awaiting approval: {change.reason}"
 
 
 def _why_standing(status: Status, name: str) -> str | None:

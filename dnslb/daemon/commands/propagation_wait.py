@@ -33,8 +33,8 @@ def why_in_vain(status: Status, command: Command, answer: Answer) -> str | None:
             return f"{address} is still {phrases.spoken(order)}"
         if command.kind == "drain" and order is None:
             if (command.expires_wall or math.inf) <= status.at.wall:
-                return f"the drain of {address} at {view.name} was over too soon: {_LONGER_FOR}"
-            return f"somebody has ended the drain of {address} at {view.name}"
+                return f"the drain of {address} at {view.name} expired too soon: {_LONGER_FOR}"
+            return f"the drain of {address} at {view.name} was cleared by another command"
         is_in, is_wanted = address in (view.published or ()), address in view.desired
         if command.kind == "drain" and is_in and is_wanted and _is_known(view, address):
             return f"{address} still serves {view.name}: {view.sentence}"
@@ -152,14 +152,14 @@ def why_too_late(status: Status, answer: Answer, done_wall: float, *, is_over: b
     ``is_over`` means that the drain expires before the cached responses do.
     """
     unseen = next(_unseen(status, answer), None)
-    gone = "no name server answers it any more"
+    gone = "no name server returns the address any more"
     if unseen is not None:
         gone = f"{unseen}; the address has left the zone"
     until = phrases.instant(done_wall)
-    late = f"{gone}, but resolvers may answer it until {until}"
+    late = f"{gone}, but resolvers may cache it until {until}"
     if is_over:
-        return f"{late}, when the drain has ended: {_LONGER_FOR}"
-    return f"{late}: wait so long, or give a longer --timeout"
+        return f"{late}, after the drain expires: {_LONGER_FOR}"
+    return f"{late}: wait until then, or give a longer --timeout"
 
 
 def seen(status: Status, command: Command, answer: Answer) -> tuple[str, ...]:
@@ -168,9 +168,12 @@ def seen(status: Status, command: Command, answer: Answer) -> tuple[str, ...]:
     """
     unseen = [*_unseen(status, answer)]
     if command.kind == "drain":
-        end = "the answers from before have run out"
-        return (*unseen, end if unseen else f"no name server answers it any more, and {end}")
-    return tuple(unseen) or ("all name servers answer so",)
+        end = "cached responses have expired"
+        return (
+            *unseen,
+            end if unseen else f"no name server returns the address any more, and {end}",
+        )
+    return tuple(unseen) or ("all name servers return the updated records",)
 
 
 def _unseen(status: Status, answer: Answer) -> Iterator[str]:
@@ -178,9 +181,11 @@ def _unseen(status: Status, answer: Answer) -> Iterator[str]:
         if (zone := status.zones.get(name)) is None:
             continue
         if zone.unverified is not None:
-            yield f"nobody saw what the name servers of {name} answer: {zone.unverified}"
+            yield (
+                f"the change could not be verified on the name servers of {name}: {zone.unverified}"
+            )
         elif zone.unasked:
-            yield f"some name servers of {name} cannot be asked: {phrases.listed(zone.unasked)}"
+            yield f"some name servers of {name} cannot be queried: {phrases.listed(zone.unasked)}"
         if proxied := sorted(zone.proxied.intersection(answer.lbs)):
             yield f"DNS queries cannot verify proxied names ({phrases.listed(proxied)})"
 

@@ -120,10 +120,10 @@ class KubernetesCoordinator(Coordinator):
                 "info",
                 "decides-alone",
                 config.instance_id,
-                "this replica is its only agent, so what it cannot reach it takes for down, "
-                "whatever other replicas see",
-                "give all replicas the same reports: -etcd, or agents that post to each of them "
-                "(docs/kubernetes.md)",
+                "this replica is its only agent: it treats endpoints that it cannot reach as "
+                "down, whatever other replicas see",
+                "give all replicas the same reports: use --etcd, or agents that post to each "
+                "replica (docs/kubernetes.md)",
             )
 
     async def leave(self, *, clean: bool) -> None:

@@ -82,14 +82,13 @@ class RaftCoordinator(Coordinator):
         voters = member.node.member.configuration.voters
         if config.dry_run and config.instance_id in voters:
             is_alone = len(voters) == 1
-            harm = "nobody leads it" if is_alone else "the others have one less to elect with"
+            harm = "the cluster has no leader" if is_alone else "the cluster has one voter fewer"
             daemon.alerts.put(
                 "warning",
                 "dry-run-voter",
                 config.instance_id,
-                f"{config.instance_id} votes in its cluster, and as a dry run it takes no part: "
-                f"{harm}",
-                "start it without -dry-run; or try things with an instance that is no member",
+                f"{config.instance_id} is a voter, but does not vote during a dry run: {harm}",
+                "start it without --dry-run, or do the dry run on an instance that is not a member",
             )
 
     async def open(self) -> None:

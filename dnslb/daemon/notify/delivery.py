@@ -96,7 +96,7 @@ class WebReceiver:
         if failure.sent:
             return f"gave no valid answer: {failure}"
         proxy = proxy_for(self._url)
-        way = f" by way of {proxy.rpartition('@')[2]}" if proxy else ""
+        way = f" through proxy {proxy.rpartition('@')[2]}" if proxy else ""
         return f"cannot be reached{way}: {failure}"
 
 
@@ -215,7 +215,7 @@ async def _run(
         return Refused(f"cannot be started: {error}")
     if code == 0:
         return None
-    how = f"was ended after {COMMAND_S_MAX:g} s" if code is None else f"failed ({code})"
+    how = f"was killed after {COMMAND_S_MAX:g} s" if code is None else f"failed ({code})"
     return Refused(f"{how}: {last_words}" if last_words else how)
 
 

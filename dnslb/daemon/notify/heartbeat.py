@@ -82,10 +82,10 @@ class Heartbeat:
                 await self._look()
             except Exception as error:
                 # A bug in the heartbeat must not stop DNS failover.
-                log.exception("the heartbeat failed: this is a defect")
+                log.exception("the heartbeat failed: this is a bug in dnslb")
                 # The exception's text may contain a secret, which only the log can mask.
                 name = type(error).__name__
-                self._alert(f"this is a defect of dnslb ({name})", "report it, with the log")
+                self._alert(f"this is a bug in dnslb ({name})", "report it, with the log")
                 await trio.sleep(DEFECT_S)
 
     async def _look(self) -> None:
@@ -117,10 +117,10 @@ class Heartbeat:
         delay_s = max(_AGAIN.delay_s(self._failures, random.random()), refused.retry_after_s)
         self._due_mono = self._clock.now().mono + delay_s
         sentence = f"{self._receiver} {refused.why}"
-        self._alert(sentence, "correct [notify], and try it with: dnslb notify test -cfg FILE")
+        self._alert(sentence, "fix [notify], then test it with: dnslb notify test --config FILE")
 
     def _alert(self, error: str, next_step: str) -> None:
-        sentence = f"an alarm may say that dnslb is dead, though it works: {error}"
+        sentence = f"the heartbeat failed, so your monitoring may report dnslb as down: {error}"
         self._alerts.put("warning", FAILED, FAILED, sentence, next_step)
 
 

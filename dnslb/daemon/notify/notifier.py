@@ -106,10 +106,10 @@ class Notifier:
                 await self._look(own)
             except Exception as error:
                 # A bug in notifications must not stop DNS failover.
-                log.exception("telling people failed: this is a defect")
+                log.exception("sending notifications failed: this is a bug in dnslb")
                 # The exception's text may contain a secret, which only the log can mask.
                 name = type(error).__name__
-                self._alert(f"this is a defect of dnslb ({name})", "report it, with the log")
+                self._alert(f"this is a bug in dnslb ({name})", "report it, with the log")
                 await trio.sleep(DEFECT_S)
 
     async def _look(self, own: _Book) -> None:
@@ -144,7 +144,9 @@ class Notifier:
         try:
             return (await self._own_store.propose(())).incidents
         except StoreError as error:
-            log.warning("people may be told again what they know: %s", error)
+            log.warning(
+                "cannot load the notification state, so notifications may be repeated: %s", error
+            )
             return ()
 
     async def _tell_next(self, logs: Sequence[IncidentLog], deliver: Deliver) -> None:
@@ -165,17 +167,17 @@ class Notifier:
             self._failures, self._failed_last = 0, None
             self._alerts.clear(FAILED)
             incidents.delivered(message, self._clock.now())
-            text = f"people were told: {message.state}: {message.incident.summary}"
+            text = f"notification sent: {message.state}: {message.incident.summary}"
             self._note("notified", text, incident=message.incident.id)
             return
         self._failures, self._failed_last = self._failures + 1, incidents
         incidents.failed(message)
         delay_s = max(_AGAIN.delay_s(self._failures, random.random()), refused.retry_after_s)
         self._not_before_mono = self._clock.now().mono + delay_s
-        self._alert(refused.why, "correct [notify], and try it with: dnslb notify test -cfg FILE")
+        self._alert(refused.why, "fix [notify], then test it with: dnslb notify test --config FILE")
 
     def _alert(self, error: str, next_step: str) -> None:
-        sentence = f"people cannot be told what needs them: {error}"
+        sentence = f"notifications cannot be delivered: {error}"
         self._alerts.put("warning", FAILED, FAILED, sentence, next_step)
 
 
@@ -196,7 +198,10 @@ class _Book:
         except StoreError as error:
             # This fails while the cluster has members of an older release that cannot store
             # incidents.
-            log.info("after a restart people may be told again what they know: %s", error)
+            log.info(
+                "cannot store the notification state, so a restart may repeat notifications: %s",
+                error,
+            )
 
 
 def _telling(config: NotifyConfig | None) -> NotifyConfig | None:

@@ -85,7 +85,8 @@ class KnownMarkers:
             await self._memory.note_marker(zone)
         except StoreError as error:
             raise ProviderTemporary(
-                f"The marker of {zone} is taken, but the cluster does not remember it yet: {error}"
+                f"The ownership marker of {zone} was taken, but the cluster could not record "
+                f"that yet: {error}"
             ) from error
         return listed
 
@@ -94,11 +95,11 @@ class KnownMarkers:
             return
         if (held.epoch, held.term) < (token.epoch, token.term):
             return
-        why = "as -raft-new-epoch asks for, it is taken under a newer one"
+        why = "retrying with a newer epoch, as --raft-new-epoch requests"
         try:
             await self._memory.outbid(zone, held.epoch)
         except StoreError as error:
-            why = f"-raft-new-epoch cannot raise that yet: {error}"
+            why = f"--raft-new-epoch cannot raise the epoch yet: {error}"
         raise ProviderTemporary(
             f"The marker of {zone} is of epoch {held.epoch}, this cluster's is {token.epoch}: {why}"
         )
@@ -109,11 +110,12 @@ class KnownMarkers:
         if held.epoch in (token.epoch, NOBODYS_EPOCH):
             return
         raise ProviderRefusal(
-            f"The marker of {zone} is of epoch {held.epoch} of {held.owner_id!r}, which this "
-            f"cluster (epoch {token.epoch}) knows nothing of: nothing is written. This looks like "
-            "a lost member: remove_server for it at the others, move its directory away, start it "
-            "without -raft-bootstrap, then add_voter. If this cluster is meant to replace the "
-            f"other one, stop that, then run 'dnslb fence reset {zone} -cfg FILE'."
+            f"The ownership marker of {zone} has epoch {held.epoch} of {held.owner_id!r}, "
+            f"which is unknown to this cluster (epoch {token.epoch}): nothing is written. If "
+            "this member lost its data: run remove_server for it on the other members, move "
+            "its directory away, start it without --raft-bootstrap, then run add_voter. If "
+            "this cluster replaces the other one: stop that one, then run 'dnslb fence reset "
+            f"{zone} --config FILE'."
         )
 
     async def reset(self, zone: str, *, only: FencingToken | None = None) -> None:
@@ -124,10 +126,10 @@ def _check_copy(zone: str, held: FencingToken | None, token: FencingToken, since
     if held is None or held[:2] != token[:2] or held.nonce == token.nonce or held.term <= since:
         return
     raise FenceLost(
-        f"The marker of {zone} was taken by another process with the identity of this member: a "
-        "copy of its directory is in use elsewhere (a cloned machine, a restored backup). Nothing "
-        "is written here. Stop one of the two; if this one stays: "
-        f"'dnslb fence reset {zone} -cfg FILE'."
+        f"The ownership marker of {zone} was taken by another process with this member's "
+        "identity: a copy of its directory is in use elsewhere (a cloned machine, a restored "
+        "backup). This instance has stopped writing. Stop one of the two; to keep this one, "
+        f"run 'dnslb fence reset {zone} --config FILE'."
     )
 
 

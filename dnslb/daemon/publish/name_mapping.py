@@ -53,7 +53,7 @@ class _Requests:
         which marks the continuation of a request that has just finished.
         """
         if self._has_left and is_new:
-            raise ProviderTemporary(f"provider {self._provider} has left the configuration")
+            raise ProviderTemporary(f"provider {self._provider} was removed from the configuration")
         self._running += 1
         try:
             yield
@@ -254,10 +254,10 @@ class SeparateZones:
                 self._is_separate[plain] = await self._fence.read(zone) != token
             if not self._is_separate[plain]:
                 raise ProviderRefusal(
-                    f"The marker of {plain} is already the one of this dnslb, so this "
-                    "seems to be the zone that another provider writes, or a copy of it: nothing "
-                    "is written here. Of two views of one server, give each provider the address "
-                    "or the key that selects its view. Then restart dnslb."
+                    f"The ownership marker of {plain} already belongs to this dnslb, so this "
+                    "seems to be the zone that another provider writes, or a copy of it: "
+                    "nothing is written here. For two views on one server, give each provider "
+                    "the address or key that selects its view, then restart dnslb."
                 )
             return await self._fence.take(zone, token, how)
 

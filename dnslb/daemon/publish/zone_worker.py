@@ -126,13 +126,13 @@ class WriteGate:
             return self.closed
         lease = self._lease
         if lease is None:
-            return "not sent: this instance does not hold the right to write"
+            return "not sent: this instance does not hold the lease"
         if token is not None and lease.token != token:
             return f"not sent: it was planned under term {token.term}, which is over"
         if lease.token == self._barred:
             return "not sent: the leadership is being handed over"
         if not lease.holds(self._clock.now().boot + self._margin_s):
-            return "not sent: the lease ends too soon"
+            return "not sent: the lease expires too soon"
         return None
 
     def _paused(self, plan: Plan) -> str | None:
@@ -227,7 +227,7 @@ ZONES_AT_ONCE = 64
 There can be thousands of zones, so time spent queueing does not count towards their timeouts.
 """
 CLOSE_S_MAX = 1.0
-_RECALLED = "not sent: nothing is to be changed any more"
+_RECALLED = "not sent: the change is no longer needed"
 
 Job = ReadZone | ReadMarker | FencingToken | Plan
 Tell = Callable[[Event], None]
@@ -433,7 +433,7 @@ class ZoneWorker:
                 return FenceTaken(zone, token, names=listed)
         except ProviderError as error:
             return FenceTaken(zone, token, context.failure(error))
-        sentence = "taking the marker was cut off, so whether it was done is not known"
+        sentence = "taking the ownership marker was interrupted; its outcome is unknown"
         return FenceTaken(zone, token, Failure("unknown", sentence, jitter=context.jitter()))
 
     async def _read_marker(self) -> MarkerRead:
@@ -490,7 +490,7 @@ class ZoneWorker:
         undone = await self._write_part(found.undo)
         sentence = found.sentence
         if isinstance(undone, Failure):
-            sentence += f"; taking it back failed: {undone.sentence}"
+            sentence += f"; the rollback failed: {undone.sentence}"
         return Failure("refused", sentence, jitter=self._context.jitter())
 
     async def _write_part(self, plan: Plan) -> Receipt | Failure:
@@ -533,7 +533,7 @@ class ZoneWorker:
                 receipt = await prepared.send()
             if receipt is not None:
                 return receipt
-            sentence = "the write was cut off, so whether it was done is not known"
+            sentence = "the write was interrupted; its outcome is unknown"
             return Failure("unknown", sentence, jitter=context.jitter())
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
@@ -554,7 +554,7 @@ def _in_part(failure: Failure, writes: int) -> Failure:
     controller reread the zone.
     """
     kind: FailureKind = "unknown" if failure.kind == "gated" else failure.kind
-    sentence = f"written in part ({writes} of several writes), then: {failure.sentence}"
+    sentence = f"partly written (batches completed: {writes}), then failed: {failure.sentence}"
     return replace(failure, kind=kind, sentence=sentence)
 
 
@@ -663,7 +663,7 @@ class StatusZoneNews:
         self._tells = True
         where = f"at provider {self._provider}" if self._provider else "in DNS"
         sentence = f"nothing can be changed {where} now: {error}"
-        step = "start that server, or repair the network to it; dnslb then goes on by itself"
+        step = "start that server or restore the network path to it; dnslb resumes automatically"
         facts = AlertFacts(server=error.silent_server)
         self._alerts.put("critical", SERVER_SILENT, DNS_SERVER, sentence, step, facts)
 
@@ -695,7 +695,7 @@ async def finish_writes(gate: WriteGate) -> bool:
         await gate.wait_rest()
     if gate.under_way == 0:
         return True
-    log.warning("the write under way is cut off; the zone will be read again")
+    log.warning("cancelling the write in progress; the zone will be read again")
     gate.cancel_all()
     with trio.move_on_after(CUT_OFF_S_MAX):
         await gate.wait_rest()
