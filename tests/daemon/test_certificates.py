@@ -37,8 +37,8 @@ def test_from_the_first_sight_to_the_renewal() -> None:
     certificates.add_report(report("stranger", {0: 5 * DAY_S}), agents)
     urls = [f"https://192.0.2.{i}:443" for i in (1, 3, 4)]
     both = {
-        "1970-01-02": f"the certificate of {', '.join(urls)} and 1 more ends on 1970-01-02",
-        "1970-01-03": "the certificate of https://192.0.2.5:443 ends on 1970-01-03",
+        "1970-01-02": f"the certificate of {', '.join(urls)} and 1 more expires on 1970-01-02",
+        "1970-01-03": "the certificate of https://192.0.2.5:443 expires on 1970-01-03",
     }
     assert board.sentences == both
     certificates.add_report(report("a", {}, complete=False), agents)  # it has started anew

@@ -102,7 +102,7 @@ def test_of_a_whole_site_the_addresses_are_counted() -> None:
     drain, answer = Command("drain", ("site:fra",), "kim"), Answer(1, True, "", names, (A,))
     said = sentences(dict.fromkeys(names, (A,)), picture(done, waits), drain, answer)
     assert said[0] == "1 address left DNS"
-    assert said[1].startswith(f"DNS is not as wanted yet at {names[1]}: ")
+    assert said[1].startswith(f"DNS is not updated yet for {names[1]}: ")
 
 
 def test_an_address_that_waits_to_return_delays_nothing_else() -> None:

@@ -124,4 +124,4 @@ async def test_a_defect_here_does_not_end_the_daemon(autojump_clock: MockClock) 
         place.refused = "no answer at all"  # type: ignore[assignment]
         await trio.sleep(HOUR_S)
         (row,) = place.rows
-        assert "this is a defect of dnslb" in row
+        assert "this is a bug in dnslb" in row

@@ -79,7 +79,7 @@ async def test_what_is_no_lost_cluster_of_ours_is_taken(held: FencingToken | Non
 async def test_an_epoch_that_nobody_knows_stops_it(epoch: int) -> None:
     held = FencingToken("owner", epoch, 9, "n0")
     marker, memory = Marker(held), Memory()
-    with pytest.raises(ProviderRefusal, match="looks like a lost member"):
+    with pytest.raises(ProviderRefusal, match="If this member lost its data"):
         await KnownMarkers(marker, memory, new_epoch=False).take("z", OURS)
     assert marker.held == held
     assert memory.zones == set()
@@ -121,10 +121,10 @@ async def test_what_could_not_be_outbid_is_tried_again() -> None:
     held = FencingToken("owner", 101, 1, "n0")
     marker, memory = Marker(held), Memory(fails=True)
     fence = KnownMarkers(marker, memory, new_epoch=True)
-    with pytest.raises(ProviderTemporary, match="cannot raise that yet: no quorum"):
+    with pytest.raises(ProviderTemporary, match="cannot raise the epoch yet: no quorum"):
         await fence.take("z", OURS)
     memory.fails = False
-    with pytest.raises(ProviderTemporary, match=r"under a newer one$"):
+    with pytest.raises(ProviderTemporary, match=r"newer epoch, as --raft-new-epoch requests$"):
         await fence.take("z", OURS)
     assert (marker.held, memory.outbids) == (held, [101])
 
@@ -149,7 +149,7 @@ async def test_a_known_marker_is_not_looked_at_first() -> None:
 
 async def test_a_marker_that_is_not_remembered_is_taken_again() -> None:
     fence = KnownMarkers(Marker(None), Memory(fails=True), new_epoch=False)
-    with pytest.raises(ProviderTemporary, match="does not remember it yet: no quorum"):
+    with pytest.raises(ProviderTemporary, match="could not record that yet: no quorum"):
         await fence.take("z", OURS)
 
 

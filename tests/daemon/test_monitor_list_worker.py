@@ -150,7 +150,7 @@ async def test_a_write_that_hangs_is_given_up_and_tried_again(autojump_clock: Mo
         b.store.send_s = 10_000
         b.keep()
         await trio.sleep(SEND_S_MAX + 0.1)
-        assert "cut off" in b.rows[FAILED]
+        assert "interrupted" in b.rows[FAILED]
         b.store.send_s = 0.0
         await trio.sleep(60)
         assert b.store.sent == [OURS]
@@ -162,7 +162,7 @@ async def test_failures_are_shown_slow_down_and_end(autojump_clock: MockClock) -
         b.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
         b.keep()
         await trio.sleep(10)
-        assert "agents go on with the one they have: etcd is away" in b.rows[FAILED]
+        assert "agents keep their current list: etcd is away" in b.rows[FAILED]
         assert b.store.prepared < 8
         b.store.prepare_errors.clear()
         b.store.stands.set(OURS)
@@ -178,7 +178,7 @@ async def test_two_that_fight_slow_down_and_say_so(autojump_clock: MockClock) ->
             await trio.sleep(0.5)
             b.store.stands.set(THEIRS)
         assert len(b.store.sent) < 12
-        assert "somebody else replaces it" in b.rows[CONTESTED]
+        assert "another program keeps overwriting" in b.rows[CONTESTED]
         await trio.sleep(1200)
         assert b.rows == {}
         assert b.store.stands.value == OURS

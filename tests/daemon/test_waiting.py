@@ -60,9 +60,9 @@ def test_where_nobody_can_be_asked_it_counts_from_the_write() -> None:
     unseen = drained(applied, zones={"example.org": blind})
     assert until(unseen) == WALL + 40
     said = why_too_late(unseen, ANSWER, WALL + 40, is_over=False)
-    assert said.startswith("nobody saw what the name servers")
+    assert said.startswith("the change could not be verified on the name servers")
     seen = why_too_late(drained(SEEN, zones=KNOWN), ANSWER, WALL + 50, is_over=False)
-    assert seen.startswith("no name server answers it any more")
+    assert seen.startswith("no name server returns the address any more")
     assert seen.endswith("a longer --timeout")
 
 
@@ -93,7 +93,7 @@ def test_a_server_is_back_when_it_lives_and_is_answered() -> None:
     ("status", "why"),
     [
         (drained(published=(A, B)), None),
-        (drained(published=(A, B), operator=OperatorState()), "somebody has ended the drain"),
+        (drained(published=(A, B), operator=OperatorState()), "cleared by another command"),
         (drained(replace(GONE, state="held"), published=(A, B)), "held as c0ffee01"),
         (drained(change(state="held", before=(A, B), after=(A,)), published=(A, B)), None),
     ],

@@ -469,7 +469,7 @@ async def test_a_failure_after_a_part_is_told_as_such(autojump_clock: MockClock)
         await trio.sleep(1)
         assert len(b.provider.sent) == 2
         assert b.failure.kind == "refused"
-        assert b.failure.sentence == "written in part (1 of several writes), then: too much"
+        assert b.failure.sentence == "partly written (batches completed: 1), then failed: too much"
 
 
 async def test_a_gate_that_shuts_between_parts_is_not_told_as_if_nothing_was_written(
@@ -522,7 +522,7 @@ async def test_rule_2_6_without_the_lease_nothing_is_taken_back(autojump_clock: 
         b.worker.apply_nowait(plan())
         await trio.sleep(1)
         assert len(b.provider.sent) == 1
-        assert b.failure.sentence.startswith("not loaded; taking it back failed: not sent")
+        assert b.failure.sentence.startswith("not loaded; the rollback failed: not sent")
 
 
 async def test_plan_that_waits_while_one_is_refused_is_made_anew(

@@ -43,7 +43,7 @@ def test_a_name_that_the_format_does_not_know_is_refused(name: str) -> None:
         Family(name, "gauge", "")
     with pytest.raises(ValueError, match="is no name"):
         Family("a", "gauge", "", (name,))
-    with pytest.raises(ValueError, match="is no histogram"):
+    with pytest.raises(ValueError, match="invalid histogram"):
         Histogram(name, "", (1.0,))
 
 
@@ -76,5 +76,5 @@ def test_a_histogram_counts_up_to_each_bound(observed: list[float]) -> None:
 
 def test_bounds_must_ascend() -> None:
     for bounds in ((2.0, 1.0), (1.0, 1.0)):
-        with pytest.raises(ValueError, match="is no histogram"):
+        with pytest.raises(ValueError, match="invalid histogram"):
             Histogram("time_ms", "", bounds)

@@ -150,11 +150,11 @@ def test_a_reload_that_hangs_keeps_nobody_from_stopping(stage: Stage, what: str)
     def asked_again() -> bool:
         assert stage.process is not None
         stage.process.send_signal(signal.SIGHUP)
-        return "a reload is under way already" in stage.log
+        return "a reload is already running" in stage.log
 
     stage.wait(asked_again)
     assert stage.stop() == 0
-    assert "not in force" not in stage.log
+    assert "reload rejected" not in stage.log
 
 
 def test_a_second_instance_hears_at_once_all_that_it_needs(stage: Stage) -> None:

@@ -167,7 +167,7 @@ def test_a_start_without_an_api_server_says_so_and_ends_when_told(
     fleet.wait(lambda: "cannot be read: No response" in fleet.row("r1", "kubernetes-state"))
     assert fleet.status("r1")["role"] != "leader"
     assert fleet.stop("r1") == 0
-    assert "did not end" not in fleet["r1"].log
+    assert "forcing exit" not in fleet["r1"].log
 
 
 def test_a_proxy_that_closes_each_connection_is_no_trouble(

@@ -50,7 +50,7 @@ def test_a_name_that_is_down_is_told_by_the_command(
         message = json.loads(heard.read_text())
         assert (message["state"], message["severity"]) == ("firing", "critical")
         assert message["problems"][0]["kind"] == "outage"
-        stage.wait(lambda: "people were told: firing" in stage.log)
+        stage.wait(lambda: "notification sent: firing" in stage.log)
         stage.wait(lambda: "/s3cret" in asked)
         assert "s3cret" not in stage.log
     finally:

@@ -183,7 +183,7 @@ def lose_a_directory(scene: Scene, name: str) -> None:
     shutil.rmtree(cluster.directory / name)
     cluster.start(name, "-raft-bootstrap")
     cluster.wait_ready(name)
-    cluster.wait(lambda: "looks like a lost member" in cluster.ctl(name, "status").stdout)
+    cluster.wait(lambda: "If this member lost its data" in cluster.ctl(name, "status").stdout)
     assert (scene.token(), scene.ground.version()) == (token, serial)
 
 

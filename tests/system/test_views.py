@@ -170,7 +170,7 @@ def test_drains_stay_with_their_view_while_tables_come_go_and_change_places(
             assert f"--lb {name} clear " in " ".join(stage.ctl("why", name).stdout.split())
         configure("inside")
         ctl("reload")
-        stage.wait(lambda: "provider outside has left" in stage.log)
+        stage.wait(lambda: "provider outside was removed" in stage.log)
         stage.endpoints[2].down()
         wait("234", "14")
         configure("outside", "inside")

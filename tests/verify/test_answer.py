@@ -82,4 +82,4 @@ def test_answers_are_shown_in_few_words() -> None:
     assert str(Records(("192.0.2.2", "192.0.2.1"), 60)) == "answers 192.0.2.1, 192.0.2.2 (TTL 60)"
     many = tuple(f"192.0.2.{i}" for i in range(1, 9))
     assert str(Records(many, 60)).endswith("192.0.2.4 and 4 more (TTL 60)")
-    assert str(Records()) == "answers that nothing is there"
+    assert str(Records()) == "answers with no records"

@@ -111,15 +111,15 @@ async def test_what_was_cut_off_is_asked_for_by_tcp(nursery: trio.Nursery) -> No
 
 async def test_by_tcp_only_our_question_counts_too(nursery: trio.Nursery) -> None:
     cut = Hostile(lambda wire: [good(wire, "QR AA TC", "")], lambda wire: [other_id(wire)])
-    assert await ask(await cut.start(nursery)) == Silence("answers by TCP, but not this question")
+    assert await ask(await cut.start(nursery)) == Silence("returns an invalid response over TCP")
 
 
-NO_TCP = "gives no answer by TCP, which one of this length needs"
+NO_TCP = "sends a truncated response and does not answer over TCP"
 
 
 async def test_a_connection_that_breaks_off_is_silence(nursery: trio.Nursery) -> None:
     cut = Hostile(lambda wire: [good(wire, "QR AA TC", "")], lambda _: [])
-    assert await ask(await cut.start(nursery)) == Silence(f"{NO_TCP} (breaks the connection off)")
+    assert await ask(await cut.start(nursery)) == Silence(f"{NO_TCP} (closes the connection)")
 
 
 @pytest.mark.parametrize("by_tcp", [False, True])

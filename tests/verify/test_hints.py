@@ -52,7 +52,7 @@ async def test_a_dead_address_is_told_until_it_lives_or_left_the_record(
     await trio.sleep(30)
     (((kind, subject), (_, told)),) = board.rows.items()
     assert (kind, subject) == (DEAD_HINT, WWW)
-    assert "192.0.2.2, which is dead" in told
+    assert "192.0.2.2, which is down" in told
     world.hints = "1 . alpn=h2"
     await trio.sleep(30)
     assert board.rows == {}

@@ -84,7 +84,7 @@ async def test_a_zone_that_is_delegated_to_others_is_told_until_it_is_not(
     await trio.sleep(FIRST_S + 1)
     told = (
         f"{ZONE} is delegated to ns1.elsewhere.test, which answers {OLD[0]} (TTL 60) for {key()}: "
-        "people do not get what dnslb writes"
+        "clients do not get the records that dnslb writes"
     )
     assert world.board.rows == {(DELEGATED, ZONE): ("warning", told)}
     world.parent = (f"{ZONE}. 60 IN NS NS1.example.org.",)

@@ -156,7 +156,7 @@ async def test_there_is_a_limit_to_the_servers_of_a_zone() -> None:
     many = Resolver(ns1_example_org=tuple(f"10.0.0.{i}" for i in range(1, 40)), ns2_example_net=())
     found = await ServerFinder(Exchange(), name_servers=NS, addresses=many).find("example.org")
     assert len(found.servers) == SERVERS_MAX
-    assert "ns1.example.org (10.0.0.39) is one too many" in found.left_out
+    assert "ns1.example.org (10.0.0.39) exceeds the limit of 32 servers" in found.left_out
 
 
 # -------------------------------------------------------------------------- the system's resolver
@@ -238,7 +238,7 @@ async def test_dnsmasq_on_this_machine_is_a_resolver() -> None:
 
 async def test_who_cannot_be_found_or_is_an_example_is_left_out() -> None:
     addresses = Resolver("ns2.example.net", ns1_example_org=("192.0.2.53", "2001:db8::53"))
-    example = "an address for documentation, where nobody answers"
+    example = "an address reserved for documentation"
     assert await guessing(NS, addresses).find("example.org") == Found(
         (HERE,),
         (
