@@ -126,5 +126,5 @@ def test_a_reload_can_change_the_zones_and_tells_what_it_cannot(
     assert change_of_providers(more, before) is None
     other = loader.load(f'owner-id = "o"\n{PUBLIC.replace("public", "internal")}', environ=ENVIRON)
     assert change_of_providers(before, other) == (
-        "the providers were internal (file) and are to be internal (autodns), which takes a restart"
+        "changing the providers from internal (file) to internal (autodns) requires a restart"
     )

@@ -125,7 +125,7 @@ async def test_no_answer_and_an_empty_one_take_nothing_away(
     await trio.sleep(1000)
     assert stage.hosts() == {A, B}
     assert NAME in stage.row
-    assert "dnslb goes on with 2 endpoints from before" in stage.row
+    assert "still using and checking 2 previously discovered endpoints" in stage.row
     stage.records.addresses[NAME] = (A, B)
     stage.records.services = (Service("web1.example", 8081, 1),)
     stage.records.addresses["web1.example"] = (C,)

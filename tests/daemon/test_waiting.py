@@ -109,7 +109,7 @@ def test_a_drain_that_ends_too_soon_is_not_ended_by_somebody() -> None:
     over = drained(published=(A, B), operator=OperatorState())
     said = why_in_vain(over, replace(drain, expires_wall=WALL), ANSWER)
     assert str(said).endswith("a longer --for")
-    assert "somebody" in str(why_in_vain(over, drain, ANSWER))
+    assert "another command" in str(why_in_vain(over, drain, ANSWER))
 
 
 def test_a_pause_matters_until_the_change_is_written() -> None:

@@ -39,9 +39,9 @@ def test_a_metric_as_it_looks() -> None:
 
 @pytest.mark.parametrize("name", ["", "1a", "a b", "a-b", 'a"b', "a\nb", "é"])
 def test_a_name_that_the_format_does_not_know_is_refused(name: str) -> None:
-    with pytest.raises(ValueError, match="is no name"):
+    with pytest.raises(ValueError, match="invalid metric or label name"):
         Family(name, "gauge", "")
-    with pytest.raises(ValueError, match="is no name"):
+    with pytest.raises(ValueError, match="invalid metric or label name"):
         Family("a", "gauge", "", (name,))
     with pytest.raises(ValueError, match="invalid histogram"):
         Histogram(name, "", (1.0,))
