@@ -84,7 +84,7 @@ def test_the_page_has_the_table_that_the_command_prints() -> None:
     for kind in (KILLED, CLOSED, SILENT):
         figures.left_s[kind].append(0.5)
     table = as_markdown(list(rows({"dnslb + BIND": figures.to_json()})))
-    page = (ROOT / "docs/performance.md").read_text()
+    page = (ROOT / "docs/reference/performance.md").read_text()
     labels = [line.split(" | ")[0] for line in table.splitlines()[2:]]
     assert len(labels) > 8
     assert [label for label in labels if f"\n{label} | " not in page] == []

@@ -35,7 +35,9 @@ FIRING, RESOLVED = Message(INCIDENT, "firing", (ROW,)), Message(INCIDENT, "resol
 KEY = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw"
 EXAMPLES = dict(
     re.findall(
-        r"### (\w+)\n.*?```python\n(.*?)```", (ROOT / "docs/notify.md").read_text(), re.DOTALL
+        r"### (\w+)\n.*?```python\n(.*?)```",
+        (ROOT / "docs/operations/alerting.md").read_text(),
+        re.DOTALL,
     )
 )
 

@@ -23,7 +23,7 @@ from tests.tidy import ROOT
 
 __all__ = ["named", "network", "web"]
 
-PAGE = "docs/cluster.md"
+PAGE = "docs/guides/high-availability.md"
 ALONE = """
 install -m 600 ~/tsig.key /etc/dnslb/secrets/
 sed 's:"tsig.key":"/etc/dnslb/secrets/tsig.key":' ~/dnslb.toml >/etc/dnslb/dnslb.toml

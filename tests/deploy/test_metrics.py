@@ -186,7 +186,7 @@ def test_promtool_takes_the_rules() -> None:
 
 def test_promtool_takes_the_configurations_of_the_guide(tmp_path: Path) -> None:
     shutil.copy(RULES, tmp_path)
-    pages = ("docs/install.md", "docs/deploy/kubernetes/README.md")
+    pages = ("docs/install/README.md", "docs/deploy/kubernetes/README.md")
     text = "".join((ROOT / page).read_text() for page in pages)
     blocks = re.findall(r"```yaml\n((?:[^`]*\n)?scrape_configs:\n[^`]*)```", text)
     assert len(blocks) == 2

@@ -25,7 +25,7 @@ from tests.tidy import ROOT
 __all__ = ["named"]
 
 GUIDE = ROOT / "docs/deploy/systemd/by-hand.md"
-UPGRADE = "docs/upgrading.md"
+UPGRADE = "docs/operations/upgrading.md"
 MEMBERS = {"fra-1": "10.0.0.1", "fra-2": "10.0.0.2", "fra-3": "10.0.0.3"}
 NAME_SERVER, WEB = "10.0.0.53", ("10.0.0.81", "10.0.0.82")
 BESIDE = {"mon": "fra-3", "ams-1": "fra-3"}

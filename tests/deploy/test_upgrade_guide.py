@@ -19,7 +19,7 @@ from tests.tidy import ROOT
 
 __all__ = ["named"]
 
-GUIDE = ROOT / "docs/upgrading.md"
+GUIDE = ROOT / "docs/operations/upgrading.md"
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 SOLO = "docs/deploy/systemd/by-hand.md"
 

@@ -16,7 +16,7 @@ from dnslb.providers.octodns.write_behaviour import (
     check_write_behaviour,
 )
 
-DOCUMENT = Path(__file__).parents[2] / "docs" / "octodns.md"
+DOCUMENT = Path(__file__).parents[2] / "docs" / "providers/octodns.md"
 ORDER = {manner: WRITE_BEHAVIOURS[i:] for i, manner in enumerate(WRITE_BEHAVIOURS)}
 
 

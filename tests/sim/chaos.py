@@ -350,7 +350,9 @@ class Chaos:
 
     def _restore(self, one: str, copy: MemoryStore, tries: int) -> None:
         """Runs it in the member's place, as soon as all others know a later run. Before that, and
-        where the copy is the only voter that it knows, nobody can tell (`docs/cluster.md`)."""
+        where the copy is the only voter that it knows, nobody can tell
+        (`docs/guides/high-availability.md`).
+        """
         rng, cluster = self.copy_luck, self.cluster
         voters = Journal(copy.reopened()).configuration.voters
         others = [node.member for node in cluster.nodes.values() if node.id != one]

@@ -31,7 +31,7 @@ from tests.system.network import HERE, MakeNetwork, Place
 from tests.system.stage import CLI, Stage
 from tests.tidy import ROOT
 
-BIND = "docs/bind.md"
+BIND = "docs/providers/bind.md"
 
 
 def blocks(page: str, language: str) -> list[str]:
@@ -121,7 +121,7 @@ class Newcomer:
 
 
 def test_the_example_of_the_readme_and_the_page_on_endpoints(tmp_path: Path) -> None:
-    script, (_, *steps) = README, blocks("docs/endpoints.md", "sh")
+    script, (_, *steps) = README, blocks("docs/guides/discovery.md", "sh")
     for port in ("8001", "8002", "8003", "8004"):
         assert port in "".join((script, *steps))
         free = str(free_port())
@@ -162,7 +162,9 @@ def test_beside_a_named_that_reads_other_files_nothing_is_called_healthy(
     try:
         newcomer.wait_for(1, 2)
         wait_until(lambda: word() == "UPDATING")
-        (second,) = [step for step in blocks("docs/tutorial.md", "sh") if "echo 'api" in step]
+        (second,) = [
+            step for step in blocks("docs/getting-started.md", "sh") if "echo 'api" in step
+        ]
         newcomer.type(second)
         wait_until(lambda: word() == "ACTION REQUIRED" and ask("/status")["held_changes"] == 1)
         (held,) = [change["id"] for change in ask("/changes") if change["state"] == "held"]
@@ -213,7 +215,7 @@ while [ -e restarting ]; do sleep 0.05; done
 
 
 def test_a_deployment_ends_at_a_server_that_does_not_return(tmp_path: Path) -> None:
-    script = blocks("docs/deployments.md", "sh")[0].replace("--timeout 60", "--timeout 1")
+    script = blocks("docs/guides/deployments.md", "sh")[0].replace("--timeout 60", "--timeout 1")
     stage = Stage(tmp_path, endpoints=3, ttl=1)
     restarting = tmp_path / "restarting"
     ctl = f"#!/bin/sh\nexec {CLI[0]} -m dnslbctl --socket '{stage.socket}' \"$@\"\n"
@@ -250,7 +252,7 @@ def test_a_deployment_ends_at_a_server_that_does_not_return(tmp_path: Path) -> N
 
 
 def test_a_pod_leaves_dns_before_its_grace_period_is_over_and_returns() -> None:
-    pod = yaml.safe_load(blocks("docs/deployments.md", "yaml")[2])["spec"]
+    pod = yaml.safe_load(blocks("docs/guides/deployments.md", "yaml")[2])["spec"]
     (web,) = pod["containers"]
     variables = {one["name"]: one.get("value", "192.0.2.1") for one in web["env"]}
     calls = {}

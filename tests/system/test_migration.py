@@ -28,7 +28,7 @@ from tests.system.daemons import Process
 from tests.system.etcd import Etcd, StartEtcd, stored
 from tests.system.grounds import ZONE, AutoDnsGround
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "migration.md"
+GUIDE = Path(__file__).resolve().parents[2] / "docs" / "migrating-from-go.md"
 AGENTS = ("ams-1", "fra-1", "waw-1")
 A, B, STALE = "192.0.2.1", "192.0.2.2", "192.0.2.9"
 LIST = f'["http://{A}:80","http://{B}:80"]'

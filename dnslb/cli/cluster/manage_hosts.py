@@ -92,7 +92,7 @@ def add(
             )
     if more and not before.voting:
         raise DnslbError(
-            "this cluster's members do not accept reports from agents; see docs/tutorial.md "
+            "this cluster's members do not accept reports from agents; see docs/getting-started.md "
             "to enable that"
         )
     hosts = replace(
@@ -167,7 +167,10 @@ def remove(names: Sequence[str], directory: Path) -> None:
         print(f"  on {name}, if it still exists: stop dnslb, and delete its keys and its state")
         if _path(name).exists():
             print(f"  here: delete {_path(name)}")
-    print("Certificates stay valid until they expire. If a key may have leaked, see docs/tls.md.")
+    print(
+        "Certificates stay valid until they expire. If a key may have leaked, see "
+        "docs/operations/tls.md."
+    )
     if hosts.members != before.members:
         _tell_agents(hosts)
 

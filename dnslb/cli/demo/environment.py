@@ -167,7 +167,7 @@ class Screen:
     def closing(self, writes: int) -> None:
         self._say()
         self._say(f"Demo finished: {writes} writes to the zone file.")
-        self._say("To try it with your own zone, see docs/tutorial.md")
+        self._say("To try it with your own zone, see docs/getting-started.md")
 
 
 def _beside(program: str) -> str:

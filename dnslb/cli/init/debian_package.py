@@ -26,9 +26,9 @@ def check_file(file: Path) -> None:
     if file.parent.stat().st_uid != service.readers().user:
         raise LocalError(
             f"the dnslb service has no permission to replace {file}. Either allow a TSIG key "
-            "to update the zone (docs/bind.md), or move the file to a directory owned by the "
-            "user dnslb, such as /var/lib/bind/dnslb, and let that user reload the zone "
-            "(docs/zone-files.md). Then run this again"
+            "to update the zone (docs/providers/bind.md), or move the file to a directory "
+            "owned by the user dnslb, such as /var/lib/bind/dnslb, and let that user reload "
+            "the zone (docs/providers/zone-files.md). Then run this again"
         )
 
 
@@ -44,7 +44,7 @@ def with_copied_keys(text: str, keys: Iterable[Path], secrets: Path) -> str:
         if key.is_relative_to(VOLATILE) or key.name == SESSION_KEY.name:
             raise LocalError(
                 f"{key} is a session key, which changes whenever the name server restarts: "
-                "create a permanent TSIG key (docs/bind.md), and run this again"
+                "create a permanent TSIG key (docs/providers/bind.md), and run this again"
             )
         copy = secrets / key.name
         try:

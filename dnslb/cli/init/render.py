@@ -15,7 +15,7 @@ from dnslb.model.loadbalancer import Policy
 from dnslb.providers.octodns.class_loader import PACKAGED_PLACE
 
 ACCEPTS = "dnslb-accept-writes"
-HOW_CLASSES_WRITE = '"How classes write" in docs/octodns.md'
+HOW_CLASSES_WRITE = '"How classes write" in docs/providers/octodns.md'
 COLUMNS = 100
 USUAL_TTL = Policy().ttl
 _WHY_PORT = {
@@ -32,7 +32,7 @@ def compose(sites: Sequence[Site], owner_id: str | None = None) -> str:
     """
     place = sites[0].place
     zones = list(dict.fromkeys(site.place.zone for site in sites))
-    lines = ['election = "singleton"  # a single instance; for a cluster, see docs/cluster.md']
+    lines = ['election = "singleton"  # for a cluster, see docs/guides/high-availability.md']
     if place.keeper:
         lines += _comment(f"{listed(zones, 5)}: hosted by {place.keeper}")
     if place.service is not None and not place.octodns:

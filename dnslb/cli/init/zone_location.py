@@ -125,7 +125,7 @@ async def _kept(name: str, keepers: Sequence[KeptZone]) -> Place:
         why = "rewrites the zone file itself" if first.is_dynamic else "has no zone file for it"
         raise DnslbError(
             f"no TSIG key may update {first.zone}, and {first.server} {why}: allow a key "
-            "(docs/bind.md), and run this again"
+            "(docs/providers/bind.md), and run this again"
         )
     settings = {
         "provider": "file",
@@ -180,8 +180,8 @@ def _in_database(zone: str, server: Server, database: PowerDns) -> Place:
     if database.takes_updates and not database.has_api:
         missing = (
             f"PowerDNS stores {zone} in a database, which dnslb changes by signed DNS updates: "
-            "create a TSIG key (docs/bind.md), and run dnslb init again with --provider bind "
-            f"--bind-server {server} --bind-key-file FILE"
+            "create a TSIG key (docs/providers/bind.md), and run dnslb init again with "
+            f"--provider bind --bind-server {server} --bind-key-file FILE"
         )
     else:
         steps = "" if database.has_api else "set api=yes and api-key in pdns.conf, restart it, "
@@ -194,8 +194,8 @@ def _in_database(zone: str, server: Server, database: PowerDns) -> Place:
             url = f" --powerdns-url http://{f'[{host}]' if ':' in host else host}:{port}"
         missing = (
             f"PowerDNS stores {zone} in a database, which dnslb changes through its API "
-            f"(docs/powerdns.md): {steps}write the API key to a file, and run dnslb init again "
-            f"with --provider powerdns --powerdns-key file:FILE{url}"
+            f"(docs/providers/powerdns.md): {steps}write the API key to a file, and run dnslb "
+            f"init again with --provider powerdns --powerdns-key file:FILE{url}"
         )
     return Place(zone, "PowerDNS on this machine", (server,), missing=missing)
 
@@ -231,7 +231,7 @@ async def _elsewhere(name: str, machine: Machine) -> Place:
     else:
         missing = (
             f"the name servers of {zone} are {listed(hosts, 3)}. If they belong to a hosted "
-            "DNS service, look for its provider in docs/octodns.md, or else delegate a "
+            "DNS service, look for its provider in docs/providers/octodns.md, or else delegate a "
             "subzone to your own name server. If they are your own, specify the primary with "
             f"{_HOW_TO_UPDATE}"
         )

@@ -28,7 +28,8 @@ from dnslb.errors import (
 
 _CREDENTIALS = "check the credentials in the kubeconfig or service account"
 _ROLE = (
-    "compare dnslb's Role with docs/kubernetes.md: kubectl describe role,rolebinding -n {namespace}"
+    "compare dnslb's Role with docs/install/kubernetes.md: kubectl describe role,rolebinding -n "
+    "{namespace}"
 )
 _REFUSED = {None: _CREDENTIALS, 401: _CREDENTIALS, 403: _ROLE}
 _OTHERWISE_REFUSED = "check the namespace {namespace} and the API server's error message"

@@ -347,7 +347,9 @@ def main() -> None:
     parser.add_argument("--cluster", action="store_true", help="also three members of dnslb")
     output = parser.add_mutually_exclusive_group()
     output.add_argument("--json", action="store_true", help="for programs")
-    output.add_argument("--markdown", action="store_true", help="as docs/performance.md has it")
+    output.add_argument(
+        "--markdown", action="store_true", help="as docs/reference/performance.md has it"
+    )
     wanted = parser.parse_args()
     wanted.interval = list(dict.fromkeys(wanted.interval))
     if wanted.rounds < len(wanted.interval):

@@ -58,7 +58,7 @@ class Adapter:
         if not callable(original):
             raise ProviderRefusal(
                 f"This version of {type(self.instance).__name__} is not supported (it has no "
-                f"{method}): install the version that docs/octodns.md lists."
+                f"{method}): install the version that docs/providers/octodns.md lists."
             )
         setattr(owner, method, replacement)
         return original
