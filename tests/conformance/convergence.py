@@ -112,7 +112,9 @@ async def edit(bench: ProviderBench, driven: Driven, *values: str) -> None:
 
 
 class ConvergenceSuite:
-    async def test_a_quiet_minute_follows_each_write(self, bench: ProviderBench) -> None:
+    async def test_no_further_write_follows_within_a_minute_of_each_change(
+        self, bench: ProviderBench
+    ) -> None:
         driven = await Driven(bench.provider, balancer(WWW, A, B, C, ttl=60)).start()
         await driven.assert_quiet_minute(writes=1)
         await driven.vote(A, "down")

@@ -43,7 +43,7 @@ async def standing(bench: FenceBench) -> object:
 
 
 class FenceSuite:
-    async def test_the_marker_is_there(self, bench: FenceBench) -> None:
+    async def test_acquired_marker_can_be_read_back(self, bench: FenceBench) -> None:
         assert bench.provider.capabilities.marked
         assert await fence_of(bench).read(ZONE) == TOKEN
 
@@ -68,7 +68,7 @@ class FenceSuite:
         await carry_out(bench.provider, plan, NEXT)
         assert (await bench.provider.read(ZONE, NAMES)).rrsets[RRsetKey(WWW, "A")] == wanted
 
-    async def test_taking_what_is_ours_already_changes_nothing(self, bench: FenceBench) -> None:
+    async def test_reacquiring_with_the_same_token_changes_nothing(self, bench: FenceBench) -> None:
         await fence_of(bench).take(ZONE, TOKEN)
         assert await fence_of(bench).read(ZONE) == TOKEN
 
@@ -77,13 +77,17 @@ class FenceSuite:
             await fence_of(bench).take(ZONE, TOKEN._replace(nonce="other"))
         assert await fence_of(bench).read(ZONE) == TOKEN
 
-    async def test_a_singleton_follows_its_own_last_run(self, bench: FenceBench) -> None:
+    async def test_singleton_takes_over_the_marker_of_its_previous_run(
+        self, bench: FenceBench
+    ) -> None:
         first = FencingToken(TOKEN.owner_id, 2, 0, "first")
         await fence_of(bench).take(ZONE, first)
         await fence_of(bench).take(ZONE, first._replace(nonce="second"))
         assert await fence_of(bench).read(ZONE) == first._replace(nonce="second")
 
-    async def test_a_singleton_does_not_follow_a_copy_of_its_state(self, bench: FenceBench) -> None:
+    async def test_singleton_with_cloned_state_cannot_take_over_the_marker(
+        self, bench: FenceBench
+    ) -> None:
         first = FencingToken(TOKEN.owner_id, 2, 0, "r1.first")
         second, copied = first._replace(nonce="r2.second"), first._replace(nonce="r2.copied")
         known = frozenset({first.nonce, second.nonce})
@@ -95,7 +99,9 @@ class FenceSuite:
             )
         assert await fence_of(bench).read(ZONE) == second
 
-    async def test_names_are_listed_for_who_comes_next(self, bench: FenceBench) -> None:
+    async def test_names_listed_in_the_marker_are_returned_to_the_next_writer(
+        self, bench: FenceBench
+    ) -> None:
         fence, names = fence_of(bench), (WWW, "old.example.org")
         assert await fence.take(ZONE, NEXT, Takeover(names=names)) == ()
         assert await fence.read(ZONE) == NEXT
@@ -104,7 +110,7 @@ class FenceSuite:
         await carry_out(bench.provider, plan, NEXT)
         assert await fence.take(ZONE, NEXT._replace(term=3)) == names
 
-    async def test_a_foreign_owner_keeps_the_zone_until_a_person_names_it(
+    async def test_foreign_marker_is_taken_over_only_if_the_operator_names_its_owner(
         self, bench: FenceBench
     ) -> None:
         fence = fence_of(bench)
@@ -133,7 +139,9 @@ class FenceSuite:
             await carry_out(bench.provider, plan)
         assert await standing(bench) == before
 
-    async def test_only_the_marker_that_is_meant_is_removed(self, bench: FenceBench) -> None:
+    async def test_conditional_reset_removes_only_the_expected_marker(
+        self, bench: FenceBench
+    ) -> None:
         with pytest.raises(ProviderConflict, match="changed in the meantime"):
             await fence_of(bench).reset(ZONE, only=NEXT)
         assert await fence_of(bench).read(ZONE) == TOKEN
@@ -141,7 +149,7 @@ class FenceSuite:
         assert await fence_of(bench).read(ZONE) is None
         await fence_of(bench).reset(ZONE, only=TOKEN)
 
-    async def test_nothing_else_is_touched(self, bench: FenceBench) -> None:
+    async def test_marker_operations_leave_other_records_unchanged(self, bench: FenceBench) -> None:
         """Only the marker differs, and in the end not even that."""
         before = await bench.foreign(), await standing(bench)
         await fence_of(bench).take(ZONE, NEXT)

@@ -84,13 +84,13 @@ NAMES = frozenset({WWW, API, NEW})
 
 
 class ProviderSuite:
-    async def test_capabilities_are_within_reason(self, bench: ProviderBench) -> None:
+    async def test_capability_limits_are_in_valid_ranges(self, bench: ProviderBench) -> None:
         capabilities = bench.provider.capabilities
         assert capabilities.batch_max >= 1
         assert capabilities.ttl_min >= 0
         assert capabilities.write_s_max >= 0
 
-    async def test_rule_2_4_a_write_that_no_server_compares_has_an_end(
+    async def test_rule_2_4_unfenced_provider_with_a_marker_declares_a_write_time_limit(
         self, bench: ProviderBench
     ) -> None:
         """A new leader waits for that long."""
@@ -117,7 +117,7 @@ class ProviderSuite:
         assert await bench.provider.find_zone(name) == zone
 
     @pytest.mark.parametrize("scan", [False, True])
-    async def test_reading_shows_what_stands_at_the_names_asked_for(
+    async def test_read_returns_the_records_of_the_requested_names(
         self, bench: ProviderBench, scan: bool
     ) -> None:
         reading = await bench.provider.read(ZONE, NAMES, scan=scan)
@@ -125,11 +125,13 @@ class ProviderSuite:
         assert dict(reading.rrsets) == {r.key: r for r in RECORDS}
         assert dict(reading.cnames) == {}
 
-    async def test_reading_is_silent_about_other_names(self, bench: ProviderBench) -> None:
+    async def test_read_omits_names_that_were_not_requested(self, bench: ProviderBench) -> None:
         reading = await bench.provider.read(ZONE, frozenset({API}))
         assert set(reading.rrsets) == {RRsetKey(API, "A")}
 
-    async def test_cname_is_shown(self, bench: ProviderBench) -> None:
+    async def test_read_reports_cnames_separately_from_address_records(
+        self, bench: ProviderBench
+    ) -> None:
         reading = await bench.provider.read(ZONE, frozenset({ALIAS}))
         assert dict(reading.cnames) == {ALIAS: ALIAS_TARGET}
         assert dict(reading.rrsets) == {}
@@ -190,7 +192,7 @@ class ProviderSuite:
         assert after.blockers == {}
         assert await bench.foreign() == foreign
 
-    async def test_rrset_can_be_removed_and_return(self, bench: ProviderBench) -> None:
+    async def test_rrset_can_be_deleted_and_recreated(self, bench: ProviderBench) -> None:
         provider, foreign = bench.provider, await bench.foreign()
         key = RRsetKey(API, "A")
         await write(provider, {key: None}, NAMES)
@@ -199,7 +201,7 @@ class ProviderSuite:
         assert (await provider.read(ZONE, NAMES)).rrsets[key] == rrset(API, "192.0.2.9")
         assert await bench.foreign() == foreign
 
-    async def test_writes_follow_each_other_without_reading(self, bench: ProviderBench) -> None:
+    async def test_consecutive_writes_need_no_read_in_between(self, bench: ProviderBench) -> None:
         provider = bench.provider
         key = RRsetKey(WWW, "A")
         before = (await provider.read(ZONE, NAMES)).rrsets[key]
@@ -260,7 +262,9 @@ class ProviderSuite:
         assert (await provider.read(ZONE, NAMES)).rrsets == reading.rrsets
         assert await bench.foreign() == foreign
 
-    async def test_cancelled_write_leaves_the_zone_whole(self, bench: ProviderBench) -> None:
+    async def test_cancelled_write_is_applied_completely_or_not_at_all(
+        self, bench: ProviderBench
+    ) -> None:
         provider = bench.provider
         reading = await provider.read(ZONE, NAMES)
         wanted = rrset(WWW, "192.0.2.1")
@@ -272,7 +276,9 @@ class ProviderSuite:
         standing = (await provider.read(ZONE, NAMES)).rrsets
         assert standing in (reading.rrsets, {**reading.rrsets, wanted.key: wanted})
 
-    async def test_plan_that_breaks_the_law_is_refused(self, bench: ProviderBench) -> None:
+    async def test_plan_that_leaves_the_zone_or_empties_a_name_is_refused(
+        self, bench: ProviderBench
+    ) -> None:
         reading = await bench.provider.read(ZONE, NAMES)
         outside = rrset("www.example.net", "192.0.2.1")
         with pytest.raises(PlanRefused):

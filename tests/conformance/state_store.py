@@ -120,11 +120,11 @@ class StateStoreSuite:
     def bench(self) -> Bench:
         pytest.fail("a suite needs a bench")
 
-    async def test_first_there_is_nothing(self, bench: Bench) -> None:
+    async def test_new_store_publishes_an_empty_state(self, bench: Bench) -> None:
         async with bench.open() as (_, published):
             assert published == [(StoredState(), 0.0)]
 
-    async def test_what_was_proposed_outlives_the_process(self, bench: Bench) -> None:
+    async def test_proposed_state_survives_a_restart(self, bench: Bench) -> None:
         async with bench.open() as (store, _):
             state = await store.propose(CHANGES)
             assert state == applied(*CHANGES)
@@ -138,14 +138,14 @@ class StateStoreSuite:
         async with bench.open() as (_, published):
             await published.wait_state(applied(*CHANGES))
 
-    async def test_two_at_once_are_both_in_force(self, bench: Bench) -> None:
+    async def test_two_concurrent_proposals_both_take_effect(self, bench: Bench) -> None:
         async with bench.open() as (store, _):
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(store.propose, (DRAIN,))
                 nursery.start_soon(store.propose, (PAUSE,))
             assert await store.propose(()) in (applied(DRAIN, PAUSE), applied(PAUSE, DRAIN))
 
-    async def test_the_guard_grows_older_while_nobody_looks(self, bench: Bench) -> None:
+    async def test_guard_state_ages_while_the_store_is_closed(self, bench: Bench) -> None:
         async with bench.open() as (store, _):
             state = await store.propose((DECISIONS,))
         bench.pass_time(100.0)
@@ -157,7 +157,7 @@ class StateStoreSuite:
         async with bench.open() as (_, published):
             assert await published.wait_state(both) == pytest.approx(200.0, abs=10.0)
 
-    async def test_what_failed_is_not_in_force(self, bench: Bench) -> None:
+    async def test_failed_proposal_has_no_effect(self, bench: Bench) -> None:
         async with bench.open() as (store, _):
             state = await store.propose((DRAIN,))
             await bench.break_ground()
@@ -169,7 +169,9 @@ class StateStoreSuite:
         async with bench.open() as (_, published):
             await published.wait_state(state)
 
-    async def test_damage_is_refused_and_never_empty(self, bench: Bench) -> None:
+    async def test_corrupt_store_raises_an_error_instead_of_loading_as_empty(
+        self, bench: Bench
+    ) -> None:
         async with bench.open() as (store, _):
             await store.propose(CHANGES)
         await bench.damage()

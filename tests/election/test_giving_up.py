@@ -6,7 +6,7 @@ from dnslb.election.resignation import PAUSE_S_MAX, PAUSE_S_MIN, Resignations, w
 from dnslb.model.instant import Now
 
 
-def test_pauses_double_up_to_a_limit_and_begin_anew_after_a_long_calm() -> None:
+def test_resignation_back_off_doubles_up_to_a_limit_and_resets_when_stable() -> None:
     resignations, mono, pauses = Resignations(), 5.0, []
     for _ in range(2000):
         pause_s, sentence = resignations.add("another writer holds the fence", mono)
@@ -20,7 +20,7 @@ def test_pauses_double_up_to_a_limit_and_begin_anew_after_a_long_calm() -> None:
     assert resignations.add("", mono + 2 * PAUSE_S_MAX)[0] == PAUSE_S_MIN
 
 
-def test_1_1_a_step_of_the_wall_clock_counts_and_a_suspend_does_not() -> None:
+def test_1_1_wall_clock_step_is_detected_but_a_suspend_is_not_a_step() -> None:
     before = Now(mono=1.0, boot=1.0, wall=1.0)
     assert was_clock_set(before, Now(mono=2.0, boot=2.0, wall=3.5))
     assert was_clock_set(before, Now(mono=2.0, boot=2.0, wall=0.5))

@@ -46,7 +46,7 @@ KINDS: list[tuple[DnslbError, str]] = [
 
 
 @pytest.mark.parametrize(("error", "step"), KINDS)
-def test_each_kind_has_its_step_and_rights_only_where_they_were_refused(
+def test_advice_matches_the_error_and_mentions_the_role_only_if_forbidden(
     error: DnslbError, step: str
 ) -> None:
     said = next_step(error, NAMESPACE)
@@ -55,7 +55,7 @@ def test_each_kind_has_its_step_and_rights_only_where_they_were_refused(
 
 
 @pytest.mark.parametrize(("error", "step"), KINDS[:-1])
-async def test_the_row_of_the_state_says_it(
+async def test_state_alert_includes_the_advice_for_the_api_error(
     autojump_clock: MockClock, error: DnslbError, step: str
 ) -> None:
     assert isinstance(error, KubernetesError)
@@ -71,7 +71,7 @@ async def test_the_row_of_the_state_says_it(
 
 
 @pytest.mark.parametrize(("error", "step"), KINDS[:-1])
-async def test_the_rows_of_the_lease_say_it(
+async def test_lease_and_watch_alerts_include_the_advice_for_the_api_error(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch, error: DnslbError, step: str
 ) -> None:
     def watch(kind: Kind, name: str) -> None:
@@ -94,14 +94,14 @@ async def test_the_rows_of_the_lease_say_it(
         nursery.cancel_scope.cancel()
 
 
-def test_of_a_state_that_is_not_claimed_the_cause_decides() -> None:
+def test_advice_for_an_unclaimed_state_follows_the_underlying_cause() -> None:
     for cause, step in KINDS[:-1]:
         error = StoreError("is not claimed.")
         error.__cause__ = cause
         assert step in next_step(error, NAMESPACE)
 
 
-async def test_the_client_says_which_kind_it_is(tmp_path: Path) -> None:
+async def test_errors_from_real_client_calls_get_the_matching_advice(tmp_path: Path) -> None:
     """As real calls raise it: nobody listens, no good token, no right."""
     async with serving(tmp_path) as world:
         found: dict[int | str, KubernetesError] = {}

@@ -71,7 +71,7 @@ def put(world: World, transitions: int) -> None:
 
 
 @pytest.mark.parametrize("framing", FRAMINGS)
-async def test_a_watch_is_followed_however_its_end_will_show(
+async def test_idle_watch_stays_open_with_every_http_framing(
     tmp_path: Path, framing: Framing, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Through a silence that is longer than a call may take, without another request."""
@@ -93,7 +93,7 @@ async def test_a_watch_is_followed_however_its_end_will_show(
 
 
 @pytest.mark.parametrize("framing", FRAMINGS)
-async def test_calls_are_answered_however_the_answer_ends(tmp_path: Path, framing: Framing) -> None:
+async def test_calls_succeed_with_every_http_framing(tmp_path: Path, framing: Framing) -> None:
     async with serving(tmp_path) as world:
         world.api.framing = framing
         client = world.client()
@@ -103,7 +103,7 @@ async def test_calls_are_answered_however_the_answer_ends(tmp_path: Path, framin
         assert await client.read(Kind.LEASE, NAME) == replaced
 
 
-async def test_an_odd_answer_is_an_error_of_the_call(
+async def test_malformed_response_raises_a_kubernetes_error(
     tmp_path: Path, subtests: pytest.Subtests
 ) -> None:
     async with serving(tmp_path) as world:
@@ -122,7 +122,7 @@ async def test_an_odd_answer_is_an_error_of_the_call(
         assert await client.read(Kind.LEASE, NAME) == made
 
 
-async def test_a_watch_outlives_odd_answers(
+async def test_watch_survives_malformed_responses(
     tmp_path: Path, subtests: pytest.Subtests, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(kubernetes_client, "_AGAIN", Backoff(first_s=0.01, max_s=0.01))
@@ -142,7 +142,7 @@ async def test_a_watch_outlives_odd_answers(
                                 break
 
 
-async def test_a_watch_that_is_told_to_come_back_later_does(tmp_path: Path) -> None:
+async def test_throttled_watch_honors_retry_after(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         busy = Fault(verb="watch", status=429, headers={"retry-after": "1"})
         world.api.faults.append(busy)

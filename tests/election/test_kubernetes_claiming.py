@@ -16,7 +16,7 @@ def server() -> MemoryServer:
     return MemoryServer()
 
 
-async def test_resigning_lets_another_try_and_stands_again_later(
+async def test_resigned_instance_yields_the_lease_and_competes_again_later(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
@@ -35,7 +35,7 @@ async def test_resigning_lets_another_try_and_stands_again_later(
         assert a.lease.term == 3
 
 
-async def test_a_lease_that_cannot_be_taken_any_more_needs_a_person(
+async def test_lease_with_a_maxed_out_transition_counter_raises_an_alert(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     """A person wrote the largest number there is."""
@@ -50,7 +50,7 @@ async def test_a_lease_that_cannot_be_taken_any_more_needs_a_person(
         assert not a.board.rows
 
 
-async def test_who_resigns_alone_writes_again_under_a_new_term(
+async def test_single_instance_reacquires_the_lease_in_a_new_term_after_resigning(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     async with holding(server) as a:
@@ -63,7 +63,7 @@ async def test_who_resigns_alone_writes_again_under_a_new_term(
             assert a.lease.term == term
 
 
-async def test_a_lapse_does_not_hide_a_resignation(
+async def test_resigning_just_after_lease_expiry_still_ends_the_term(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     """The right has just run out when it is given up: its term does not come back."""
@@ -78,7 +78,7 @@ async def test_a_lapse_does_not_hide_a_resignation(
         assert a.lease.term == 2
 
 
-async def test_nothing_is_public_before_the_state_is_claimed(
+async def test_lease_is_not_published_before_the_state_is_claimed(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a = Member(server, "a")
@@ -95,7 +95,7 @@ async def test_nothing_is_public_before_the_state_is_claimed(
         assert not a.board.rows
 
 
-async def test_a_state_that_another_one_can_claim_needs_nobody_here(
+async def test_state_claim_alert_resolves_once_another_instance_leads(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
@@ -110,7 +110,7 @@ async def test_a_state_that_another_one_can_claim_needs_nobody_here(
             assert "lease-state" not in a.board.rows
 
 
-async def test_the_state_is_claimed_once_whatever_is_heard_meanwhile(
+async def test_state_is_claimed_once_despite_concurrent_lease_updates(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a = Member(server, "a")
@@ -123,7 +123,7 @@ async def test_the_state_is_claimed_once_whatever_is_heard_meanwhile(
         assert len(a.ground.claims) == 1
 
 
-async def test_a_calm_makes_a_resignation_short_again(
+async def test_resignation_back_off_resets_after_a_stable_period(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a = Member(server, "a")
@@ -136,7 +136,7 @@ async def test_a_calm_makes_a_resignation_short_again(
         assert waits == ["10", "20", "10"]
 
 
-async def test_who_resigns_releases_only_when_its_writes_are_at_rest(
+async def test_resigning_instance_releases_the_lease_only_after_its_writes_finish(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a = Member(server, "a")

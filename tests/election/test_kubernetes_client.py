@@ -38,7 +38,7 @@ SPEC: Payload = {
 # --------------------------------------------------------------------------------- every call
 
 
-async def test_a_lease_is_made_read_and_replaced_word_for_word(kube: Namespace) -> None:
+async def test_lease_spec_round_trips_through_create_read_and_replace(kube: Namespace) -> None:
     async with real_client(kube) as client:
         assert await client.read(Kind.LEASE, NAME) is None
         made = await client.create(Kind.LEASE, NAME, SPEC)
@@ -52,7 +52,7 @@ async def test_a_lease_is_made_read_and_replaced_word_for_word(kube: Namespace) 
         assert await client.read(Kind.LEASE, NAME) == replaced
 
 
-async def test_a_config_map_holds_texts(kube: Namespace) -> None:
+async def test_configmap_text_round_trips(kube: Namespace) -> None:
     async with real_client(kube) as client:
         text = json.dumps({"ü": "\n\x7f"}) * 1000
         made = await client.create(Kind.CONFIG_MAP, NAME, {"state": text})
@@ -60,7 +60,7 @@ async def test_a_config_map_holds_texts(kube: Namespace) -> None:
         assert (await client.replace(made, {"state": "x"})).payload == {"state": "x"}
 
 
-async def test_what_others_added_to_an_object_stays(kube: Namespace) -> None:
+async def test_replace_keeps_fields_added_by_other_clients(kube: Namespace) -> None:
     async with real_client(kube) as client:
         await client.create(Kind.CONFIG_MAP, NAME, {"state": "x"})
         kube.patch(
@@ -88,7 +88,7 @@ async def test_only_the_version_that_was_read_is_replaced(kube: Namespace) -> No
 
 
 @pytest.mark.parametrize("kind", list(Kind))
-async def test_an_object_that_is_gone_or_made_anew_is_not_replaced(
+async def test_replace_of_a_deleted_or_recreated_object_is_a_conflict(
     kube: Namespace, kind: Kind
 ) -> None:
     kind_name = {Kind.LEASE: "Lease", Kind.CONFIG_MAP: "ConfigMap"}[kind]
@@ -107,7 +107,7 @@ async def test_an_object_that_is_gone_or_made_anew_is_not_replaced(
 # -------------------------------------------------------------------------------- what goes wrong
 
 
-async def test_too_many_requests_name_a_time(tmp_path: Path) -> None:
+async def test_429_raises_throttled_with_the_retry_after_time(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         client = world.client()
         world.api.faults.append(Fault(status=429, headers={"retry-after": "7"}))
@@ -133,7 +133,7 @@ async def test_too_many_requests_name_a_time(tmp_path: Path) -> None:
     ],
     ids=str,
 )
-async def test_a_write_without_a_good_answer_is_unknown_and_a_read_is_an_error(
+async def test_bad_response_makes_a_write_unknown_and_a_read_an_error(
     tmp_path: Path, fault: Fault
 ) -> None:
     fault.times = 2
@@ -154,7 +154,9 @@ async def test_a_write_without_a_good_answer_is_unknown_and_a_read_is_an_error(
         assert verbs == ["create", "update", "get", "get"], "a request was sent twice"
 
 
-async def test_nothing_listens(tmp_path: Path) -> None:
+async def test_refused_connection_is_a_temporary_error_not_an_unknown_outcome(
+    tmp_path: Path,
+) -> None:
     async with serving(tmp_path) as world:
         server = "https://127.0.0.1:1"
         client = world.client(world.place.kubeconfig("x", {"token": "t"}, server=server))
@@ -165,7 +167,7 @@ async def test_nothing_listens(tmp_path: Path) -> None:
         assert not isinstance(caught.value, KubernetesUnknown), "it was never sent"
 
 
-async def test_another_authority_is_not_believed(tmp_path: Path) -> None:
+async def test_server_certificate_from_an_untrusted_ca_is_rejected(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         other = Authority(tmp_path / "other").ca_file
         client = world.client(world.place.kubeconfig("x", {"token": "t"}, ca=other))
@@ -176,7 +178,9 @@ async def test_another_authority_is_not_believed(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("verb", "kind"), [("get", Kind.LEASE), ("create", Kind.CONFIG_MAP)])
-async def test_a_missing_right_is_named(kube: Namespace, verb: str, kind: Kind) -> None:
+async def test_forbidden_error_names_the_missing_permission(
+    kube: Namespace, verb: str, kind: Kind
+) -> None:
     async with real_client(kube, rules=[]) as client:
         with pytest.raises(KubernetesRefusal) as caught:
             await (client.read(kind, NAME) if verb == "get" else client.create(kind, NAME, {}))
@@ -188,7 +192,7 @@ async def test_a_missing_right_is_named(kube: Namespace, verb: str, kind: Kind) 
         assert (kube.directory / "dnslb.token").read_text() not in said
 
 
-async def test_a_namespace_that_is_not_there_is_no_absent_lease(kube: Namespace) -> None:
+async def test_missing_namespace_is_reported_as_an_error(kube: Namespace) -> None:
     """Only an account with cluster-wide permissions gets this far."""
     path = kube.server.write_kubeconfig(kube.directory / "admin", kube.server.admin_token, "absent")
     async with aclosing(KubernetesClient("absent", connector(path))) as client:
@@ -197,7 +201,7 @@ async def test_a_namespace_that_is_not_there_is_no_absent_lease(kube: Namespace)
 
 
 @pytest.mark.parametrize("body", [b"404 page not found\n", b'{"kind":"Status","code":404}', b""])
-async def test_another_404_is_no_absent_lease(tmp_path: Path, body: bytes) -> None:
+async def test_unrelated_404_is_not_treated_as_a_missing_lease(tmp_path: Path, body: bytes) -> None:
     async with serving(tmp_path) as world:
         world.api.faults.append(Fault(status=404, body=body))
         with pytest.raises(KubernetesRefusal, match="returned 404"):
@@ -241,7 +245,9 @@ def lease(**said: object) -> bytes:
     ],
     ids=itertools.count(),
 )
-async def test_an_answer_that_cannot_be_read_is_nonsense(tmp_path: Path, body: bytes) -> None:
+async def test_unparsable_response_raises_an_invalid_response_error(
+    tmp_path: Path, body: bytes
+) -> None:
     async with serving(tmp_path) as world:
         world.api.faults.append(Fault(status=200, body=body))
         with pytest.raises(KubernetesNonsense):

@@ -25,7 +25,9 @@ def seen_by(member: Member, *, takes_part: bool = True) -> KubernetesCluster:
     )
 
 
-async def test_the_holder_and_oneself_are_shown(autojump_clock: MockClock) -> None:
+async def test_cluster_view_shows_the_lease_holder_and_this_instance(
+    autojump_clock: MockClock,
+) -> None:
     server = MemoryServer()
     a, b = Member(server, "a_1"), Member(server, "b")
     first, second = seen_by(a), seen_by(b)
@@ -54,7 +56,9 @@ async def test_the_holder_and_oneself_are_shown(autojump_clock: MockClock) -> No
         nursery.cancel_scope.cancel()
 
 
-async def test_who_gave_up_or_stands_for_nothing_stands_by(autojump_clock: MockClock) -> None:
+async def test_resigned_or_non_participating_instance_is_shown_as_standby(
+    autojump_clock: MockClock,
+) -> None:
     server = MemoryServer()
     a = Member(server, "a")
     async with trio.open_nursery() as nursery:
@@ -67,7 +71,9 @@ async def test_who_gave_up_or_stands_for_nothing_stands_by(autojump_clock: MockC
     assert seen_by(Member(server, "c"), takes_part=False).view().role == "standby"
 
 
-async def test_who_has_not_claimed_the_state_yet_leads_nobody(autojump_clock: MockClock) -> None:
+async def test_lease_holder_is_shown_as_candidate_until_it_claims_the_state(
+    autojump_clock: MockClock,
+) -> None:
     a = Member(MemoryServer(), "a")
     a.ground.broken = True
     async with trio.open_nursery() as nursery:
@@ -78,7 +84,7 @@ async def test_who_has_not_claimed_the_state_yet_leads_nobody(autojump_clock: Mo
         nursery.cancel_scope.cancel()
 
 
-async def test_a_program_of_another_kind_is_named_too(autojump_clock: MockClock) -> None:
+async def test_lease_holder_that_is_not_dnslb_is_shown_as_leader(autojump_clock: MockClock) -> None:
     server = MemoryServer()
     server.put(
         Kind.LEASE,
@@ -102,7 +108,7 @@ async def test_a_program_of_another_kind_is_named_too(autojump_clock: MockClock)
         ("leadership_transfer_to_server", "stop the leader: kubectl delete pod POD -n dns$"),
     ],
 )
-async def test_a_command_is_answered_with_a_sentence(
+async def test_raft_commands_are_refused_with_an_explanation(
     name: str, says: str, autojump_clock: MockClock
 ) -> None:
     cluster = seen_by(Member(MemoryServer(), "a"))
@@ -115,5 +121,5 @@ async def test_a_command_is_answered_with_a_sentence(
 @pytest.mark.parametrize(
     ("identity", "name"), [("a_b_9f", "a_b"), ("host_uuid-1", "host"), ("plain", "plain"), ("", "")]
 )
-def test_the_name_in_an_identity(identity: str, name: str) -> None:
+def test_instance_name_is_extracted_from_the_holder_identity(identity: str, name: str) -> None:
     assert name_of(identity) == name

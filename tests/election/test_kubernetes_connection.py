@@ -79,7 +79,7 @@ async def test_a_token_file_that_a_kubeconfig_names_is_read_again(tmp_path: Path
         assert [seen.status for seen in world.api.seen] == [404, 401, 404]
 
 
-async def test_a_token_that_stays_bad_is_refused_after_one_more_look(tmp_path: Path) -> None:
+async def test_rejected_token_fails_after_one_reload_and_retry(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         client = world.client()
         await client.load()
@@ -91,7 +91,7 @@ async def test_a_token_that_stays_bad_is_refused_after_one_more_look(tmp_path: P
         assert [seen.status for seen in world.api.seen] == [401] * 4
 
 
-async def test_a_client_certificate(tmp_path: Path) -> None:
+async def test_client_certificate_authenticates_requests(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         files = world.place.authority.issue("dns", common_name="robot")
         assert files.cert is not None
@@ -107,7 +107,7 @@ async def test_a_client_certificate(tmp_path: Path) -> None:
         assert [seen.user for seen in world.api.seen] == ["robot", "robot"]
 
 
-async def test_a_plug_in_gives_the_token(tmp_path: Path) -> None:
+async def test_token_from_a_credential_plugin_authenticates_requests(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         world.api.allow("of-the-plug-in", "robot")
         credential = {
@@ -148,7 +148,7 @@ async def test_a_ca_without_key_identifiers_is_trusted_on_each_python(
         assert await client.read(Kind.LEASE, NAME) is None
 
 
-async def test_the_proxy_of_the_environment_is_used_as_by_all_of_dnslb(
+async def test_proxy_environment_variables_are_honored(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HTTPS_PROXY", "http://127.0.0.1:1")
@@ -177,7 +177,7 @@ async def test_the_proxy_of_the_environment_is_used_as_by_all_of_dnslb(
         users: [{{name: u, user: {{client-key-data: {SECRET}}}}}]}}""",
     ],
 )
-async def test_a_kubeconfig_that_cannot_be_used_is_named_and_not_shown(
+async def test_invalid_kubeconfig_error_names_the_file_without_its_contents(
     tmp_path: Path, text: str
 ) -> None:
     path = tmp_path / "broken.kubeconfig"
@@ -192,7 +192,7 @@ async def test_a_kubeconfig_that_cannot_be_used_is_named_and_not_shown(
         await client.read(Kind.LEASE, NAME)
 
 
-async def test_outside_a_pod_a_kubeconfig_is_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_error_outside_a_pod_asks_for_a_kubeconfig(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     client = KubernetesClient(NAMESPACE, connector(None))
     with pytest.raises(ConfigError, match="Outside a pod, set --k8s-kubeconfig"):
@@ -202,7 +202,7 @@ async def test_outside_a_pod_a_kubeconfig_is_asked_for(monkeypatch: pytest.Monke
 # --------------------------------------------------------------------------------- deadlines
 
 
-async def test_a_slow_answer_ends_with_the_callers_scope(tmp_path: Path) -> None:
+async def test_slow_call_is_cancelled_with_the_cancel_scope_of_its_caller(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         client = world.client()
         made = await client.create(Kind.LEASE, NAME, {})
@@ -216,7 +216,7 @@ async def test_a_slow_answer_ends_with_the_callers_scope(tmp_path: Path) -> None
         await idle(client)
 
 
-async def test_threads_that_nobody_waits_for_end_with_the_deadline(tmp_path: Path) -> None:
+async def test_threads_of_abandoned_calls_exit_at_the_deadline(tmp_path: Path) -> None:
     """Many more calls than there is room for: each ends in time, and so do the threads."""
     async with serving(tmp_path) as world:
         client = world.client()
@@ -236,7 +236,7 @@ async def test_threads_that_nobody_waits_for_end_with_the_deadline(tmp_path: Pat
         assert await client.read(Kind.LEASE, NAME) is None
 
 
-async def test_an_answer_that_drips_ends_in_time(tmp_path: Path) -> None:
+async def test_slowly_trickling_response_is_aborted_at_the_deadline(tmp_path: Path) -> None:
     """Each byte comes before the socket gives up; the whole has a deadline, too."""
     async with serving(tmp_path) as world:
         client = world.client()
@@ -249,7 +249,7 @@ async def test_an_answer_that_drips_ends_in_time(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_abandoned", [False, True])
-async def test_what_nobody_waits_for_is_not_sent(tmp_path: Path, is_abandoned: bool) -> None:
+async def test_abandoned_or_expired_request_is_not_sent(tmp_path: Path, is_abandoned: bool) -> None:
     async with serving(tmp_path) as world:
         connection = await trio.to_thread.run_sync(connect, world.place.with_token("a"))
         cancellable = CancellableCall(boot_s() + (60 if is_abandoned else -0.001))
@@ -262,7 +262,7 @@ async def test_what_nobody_waits_for_is_not_sent(tmp_path: Path, is_abandoned: b
         assert world.api.seen == []
 
 
-def test_what_an_errand_holds_is_let_go_of_once_whoever_comes_first() -> None:
+def test_cleanup_runs_once_whether_registered_before_or_after_abandonment() -> None:
     told: list[str] = []
     before, after = CancellableCall(0), CancellableCall(0)
     before.hold(lambda: told.append("held before"))

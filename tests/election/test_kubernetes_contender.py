@@ -67,7 +67,7 @@ async def wait_for(what: Callable[[], bool]) -> None:
             await trio.sleep(0.01)
 
 
-async def test_the_lease_goes_to_and_fro(kube: Namespace) -> None:
+async def test_lease_passes_between_dnslb_and_client_go_in_both_directions(kube: Namespace) -> None:
     """Released by either it is taken by the other; killed, it is waited for."""
     client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
     first = Go(kube, "first")

@@ -66,7 +66,7 @@ def credential(path: Path, **status: str) -> None:
         ({"username": SECRET}, "needs a token"),
     ],
 )
-async def test_no_credentials_are_an_error_at_the_start_and_nothing_is_asked(
+async def test_missing_credentials_fail_at_startup_without_sending_a_request(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, user: dict[str, object], said: str
 ) -> None:
     credential(tmp_path / "empty.json", token="")
@@ -91,20 +91,20 @@ async def test_no_credentials_are_an_error_at_the_start_and_nothing_is_asked(
 
 
 @pytest.mark.parametrize("user", [{"username": "u", "password": "p"}, {"token": "t"}])
-async def test_what_gives_credentials_is_loaded(tmp_path: Path, user: dict[str, object]) -> None:
+async def test_kubeconfig_with_credentials_loads(tmp_path: Path, user: dict[str, object]) -> None:
     async with serving(tmp_path) as world:
         client = world.client(world.place.kubeconfig("good", user))
         assert await client.load() == world.place.url
 
 
-async def test_by_plain_http_a_proxy_brings_the_credentials(tmp_path: Path) -> None:
+async def test_plain_http_server_needs_no_credentials(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         server = "http://127.0.0.1:8001"
         client = world.client(world.place.kubeconfig("proxy", {}, server=server))
         assert await client.load() == server
 
 
-async def test_a_token_beside_a_failing_plug_in_is_used_with_a_warning(
+async def test_client_certificate_is_used_with_a_warning_if_the_plugin_fails(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with serving(tmp_path) as world:
@@ -130,7 +130,7 @@ async def expiring(world: World, directory: Path) -> tuple[KubernetesClient, Pat
     return client, answer
 
 
-async def test_a_plug_in_that_fails_later_is_an_error_in_a_sentence(
+async def test_plugin_failure_during_refresh_is_reported_without_secrets(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with serving(tmp_path) as world:
@@ -155,7 +155,7 @@ async def test_a_plug_in_that_fails_later_is_an_error_in_a_sentence(
         assert await client.read(Kind.LEASE, NAME) is None
 
 
-async def test_a_renewal_that_raises_is_an_error_in_a_sentence(tmp_path: Path) -> None:
+async def test_auth_provider_refresh_exception_becomes_a_readable_error(tmp_path: Path) -> None:
     """The way of `auth-provider`: what goes wrong there is raised, not logged."""
     async with serving(tmp_path) as world:
         world.api.allow("first", "robot")
@@ -172,7 +172,7 @@ async def test_a_renewal_that_raises_is_an_error_in_a_sentence(tmp_path: Path) -
         assert caught.value.status is None
 
 
-def test_only_what_is_said_meanwhile_to_the_root_is_kept_from_the_log(
+def test_log_capture_takes_only_root_logger_messages_within_its_scope(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     root, other = logging.getLogger(), logging.getLogger("dnslb.other")

@@ -22,7 +22,7 @@ def server() -> MemoryServer:
     return MemoryServer()
 
 
-async def test_the_first_start_makes_the_lease_and_waits_for_whoever_had_one_before(
+async def test_first_start_creates_the_lease_and_waits_one_lease_duration(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a = Member(server, "a")
@@ -43,7 +43,7 @@ async def test_the_first_start_makes_the_lease_and_waits_for_whoever_had_one_bef
         assert a.door.asked.count("read") == 1
 
 
-async def test_another_takes_over_when_the_lease_of_the_killed_one_has_run_out(
+async def test_follower_takes_over_when_the_lease_of_a_killed_leader_expires(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
@@ -59,7 +59,7 @@ async def test_another_takes_over_when_the_lease_of_the_killed_one_has_run_out(
         assert heir.door.asked.count("replace") == 1, "no slow polling"
 
 
-async def test_another_takes_over_at_once_from_one_that_leaves(
+async def test_follower_takes_over_immediately_after_a_graceful_shutdown(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
@@ -97,7 +97,7 @@ async def test_a_lease_is_not_released_while_a_write_may_be_under_way(
         assert spec(server)["holderIdentity"] == "a_n0"
 
 
-async def test_leaving_cuts_a_call_that_hangs_and_releases_all_the_same(
+async def test_shutdown_cancels_a_hanging_call_and_still_releases_the_lease(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
@@ -110,7 +110,7 @@ async def test_leaving_cuts_a_call_that_hangs_and_releases_all_the_same(
         assert spec(server)["leaseDurationSeconds"] == 1
 
 
-async def test_leaving_ends_in_time_when_nobody_answers(
+async def test_shutdown_finishes_in_time_if_the_api_server_is_unreachable(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     async with holding(server) as a:
@@ -120,7 +120,7 @@ async def test_leaving_ends_in_time_when_nobody_answers(
         assert trio.current_time() - left_at < 1.5
 
 
-async def test_who_stands_leaves_without_a_trace(
+async def test_follower_shutdown_does_not_affect_the_leader(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
@@ -133,7 +133,7 @@ async def test_who_stands_leaves_without_a_trace(
         assert a.holds()
 
 
-async def test_without_an_api_server_the_right_ends_in_time_and_comes_back(
+async def test_lease_expires_during_an_api_server_outage_and_resumes_afterwards(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
@@ -155,7 +155,7 @@ async def test_without_an_api_server_the_right_ends_in_time_and_comes_back(
         assert a.lease.term == 1, "nobody else had it"
 
 
-async def test_a_single_failure_is_not_told(
+async def test_single_failed_call_raises_no_alert(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     async with holding(server) as a:
@@ -169,7 +169,7 @@ async def test_a_single_failure_is_not_told(
         assert a.holds()
 
 
-async def test_a_wall_clock_that_is_set_ends_it_until_the_next_renewal(
+async def test_wall_clock_step_suspends_the_lease_until_the_next_renewal(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
@@ -183,7 +183,7 @@ async def test_a_wall_clock_that_is_set_ends_it_until_the_next_renewal(
         assert a.holds()
 
 
-async def test_a_note_by_hand_costs_the_holder_nothing(
+async def test_manual_metadata_edit_does_not_interrupt_the_lease(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     async with holding(server) as a:
@@ -194,7 +194,7 @@ async def test_a_note_by_hand_costs_the_holder_nothing(
         assert None not in a.published
 
 
-async def test_an_acquire_without_an_answer_is_looked_at_and_held(
+async def test_acquire_with_a_lost_response_is_confirmed_by_a_read(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     a, b = Member(server, "a"), Member(server, "b")
@@ -209,7 +209,7 @@ async def test_an_acquire_without_an_answer_is_looked_at_and_held(
             assert any("is still the leader" in note for note in b.notes)
 
 
-async def test_a_server_that_asks_for_patience_gets_it(
+async def test_throttled_elector_honors_retry_after(
     server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def throttle(kind: Kind, name: str) -> None:
@@ -224,7 +224,7 @@ async def test_a_server_that_asks_for_patience_gets_it(
         assert a.door.asked == ["read"] * 3
 
 
-async def test_the_right_ends_when_it_ends_not_at_the_next_attempt(
+async def test_lease_loss_is_published_at_expiry_not_at_the_next_retry(
     server: MemoryServer, autojump_clock: MockClock
 ) -> None:
     async with holding(server) as a:
@@ -240,7 +240,7 @@ async def test_the_right_ends_when_it_ends_not_at_the_next_attempt(
         assert a.clock.now().boot - last.good_until_boot < 0.01
 
 
-async def test_a_deleted_lease_ends_the_right_at_once_and_is_made_anew(
+async def test_deleted_lease_ends_leadership_immediately_and_is_recreated(
     server: MemoryServer,
     autojump_clock: MockClock,
 ) -> None:
@@ -258,7 +258,7 @@ async def test_a_deleted_lease_ends_the_right_at_once_and_is_made_anew(
         assert second.lease.token.epoch > EPOCH + 1
 
 
-async def test_who_may_not_watch_says_so_and_takes_over_all_the_same(
+async def test_instance_without_watch_permission_alerts_and_still_takes_over(
     server: MemoryServer, autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(kind: Kind, name: str) -> None:
@@ -279,7 +279,7 @@ async def test_who_may_not_watch_says_so_and_takes_over_all_the_same(
 
 
 @pytest.mark.parametrize("seed", range(8))
-async def test_never_two_whatever_fails(
+async def test_random_faults_never_produce_two_lease_holders(
     server: MemoryServer, autojump_clock: MockClock, seed: int
 ) -> None:
     """A few of the runs of the pure part, with the real elector around it."""

@@ -51,7 +51,7 @@ def test_only_the_successor_takes_a_lease_that_was_handed_over():
         ),
     ],
 )
-def test_lease_that_merely_names_us_is_waited_for(spec):
+def test_lease_that_names_us_without_a_valid_handover_must_expire_first(spec):
     one = contest()
     one.found(foreign(), at(0))
     one.see(foreign(2, holderIdentity="a_1", **spec), at(1))

@@ -24,10 +24,10 @@ from tests.election.kubernetes_steps import (
 
 
 class TestStanding:
-    def test_it_looks_first(self) -> None:
+    def test_first_call_reads_the_lease(self) -> None:
         assert isinstance(contest().next_call(at(0)), ReadLease)
 
-    def test_a_missing_lease_is_made_for_nobody_and_then_waited_for(self) -> None:
+    def test_missing_lease_is_created_without_a_holder_and_acquired_after_expiry(self) -> None:
         one = contest()
         one.found(None, at(0))
         made = write(one, 0, "create")
@@ -46,7 +46,7 @@ class TestStanding:
         taken = write(one, 15.3, "acquire")
         assert taken.payload["leaseTransitions"] == 1
 
-    def test_a_foreign_one_is_waited_for_from_when_it_was_seen(self) -> None:
+    def test_foreign_lease_expires_relative_to_when_it_was_observed(self) -> None:
         one = contest()
         # Its own times are hours off: they are of another clock.
         one.found(foreign(renewTime="2020-01-01T00:00:00.000000Z"), at(5))
@@ -64,26 +64,26 @@ class TestStanding:
             "strategy": "OldestEmulationVersion",
         }
 
-    def test_by_its_recorded_duration_where_that_is_longer(self) -> None:
+    def test_recorded_lease_duration_is_used_if_longer_than_ours(self) -> None:
         one = contest()
         one.found(foreign(leaseDurationSeconds=30), at(0))
         assert one.next_call(at(0)) == Wait(1030.0)
         one.see(foreign(2, leaseDurationSeconds=1), at(1))
         assert one.next_call(at(1)) == Wait(1030.0)
 
-    def test_the_same_version_twice_prolongs_nothing(self) -> None:
+    def test_seeing_the_same_version_again_does_not_extend_the_wait(self) -> None:
         one = contest()
         one.found(foreign(), at(0))
         one.see(foreign(), at(9))
         assert one.next_call(at(9)) == Wait(1015.0)
 
-    def test_a_renewal_counts_although_its_writers_clock_stands_still(self) -> None:
+    def test_new_version_with_unchanged_renew_time_counts_as_a_renewal(self) -> None:
         one = contest()
         one.found(foreign(1, renewTime="x"), at(0))
         one.see(foreign(2, renewTime="x"), at(9))
         assert one.next_call(at(9)) == Wait(1024.0)
 
-    def test_a_released_one_is_taken_at_once(self) -> None:
+    def test_released_lease_is_acquired_immediately(self) -> None:
         one = contest()
         one.found(foreign(), at(0))
         time = micro_time(WALL + 1)
@@ -92,28 +92,28 @@ class TestStanding:
         assert write(one, 1, "acquire").payload["leaseTransitions"] == 7
 
     @pytest.mark.parametrize("duration_s", [1, 15])
-    def test_an_emptied_one_is_not_released(self, duration_s: int) -> None:
+    def test_lease_with_cleared_holder_is_not_treated_as_released(self, duration_s: int) -> None:
         one = contest()
         one.found(foreign(2, holderIdentity="", leaseDurationSeconds=duration_s), at(0))
         assert one.next_call(at(0)) == Wait(1015.0)
 
-    def test_an_earlier_process_of_ours_is_somebody_else(self) -> None:
+    def test_lease_of_an_earlier_process_of_this_instance_is_treated_as_foreign(self) -> None:
         one = contest()
         one.found(foreign(holderIdentity="a_0"), at(0))
         assert one.next_call(at(0)) == Wait(1015.0)
 
-    def test_a_count_that_is_full_needs_a_person(self) -> None:
+    def test_maxed_out_transition_counter_blocks_acquisition_and_is_reported(self) -> None:
         one = contest()
         one.found(foreign(leaseTransitions=2**31 - 1), at(0))
         assert one.next_call(at(16)) == Wait(math.inf)
         assert one.trouble is not None
 
-    def test_who_waits_spreads(self) -> None:
+    def test_wait_before_acquiring_includes_jitter(self) -> None:
         one = contest(jitter=1.0)
         one.found(foreign(), at(0))
         assert until(one, 0) == pytest.approx(1015.1)
 
-    def test_what_cannot_be_read_changes_nothing(self) -> None:
+    def test_malformed_lease_is_rejected_and_does_not_change_the_wait(self) -> None:
         one = contest()
         one.found(foreign(), at(0))
         with pytest.raises(InvalidValue, match="leaseTransitions of the Lease is not an integer"):
@@ -122,7 +122,7 @@ class TestStanding:
 
 
 class TestHolding:
-    def test_from_the_sending_on_for_the_deadline(self) -> None:
+    def test_lease_is_valid_from_send_time_until_the_renew_deadline(self) -> None:
         one = contest()
         one.found(foreign(), at(0))
         next_call = write(one, 15, "acquire")
@@ -133,7 +133,7 @@ class TestHolding:
         assert (right.uid, right.term, right.good_until) == ("u1", 7, 1025.0)
         assert not has_right(one, 25.0)
 
-    def test_it_is_renewed_and_its_beginning_kept(self) -> None:
+    def test_renewal_extends_the_lease_and_keeps_its_acquire_time(self) -> None:
         one = held()
         assert one.next_call(at(0)) == Wait(1002.0)
         next_call = write(one, 2, "renew")
@@ -152,7 +152,7 @@ class TestHolding:
         assert right is not None
         assert right.good_until == 1012.0
 
-    def test_a_renewal_of_unknown_outcome_is_none_and_is_looked_at(self) -> None:
+    def test_renewal_with_unknown_outcome_does_not_extend_the_lease(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
         one.begin(next_call, at(2))
@@ -167,7 +167,7 @@ class TestHolding:
         assert has_right(one, 9.9)
         assert not has_right(one, 10.0)
 
-    def test_an_acquire_of_unknown_outcome_is_looked_at_and_then_renewed(self) -> None:
+    def test_acquire_with_unknown_outcome_is_read_back_and_then_renewed(self) -> None:
         one = contest()
         one.found(foreign(), at(0))
         next_call = write(one, 15, "acquire")
@@ -181,13 +181,13 @@ class TestHolding:
         one.written(answered(one, again, 3), at(23))
         assert has_right(one, 30)
 
-    def test_calls_end_in_time_for_another_one(self) -> None:
+    def test_renewal_timeout_leaves_time_for_a_retry(self) -> None:
         one = held()
         assert write(one, 2, "renew").within_s == 4.0
         assert write(one, 8.5, "renew").within_s == 1.0
         assert write(one, 9.5, "renew").within_s == 0.5
 
-    def test_a_conflict_is_looked_at_at_once_and_a_note_by_hand_changes_nothing(self) -> None:
+    def test_conflict_triggers_an_immediate_read_and_a_metadata_edit_keeps_the_lease(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
         one.begin(next_call, at(2))
@@ -198,7 +198,7 @@ class TestHolding:
         assert has_right(one, 2)
         assert write(one, 2, "renew").existing == annotated
 
-    def test_who_insists_on_conflicts_is_given_way(self) -> None:
+    def test_repeated_conflicts_back_off(self) -> None:
         one = held()
         for number in range(40):
             one.found(answered(one, write_of(one), 10 + number), at(2))
@@ -214,7 +214,9 @@ class TestHolding:
             {"acquireTime": micro_time(WALL - 5)},
         ],
     )
-    def test_a_change_by_hand_ends_it(self, changed: dict[str, JsonValue]) -> None:
+    def test_manual_spec_edit_ends_the_lease_once_a_read_confirms_it(
+        self, changed: dict[str, JsonValue]
+    ) -> None:
         one = held()
         found = answered(one, write_of(one), 3)
         edited = KubernetesObject(Kind.LEASE, "dnslb", "u1", "3", {**found.payload, **changed})
@@ -225,7 +227,7 @@ class TestHolding:
         assert not has_right(one, 1)
         assert one.next_call(at(1)) == Wait(1016.0)
 
-    def test_a_lease_made_anew_ends_it(self) -> None:
+    def test_recreated_lease_object_ends_the_held_lease(self) -> None:
         one = held()
         old = answered(one, write_of(one), 3)
         one.see(None, at(1))
@@ -233,7 +235,7 @@ class TestHolding:
         assert not has_right(one, 1)
         assert one.next_call(at(1)) == Wait(1016.0)
 
-    def test_an_answer_of_another_object_is_no_renewal(self) -> None:
+    def test_response_with_another_uid_is_not_a_renewal(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
         one.begin(next_call, at(2))
@@ -246,7 +248,7 @@ class TestHolding:
         assert not has_right(one, 3)
         assert one.next_call(at(3)) == Wait(1018.0)
 
-    def test_the_watch_is_not_believed_about_the_past(self) -> None:
+    def test_stale_watch_event_is_ignored(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
         one.begin(next_call, at(2))
@@ -254,7 +256,7 @@ class TestHolding:
         one.see(answered(one, write_of(one), 2), at(3))
         assert one.next_call(at(3)) == Wait(1004.0)
 
-    def test_what_was_written_over_a_version_that_is_gone_is_ours_no_more(self) -> None:
+    def test_restored_copy_of_our_old_lease_is_treated_as_foreign(self) -> None:
         """A person brings an old copy of the Lease back while somebody else may write."""
         one = held()
         saved = write_of(one)
@@ -265,7 +267,7 @@ class TestHolding:
         assert not one.is_ours
         assert one.next_call(at(25)) == Wait(1036.0)
 
-    def test_a_lapsed_one_that_nobody_took_goes_on(self) -> None:
+    def test_expired_lease_that_nobody_took_is_renewed_in_the_same_term(self) -> None:
         one = held()
         one.failed(at(9))
         assert not has_right(one, 11)

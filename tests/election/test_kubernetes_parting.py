@@ -22,7 +22,7 @@ from tests.election.kubernetes_steps import (
 
 
 class TestGivingUp:
-    def test_a_jump_of_the_wall_clock_drops_it_until_a_renewal_sent_after_it(self) -> None:
+    def test_wall_clock_jump_suspends_the_lease_until_a_renewal_sent_after_it(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
         one.begin(next_call, at(2))
@@ -35,7 +35,7 @@ class TestGivingUp:
         one.written(answered(one, again, 4), at(4.2))
         assert has_right(one, 4.2)
 
-    def test_given_up_at_once_and_released_when_all_is_at_rest(self) -> None:
+    def test_giving_up_stops_writes_immediately_and_releases_only_when_allowed(self) -> None:
         one = held()
         one.give_up(math.inf)
         assert not has_right(one, 1)
@@ -57,7 +57,7 @@ class TestGivingUp:
         assert (parted_before, one.has_left) == (False, True)
         assert one.next_call(at(99)) == Wait(math.inf)
 
-    def test_a_release_that_met_a_conflict_is_tried_over_what_is_there(self) -> None:
+    def test_release_is_retried_on_the_current_version_after_a_conflict(self) -> None:
         one = held()
         one.give_up(math.inf)
         one.allow_release()
@@ -69,7 +69,7 @@ class TestGivingUp:
         one.found(newer, at(1))
         assert write(one, 1, "release").existing == newer
 
-    def test_what_somebody_else_has_is_not_released(self) -> None:
+    def test_lease_held_by_another_instance_is_not_released(self) -> None:
         one = held()
         one.give_up(math.inf)
         one.allow_release()
@@ -78,7 +78,7 @@ class TestGivingUp:
         assert one.has_left
         assert one.next_call(at(1)) == Wait(math.inf)
 
-    def test_an_answer_that_was_under_way_gives_nothing_back(self) -> None:
+    def test_in_flight_renewal_does_not_restore_a_given_up_lease(self) -> None:
         one = held()
         next_call = write(one, 2, "renew")
         one.begin(next_call, at(2))
@@ -88,7 +88,7 @@ class TestGivingUp:
         one.allow_release()
         assert write(one, 3, "release").existing == answered(one, next_call, 3)
 
-    def test_after_the_calm_it_stands_again_like_anybody(self) -> None:
+    def test_instance_competes_for_a_new_term_after_the_resignation_back_off(self) -> None:
         """What could not be released is not gone on with: the term that was given up is over."""
         one = held()
         one.give_up(1012.0)
@@ -97,20 +97,20 @@ class TestGivingUp:
         taken = write(one, 15, "acquire")
         assert taken.record.transitions == 8
 
-    def test_a_second_giving_up_shortens_nothing(self) -> None:
+    def test_giving_up_again_does_not_shorten_the_back_off(self) -> None:
         one = held()
         one.give_up(1020.0)
         one.give_up(1012.0)
         assert until(one, 13) == 1020.0
 
-    def test_a_pause_does_not_hold_up_a_release(self) -> None:
+    def test_retry_delay_does_not_postpone_a_release(self) -> None:
         one = held()
         one.failed(at(2))
         one.give_up(math.inf)
         one.allow_release()
         assert isinstance(one.next_call(at(2)), ReadLease)
 
-    def test_conflicts_are_counted_in_a_row(self) -> None:
+    def test_conflict_count_resets_after_a_successful_write(self) -> None:
         one = held()
         for _ in range(5):
             one.conflict(at(2))
@@ -123,20 +123,20 @@ class TestGivingUp:
 
 
 class TestFailing:
-    def test_pauses_grow_not_beyond_the_retry_period_for_the_holder(self) -> None:
+    def test_retry_delay_of_the_holder_is_at_most_the_retry_period(self) -> None:
         one = held()
         one.failed(at(2))
         assert one.next_call(at(2)) == Wait(1004.0)
         one.failed(at(9.9))
         assert until(one, 9.9) == pytest.approx(1010.0)
 
-    def test_who_does_not_hold_it_waits_as_client_go_does(self) -> None:
+    def test_non_holder_retries_with_the_same_jitter_as_client_go(self) -> None:
         one = contest(jitter=1.0)
         one.failed(at(0))
         assert until(one, 0) == pytest.approx(1004.4)
 
     @pytest.mark.parametrize(("asked_s", "waits_s"), [(7.0, 7.0), (3600.0, 30.0)])
-    def test_a_server_that_asks_for_patience_gets_it(self, asked_s: float, waits_s: float) -> None:
+    def test_retry_delay_honors_retry_after(self, asked_s: float, waits_s: float) -> None:
         one = contest()
         one.failed(at(0), retry_after_s=asked_s)
         assert one.next_call(at(0)) == Wait(1000 + waits_s)

@@ -21,7 +21,7 @@ from tests.system.kube_namespace import Namespace
 NAME = "dnslb"
 
 
-async def test_leases_are_kept_and_watched(kube: Namespace) -> None:
+async def test_lease_can_be_created_replaced_and_watched(kube: Namespace) -> None:
     client = KubernetesClient(kube.name, connector(kube.kubeconfig()))
     assert await client.read(Kind.LEASE, NAME) is None
     with trio.fail_after(60):
@@ -72,7 +72,7 @@ async def test_the_state_goes_from_one_holder_to_the_next(kube: Namespace) -> No
     await client.aclose()
 
 
-async def test_two_electors_hand_a_lease_on_and_its_words_are_kept(kube: Namespace) -> None:
+async def test_two_electors_hand_over_a_lease_with_correct_spec_fields(kube: Namespace) -> None:
     """Made for nobody, taken, released, taken at once; as this server writes what it was given."""
     timing = Timing(2, 1.5, 0.3)
     members = [Member(MemoryServer(), name, timing=timing, clock=Clock()) for name in "ab"]

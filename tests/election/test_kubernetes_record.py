@@ -25,7 +25,7 @@ GO_RELEASED: dict[str, JsonValue] = {
 }
 
 
-def test_what_go_wrote_is_read_and_written_alike() -> None:
+def test_client_go_lease_specs_round_trip_unchanged() -> None:
     for spec in (GO_HELD, GO_RELEASED):
         assert to_spec(from_spec(spec), spec) == spec
     assert not from_spec(GO_HELD).is_released
@@ -33,12 +33,12 @@ def test_what_go_wrote_is_read_and_written_alike() -> None:
 
 
 @pytest.mark.parametrize("key", ["holderIdentity", "leaseDurationSeconds", "renewTime"])
-def test_a_release_says_all_of_it(key: str) -> None:
+def test_lease_is_released_only_if_every_release_field_matches(key: str) -> None:
     assert not from_spec({**GO_RELEASED, key: GO_HELD[key]}).is_released
 
 
 @pytest.mark.parametrize("key", [None, *GO_HELD])
-def test_what_is_missing_is_nothing(key: str | None) -> None:
+def test_null_field_is_treated_as_absent(key: str | None) -> None:
     spec = {} if key is None else {**GO_HELD, key: None}
     assert from_spec(spec) == from_spec({k: v for k, v in spec.items() if k != key})
 
@@ -59,12 +59,12 @@ def test_an_empty_spec_is_an_empty_record() -> None:
         ("renewTime", 0.5),
     ],
 )
-def test_what_no_server_keeps_is_refused(key: str, value: JsonValue) -> None:
+def test_invalid_lease_field_is_rejected(key: str, value: JsonValue) -> None:
     with pytest.raises(InvalidValue, match=r"of the Lease|out-of-range"):
         from_spec({**GO_HELD, key: value})
 
 
-def test_other_keys_stay() -> None:
+def test_unknown_spec_fields_are_preserved() -> None:
     more: dict[str, JsonValue] = {"preferredHolder": "x", "strategy": "y", "new": [1]}
     spec = {**GO_HELD, **more}
     written = to_spec(LeaseRecord("a_1", 15, "t", "t", 4), spec)
@@ -80,5 +80,5 @@ def test_other_keys_stay() -> None:
         (0.0, "1970-01-01T00:00:00.000000Z"),
     ],
 )
-def test_times_have_six_digits(wall: float, text: str) -> None:
+def test_timestamps_have_microsecond_precision(wall: float, text: str) -> None:
     assert micro_time(wall) == text

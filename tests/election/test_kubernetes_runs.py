@@ -50,7 +50,9 @@ SEEDS = sorted({*range(100), *CAUGHT.values()})
 @pytest.mark.parametrize(
     "seeds", [SEEDS, pytest.param(range(5000), marks=pytest.mark.long)], ids=("some", "many")
 )
-def test_never_two_and_always_one_after_it(seeds: Sequence[int]) -> None:
+def test_simulated_faults_never_yield_two_writers_and_one_leads_afterwards(
+    seeds: Sequence[int],
+) -> None:
     holdings = sum(len(run(plan_of(seed)).holdings) for seed in seeds)
     # The runs are worth something: the Lease changed hands often.
     assert holdings > 2 * len(seeds)
@@ -62,7 +64,7 @@ def test_a_run_repeats_exactly() -> None:
 
 
 @pytest.mark.parametrize("left_out", CAUGHT, ids=lambda kind: kind.__name__)
-def test_each_rule_is_needed(left_out: type[LeaseContest]) -> None:
+def test_omitting_any_lease_rule_violates_write_safety(left_out: type[LeaseContest]) -> None:
     class Ablated(Town):
         contest = left_out
 

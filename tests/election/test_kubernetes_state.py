@@ -70,7 +70,7 @@ def edit(ground: Ground, **data: str) -> None:
 # ------------------------------------------------------------------------------ only the holder
 
 
-async def test_who_holds_no_lease_writes_nothing(ground: Ground) -> None:
+async def test_instance_without_the_lease_writes_nothing(ground: Ground) -> None:
     holder = ground.holder("a")
     async with running(holder.store):
         with pytest.raises(StoreError, match="does not hold the Lease"):
@@ -79,7 +79,7 @@ async def test_who_holds_no_lease_writes_nothing(ground: Ground) -> None:
         assert [call.verb for call in holder.door.calls] == ["get"]
 
 
-async def test_a_lease_that_has_ended_writes_nothing(
+async def test_instance_with_an_expired_lease_writes_nothing(
     ground: Ground, autojump_clock: MockClock
 ) -> None:
     holder = ground.holder("a")
@@ -104,7 +104,7 @@ async def test_a_new_holder_goes_on_from_the_newest_state(ground: Ground) -> Non
         assert await second.store.propose((PAUSE,)) == applied(DRAIN, DECISIONS, PAUSE)
 
 
-async def test_who_waits_hears_what_the_holder_decides(ground: Ground) -> None:
+async def test_follower_receives_the_state_that_the_holder_stores(ground: Ground) -> None:
     holder, other = ground.holder("a"), ground.holder("b")
     async with running(holder.store), running(other.store) as published:
         await holder.take()
@@ -112,7 +112,7 @@ async def test_who_waits_hears_what_the_holder_decides(ground: Ground) -> None:
         await published.wait_state(await holder.store.propose((PAUSE,)))
 
 
-async def test_the_holder_is_not_told_its_own_news(ground: Ground) -> None:
+async def test_own_writes_are_not_republished_to_the_holder(ground: Ground) -> None:
     holder = ground.holder("a")
     async with running(holder.store) as published:
         await holder.take()
@@ -142,7 +142,7 @@ async def test_a_former_holder_can_change_nothing(ground: Ground) -> None:
         assert stored(ground) == before
 
 
-async def test_what_a_former_holder_sent_late_does_not_land(ground: Ground) -> None:
+async def test_delayed_write_of_a_former_holder_is_not_applied(ground: Ground) -> None:
     former, now = ground.holder("a"), ground.holder("b")
     async with running(former.store), running(now.store):
         await former.take()
@@ -165,7 +165,7 @@ async def test_former_holder_adopts_the_successors_state_when_its_term_ends(grou
         await published.wait_state(applied(DRAIN))
 
 
-async def test_an_earlier_term_claims_nothing(ground: Ground) -> None:
+async def test_earlier_term_cannot_claim_the_state(ground: Ground) -> None:
     late, now = ground.holder("a"), ground.holder("b")
     async with running(late.store), running(now.store):
         uid = ground.give_lease("a")
@@ -180,7 +180,7 @@ async def test_an_earlier_term_claims_nothing(ground: Ground) -> None:
 # --------------------------------------------------------------------------------- the epoch
 
 
-async def test_another_lease_raises_the_epoch_and_the_same_one_keeps_it(ground: Ground) -> None:
+async def test_recreated_lease_raises_the_epoch_and_the_same_lease_keeps_it(ground: Ground) -> None:
     first, second, third = (ground.holder(name) for name in "abc")
     async with running(first.store), running(second.store), running(third.store):
         await first.take()
@@ -225,7 +225,7 @@ async def test_a_second_try_at_the_same_claim_changes_no_epoch(ground: Ground) -
 # ------------------------------------------------------------------------- answers that are lost
 
 
-async def test_an_answer_that_was_lost_is_found_by_a_look(ground: Ground) -> None:
+async def test_write_with_a_lost_response_is_confirmed_by_a_read(ground: Ground) -> None:
     holder = ground.holder("a")
     async with running(holder.store):
         await holder.take()
@@ -234,7 +234,9 @@ async def test_an_answer_that_was_lost_is_found_by_a_look(ground: Ground) -> Non
         assert await holder.store.propose((PAUSE,)) == applied(DRAIN, PAUSE)
 
 
-async def test_what_did_not_land_is_uncertain_until_something_else_does(ground: Ground) -> None:
+async def test_unconfirmed_write_is_uncertain_and_is_superseded_by_the_next_write(
+    ground: Ground,
+) -> None:
     holder = ground.holder("a")
     async with running(holder.store):
         await holder.take()
@@ -246,7 +248,7 @@ async def test_what_did_not_land_is_uncertain_until_something_else_does(ground: 
         assert await holder.store.propose((APPROVAL,)) == applied(PAUSE, APPROVAL)
 
 
-async def test_what_lands_after_all_is_told(ground: Ground) -> None:
+async def test_uncertain_write_that_is_applied_later_is_published(ground: Ground) -> None:
     holder = ground.holder("a")
     async with running(holder.store) as published:
         await holder.take()
@@ -258,7 +260,7 @@ async def test_what_lands_after_all_is_told(ground: Ground) -> None:
         assert await holder.store.propose((PAUSE,)) == applied(DRAIN, PAUSE)
 
 
-async def test_no_answer_before_the_lease_ends_is_uncertain(
+async def test_write_without_a_response_before_lease_expiry_is_uncertain(
     ground: Ground, autojump_clock: MockClock
 ) -> None:
     holder = ground.holder("a")
@@ -276,7 +278,7 @@ async def test_no_answer_before_the_lease_ends_is_uncertain(
     [GONE, KubernetesRefusal("403."), KubernetesNonsense("of no use.")],
     ids=lambda error: type(error).__name__,
 )
-async def test_what_was_refused_is_not_in_force(ground: Ground, error: KubernetesTemporary) -> None:
+async def test_refused_write_has_no_effect(ground: Ground, error: KubernetesTemporary) -> None:
     holder = ground.holder("a")
     async with running(holder.store):
         await holder.take()
@@ -290,7 +292,7 @@ async def test_what_was_refused_is_not_in_force(ground: Ground, error: Kubernete
 # -------------------------------------------------------------------------- what people do to it
 
 
-async def test_labels_of_a_person_are_no_obstacle_and_stay(ground: Ground) -> None:
+async def test_manually_added_labels_are_kept_and_do_not_block_writes(ground: Ground) -> None:
     holder = ground.holder("a")
     async with running(holder.store):
         await holder.take()
@@ -301,7 +303,7 @@ async def test_labels_of_a_person_are_no_obstacle_and_stay(ground: Ground) -> No
         assert stored(ground)["metadata"]["labels"]["team"] == "dns"
 
 
-async def test_storms_of_conflicts_end(ground: Ground) -> None:
+async def test_write_gives_up_after_five_consecutive_conflicts(ground: Ground) -> None:
     holder = ground.holder("a")
     async with running(holder.store):
         await holder.take()
@@ -338,7 +340,9 @@ DAMAGES: dict[str, dict[str, str]] = {
 
 
 @pytest.mark.parametrize("damage", DAMAGES.values(), ids=DAMAGES)
-async def test_damage_is_told_with_a_way_out(ground: Ground, damage: dict[str, str]) -> None:
+async def test_corrupt_configmap_error_names_recovery_step(
+    ground: Ground, damage: dict[str, str]
+) -> None:
     holder, other = ground.holder("a"), ground.holder("b")
     async with running(holder.store), running(other.store) as published:
         await holder.take()
@@ -376,7 +380,7 @@ async def test_a_config_map_of_somebody_else_is_left_alone(ground: Ground) -> No
     assert stored(ground)["data"] == {"x": "y"}
 
 
-def test_the_largest_installation_fits_with_all_that_flapped() -> None:
+def test_state_of_20000_flapping_endpoints_fits_in_the_configmap() -> None:
     jitter, record = random.Random(2), all_withdrawn(20_000)
     flaps = {member: Flaps(3, None, jitter.random() * 600) for member in record.guard.flaps}
     lost = {member: jitter.random() * 600 for member in record.guard.lost}
@@ -390,7 +394,9 @@ def test_the_largest_installation_fits_with_all_that_flapped() -> None:
     assert all(abs(again.guard.lost[member] - age_s) <= 0.5 for member, age_s in lost.items())
 
 
-async def test_a_large_installation_fits_with_all_that_flapped(ground: Ground) -> None:
+async def test_large_state_is_stored_packed_and_as_plain_json_again_once_small(
+    ground: Ground,
+) -> None:
     """It is packed then, which releases refuse that do not know it, and plain again later."""
     record = all_withdrawn(4_000)
     guard = replace(record.guard, flaps={m: Flaps(3, None, 12.0) for m in record.guard.flaps})
@@ -436,7 +442,7 @@ async def test_a_state_that_is_too_large_is_refused(ground: Ground) -> None:
 # ----------------------------------------------------------------------- a server that is away
 
 
-async def test_a_start_waits_until_it_is_known_what_there_is(
+async def test_startup_waits_until_the_state_can_be_read(
     ground: Ground, autojump_clock: MockClock
 ) -> None:
     first = ground.holder("a")

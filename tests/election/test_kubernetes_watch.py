@@ -46,7 +46,7 @@ def requests(world: World) -> list[str]:
     return [seen.verb for seen in world.api.seen]
 
 
-async def test_it_begins_with_what_is_there_and_tells_each_change(kube: Namespace) -> None:
+async def test_watch_yields_the_current_state_and_then_each_change(kube: Namespace) -> None:
     async with real_client(kube) as client, client.watch(Kind.LEASE, NAME) as changes:
         assert await anext(changes) is None
         kube.create("Lease", NAME, spec={"leaseTransitions": 1})
@@ -61,7 +61,7 @@ async def test_it_begins_with_what_is_there_and_tells_each_change(kube: Namespac
         assert await anext(changes) is None
 
 
-async def test_another_object_is_not_told_of(kube: Namespace) -> None:
+async def test_watch_ignores_other_objects(kube: Namespace) -> None:
     async with real_client(kube) as client:
         kube.create("ConfigMap", NAME, data={"state": "x"})
         async with client.watch(Kind.CONFIG_MAP, NAME) as changes:
@@ -75,7 +75,7 @@ async def test_another_object_is_not_told_of(kube: Namespace) -> None:
             assert second.payload == {"state": "y"}
 
 
-async def test_a_watch_that_is_as_old_as_it_may_be_goes_on(tmp_path: Path) -> None:
+async def test_watch_resumes_after_the_server_timeout_without_relisting(tmp_path: Path) -> None:
     """Nothing is lost between the two, and nothing is listed again."""
     async with serving(tmp_path) as world:
         world.api.watch_s_max = 0.05
@@ -89,7 +89,7 @@ async def test_a_watch_that_is_as_old_as_it_may_be_goes_on(tmp_path: Path) -> No
         assert requests(world).count("watch") > 1
 
 
-async def test_one_that_ends_at_once_is_not_begun_again_at_once(tmp_path: Path) -> None:
+async def test_watch_that_closes_immediately_is_reopened_with_a_delay(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         world.api.watch_s_max = 0.0
         async with world.client().watch(Kind.LEASE, NAME) as changes:
@@ -99,7 +99,7 @@ async def test_one_that_ends_at_once_is_not_begun_again_at_once(tmp_path: Path) 
         assert requests(world).count("watch") <= 5
 
 
-async def test_bookmarks_move_the_place_to_go_on_from(tmp_path: Path) -> None:
+async def test_bookmarks_advance_the_resume_version(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         world.api.bookmark_s, world.api.watch_s_max = 0.02, 0.5
         async with (
@@ -158,7 +158,7 @@ async def test_a_connection_that_breaks_lists_again(tmp_path: Path) -> None:
         assert requests(world)[:3] == ["list", "watch", "list"]
 
 
-async def test_a_server_that_is_gone_ends_it(tmp_path: Path) -> None:
+async def test_watch_fails_when_the_server_is_gone(tmp_path: Path) -> None:
     """Whoever follows has to know: what they saw last may be old."""
     async with serving(tmp_path) as world, world.client().watch(Kind.LEASE, NAME) as changes:
         assert await anext(changes) is None
@@ -187,7 +187,7 @@ async def test_lines_that_cannot_be_read_list_again(tmp_path: Path) -> None:
         assert requests(world)[:7] == ["list", "watch"] * 3 + ["list"]
 
 
-async def test_a_list_of_something_else_is_nonsense(tmp_path: Path) -> None:
+async def test_malformed_list_response_raises_an_invalid_response_error(tmp_path: Path) -> None:
     async with serving(tmp_path) as world:
         for body in (b"{}", b'{"kind":"LeaseList","metadata":{"resourceVersion":"1"}}'):
             world.api.faults.append(Fault(verb="list", status=200, body=body))

@@ -76,7 +76,7 @@ async def test_each_process_has_a_nonce_of_its_own(tmp_path: Path) -> None:
     assert len(nonces) == 3
 
 
-async def test_a_state_knows_its_runs_and_a_copy_of_it_only_those_before(tmp_path: Path) -> None:
+async def test_copied_state_knows_only_the_runs_from_before_the_copy(tmp_path: Path) -> None:
     async def run(path: Path) -> Lease:
         leases = Leases()
         async with trio.open_nursery() as nursery:
@@ -109,7 +109,7 @@ def test_a_state_directory_has_one_holder(tmp_path: Path) -> None:
     StateDirectory(tmp_path / "state").close()
 
 
-def test_a_directory_that_cannot_be_made_is_named(tmp_path: Path) -> None:
+def test_state_directory_that_cannot_be_created_raises_an_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(LocalError, match="cannot be used"):
         StateDirectory(tmp_path / "file" / "state")

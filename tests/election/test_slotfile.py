@@ -85,13 +85,13 @@ def test_a_write_that_is_cut_at_any_byte_leaves_the_old_value_or_the_new(
     assert found[: len(span)] == [OLD] * len(span)
 
 
-def test_a_second_copy_that_is_cut_at_any_byte_harms_nothing(tmp_path: Path) -> None:
+def test_mirror_write_torn_at_any_byte_keeps_the_value(tmp_path: Path) -> None:
     file = made(tmp_path, OLD, NEW)
     before, after, span = written(tmp_path, file.mirror)
     assert {value_in(data) for data in torn(before, after, span)} == {NEW}
 
 
-def test_after_a_crash_at_any_byte_the_next_write_may_crash_too(tmp_path: Path) -> None:
+def test_two_consecutive_torn_writes_leave_a_valid_value(tmp_path: Path) -> None:
     file, third = made(tmp_path, b"-", OLD), b"third" * 99
     before, after, span = written(tmp_path, lambda: file.write(NEW))
     for data in torn(before, after, span)[:: len(span) // 8]:
@@ -100,7 +100,7 @@ def test_after_a_crash_at_any_byte_the_next_write_may_crash_too(tmp_path: Path) 
         assert {value_in(cut) for cut in torn(*written(tmp_path, again))} == {found, third}
 
 
-def test_one_slot_may_decay_once_there_are_two_copies(tmp_path: Path) -> None:
+def test_mirrored_value_survives_corruption_of_one_slot(tmp_path: Path) -> None:
     file = made(tmp_path, OLD, NEW)
     file.mirror()
     data = bytearray((tmp_path / "state").read_bytes())
@@ -110,7 +110,7 @@ def test_one_slot_may_decay_once_there_are_two_copies(tmp_path: Path) -> None:
         data[at] ^= 0x10
 
 
-def test_both_slots_decayed_are_no_value(tmp_path: Path) -> None:
+def test_file_with_both_slots_corrupt_has_no_valid_value(tmp_path: Path) -> None:
     made(tmp_path, OLD)
     data = (tmp_path / "state").read_bytes()
     broken = data.replace(b"old", b"odd")
@@ -118,14 +118,14 @@ def test_both_slots_decayed_are_no_value(tmp_path: Path) -> None:
     assert newest_slot(broken) is None
 
 
-def test_a_file_of_another_size_is_no_value(tmp_path: Path) -> None:
+def test_file_with_the_wrong_size_has_no_valid_value(tmp_path: Path) -> None:
     made(tmp_path, OLD, NEW)
     data = (tmp_path / "state").read_bytes()
     for other in (data[:-1], data[:-2], data[: len(data) // 2], data + b"x", data + data):
         assert newest_slot(other) is None
 
 
-def test_what_does_not_fit_any_more_gets_a_larger_file(tmp_path: Path) -> None:
+def test_value_larger_than_its_slot_is_written_to_a_new_file(tmp_path: Path) -> None:
     file, path = made(tmp_path, OLD), tmp_path / "state"
     inode, size = path.stat().st_ino, path.stat().st_size
     file.write(NEW)
@@ -137,7 +137,7 @@ def test_what_does_not_fit_any_more_gets_a_larger_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("how", ["link", "copy", "gone"])
-def test_a_file_that_is_not_ours_any_more_is_never_overwritten(tmp_path: Path, how: str) -> None:
+def test_linked_or_replaced_file_is_never_overwritten_in_place(tmp_path: Path, how: str) -> None:
     file, path, kept = made(tmp_path, OLD), tmp_path / "state", tmp_path / "kept"
     if how == "link":
         os.link(path, kept)
@@ -152,7 +152,7 @@ def test_a_file_that_is_not_ours_any_more_is_never_overwritten(tmp_path: Path, h
     assert path.stat().st_mode & 0o777 == 0o600
 
 
-def test_no_more_is_written_than_is_read_back(tmp_path: Path) -> None:
+def test_value_above_the_size_limit_is_refused(tmp_path: Path) -> None:
     file = made(tmp_path, OLD)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(singleton, "VALUE_BYTES_MAX", 1000)
@@ -162,9 +162,7 @@ def test_no_more_is_written_than_is_read_back(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("act", ["write", "mirror"])
-def test_after_a_failed_sync_no_page_of_the_file_is_trusted_any_more(
-    tmp_path: Path, act: str
-) -> None:
+def test_write_after_a_failed_sync_goes_to_a_new_file(tmp_path: Path, act: str) -> None:
     """A kernel reports a page that it could not write only once (fsync(2), EIO)."""
     file, path = made(tmp_path, OLD, OLD), tmp_path / "state"
     inode = path.stat().st_ino

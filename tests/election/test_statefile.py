@@ -62,7 +62,7 @@ async def loaded(path: Path, clock: FakeClock) -> tuple[StoredState, float]:
     return seen[0]
 
 
-async def test_everything_survives_a_restart_and_the_guard_grows_older(tmp_path: Path) -> None:
+async def test_state_survives_a_restart_and_the_guard_state_ages(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     state = await StateFileStore(path, clock).propose(CHANGES)
     clock.jump_wall(100.0)
@@ -72,14 +72,14 @@ async def test_everything_survives_a_restart_and_the_guard_grows_older(tmp_path:
     assert (await trio.Path(path).stat()).st_mode & 0o777 == 0o600
 
 
-async def test_a_large_installation_has_room_for_all_that_flapped(tmp_path: Path) -> None:
+async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     state = await StateFileStore(path, clock).propose((all_withdrawn(20_000),))
     assert (await loaded(path, clock))[0] == state
     assert len(to_bytes(Saved(state))) < singleton.VALUE_BYTES_MAX / 4
 
 
-async def test_a_clock_that_was_set_back_makes_nothing_younger(tmp_path: Path) -> None:
+async def test_state_age_is_not_negative_after_the_clock_is_set_back(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     await StateFileStore(path, clock).propose(CHANGES)
     clock.jump_wall(-100.0)
@@ -115,7 +115,7 @@ async def test_a_damaged_file_refuses_the_start(tmp_path: Path, how: str) -> Non
     assert await path.read_bytes() == data
 
 
-async def test_a_file_as_it_was_before_there_were_slots_is_read(tmp_path: Path) -> None:
+async def test_legacy_file_without_slots_is_read(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     before = StoredState().apply(CHANGES[0])
     path.write_bytes(to_bytes(Saved(before, epoch=7, clean_stop=True)))
@@ -150,7 +150,7 @@ async def test_a_full_disk_at_any_step_leaves_the_old_state(tmp_path: Path, step
 
 
 @pytest.mark.parametrize("step", ["pwrite", "fdatasync"])
-async def test_a_disk_that_fails_in_place_leaves_the_old_state(tmp_path: Path, step: str) -> None:
+async def test_failed_in_place_write_leaves_the_old_state(tmp_path: Path, step: str) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
     store = StateFileStore(path, clock)
     before = await store.propose(CHANGES[:1])
@@ -172,7 +172,7 @@ async def test_a_disk_that_fails_in_place_leaves_the_old_state(tmp_path: Path, s
     assert (await loaded(path, clock))[0] == after
 
 
-async def test_the_second_copy_follows_by_itself(
+async def test_second_slot_is_mirrored_in_the_background(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
@@ -190,7 +190,7 @@ async def test_the_second_copy_follows_by_itself(
         assert (await loaded(path, clock))[0] == state
 
 
-async def test_proposals_at_once_all_count(tmp_path: Path) -> None:
+async def test_concurrent_proposals_are_all_stored(tmp_path: Path) -> None:
     store = StateFileStore(tmp_path / "state.json", FakeClock())
     async with trio.open_nursery() as nursery:
         for i in range(10):
@@ -200,7 +200,7 @@ async def test_proposals_at_once_all_count(tmp_path: Path) -> None:
     assert set(state.operator.approvals) == {f"id{i}" for i in range(10)}
 
 
-async def test_the_mark_of_a_clean_stop_counts_once(tmp_path: Path) -> None:
+async def test_clean_stop_flag_applies_to_the_next_start_only(tmp_path: Path) -> None:
     path = tmp_path / "state.json"
     first = StateFileStore(path, FakeClock())
     start = await first.begin_run()

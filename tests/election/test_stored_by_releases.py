@@ -55,7 +55,9 @@ def check(state: StoredState, release: str) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES)
-async def test_the_state_file_opens_and_takes_the_additions(release: str, tmp_path: Path) -> None:
+async def test_state_file_of_an_earlier_release_opens_and_accepts_new_fields(
+    release: str, tmp_path: Path
+) -> None:
     path = Path(shutil.copy(STORED / release / "state.json", tmp_path))
     store = StateFileStore(path, FakeClock())
     check(await store.propose(()), release)
@@ -66,7 +68,7 @@ async def test_the_state_file_opens_and_takes_the_additions(release: str, tmp_pa
 
 
 @pytest.mark.parametrize("release", RELEASES)
-def test_a_raft_directory_opens(release: str, tmp_path: Path) -> None:
+def test_raft_directory_of_an_earlier_release_opens(release: str, tmp_path: Path) -> None:
     shutil.copy(STORED / release / "raft.sqlite", tmp_path)
     store = SqliteStore(tmp_path)
     stored = store.load()
@@ -98,7 +100,7 @@ def test_a_config_map_opens_and_older_instances_can_read_what_is_written(release
     assert from_object(config_map(written), "it", "dns").saved.state.checkpoint.places == {}
 
 
-def test_a_newer_state_is_refused_by_its_number() -> None:
+def test_state_with_a_newer_format_version_is_refused() -> None:
     """Format 1 is all that the release before reads, so it gets that wherever it is enough."""
     assert json.loads(to_bytes(Saved(epoch=7)))["format"] == 1
     data = to_bytes(Saved(runs=("n1",)))

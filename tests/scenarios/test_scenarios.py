@@ -239,7 +239,7 @@ def played(text: str) -> str:
 
 
 @pytest.mark.parametrize("path", SCENARIOS, ids=lambda path: path.stem)
-def test_scenario(path: Path) -> None:
+def test_scenario_output_matches_the_recording(path: Path) -> None:
     text = path.read_text()
     now = played(text)
     if os.environ.get("DNSLB_RECORD"):
@@ -247,5 +247,5 @@ def test_scenario(path: Path) -> None:
     assert now == path.read_text()
 
 
-def test_there_are_scenarios() -> None:
+def test_at_least_20_scenario_files_are_found() -> None:
     assert len(SCENARIOS) >= 20

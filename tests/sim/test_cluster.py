@@ -50,7 +50,7 @@ def run(plan: Plan) -> Chaos:
 @pytest.mark.parametrize(
     "part", [*range(2), *(pytest.param(part, marks=pytest.mark.long) for part in range(2, 26))]
 )
-def test_a_cluster_in_trouble(part: int) -> None:
+def test_raft_and_lease_invariants_hold_under_random_faults(part: int) -> None:
     elections = acknowledged = leases = 0
     faults = Counter[str]()
     for plan in plans(part * 28, 28, 15.0):
@@ -74,21 +74,21 @@ def test_a_run_repeats_exactly() -> None:
     assert first.picture() == again.picture()
 
 
-def test_who_lost_its_directory_comes_back_only_by_being_removed_and_added() -> None:
+def test_member_that_lost_its_directory_must_be_removed_and_readded() -> None:
     chaos = run(Plan(20, size=5, trouble_s=20.0, members=True))
     [one] = chaos.wiped
     way_back = f"remove_server {one}; then dnslbctl raft add_voter {one} "
     assert way_back in "".join(chaos.cluster.refusals)
 
 
-def test_two_of_five_lost_disks() -> None:
+def test_five_member_cluster_survives_the_loss_of_two_disks() -> None:
     """The three others hold all that was decided, whichever two it were."""
     for seed in range(6):
         chaos = run(Plan(seed, size=5, trouble_s=12.0, rude=seed % 2 == 0, lost_disks=2))
         assert len(chaos.wiped) == 2
 
 
-def test_copies_of_disks_count_for_nobody() -> None:
+def test_cloned_state_directories_are_rejected() -> None:
     refused = 0
     for seed in range(12):
         chaos = run(
@@ -138,7 +138,7 @@ CAUGHT = {
 
 
 @pytest.mark.parametrize("rule", CAUGHT)
-def test_each_rule_is_needed(rule: str) -> None:
+def test_omitting_any_safety_rule_breaks_an_invariant(rule: str) -> None:
     with pytest.raises((Broken, BrokenLog)):
         Chaos(CAUGHT[rule]).run()
     # The same run with the rule finds nothing: it is the rule that counts.
@@ -148,6 +148,6 @@ def test_each_rule_is_needed(rule: str) -> None:
 
 @pytest.mark.long
 @pytest.mark.parametrize("part", range(40))
-def test_many_clusters_in_trouble(part: int) -> None:
+def test_invariants_hold_in_many_long_runs_with_random_faults(part: int) -> None:
     for plan in plans(10_000 + part * 100, 100, 40.0):
         run(replace(plan, copies=plan.seed % 4 == 2))

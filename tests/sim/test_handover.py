@@ -169,7 +169,7 @@ def test_provider_that_fails_at_random_does_not_bounce_the_leadership(share, see
         assert len(world.handovers) <= 3, seed
 
 
-def test_random_failures_bounce_the_leadership_without_the_rules(monkeypatch):
+def test_random_failures_bounce_the_leadership_if_back_off_is_disabled(monkeypatch):
     monkeypatch.setattr(HandoverPolicy, "is_backing_off", lambda self, mono: False)
     monkeypatch.setattr(HandoverPolicy, "successes_needed", lambda self, mono: 2)
     world = simulate(World(random_failures(0, 0.5)), 900, failures_every_s=30)

@@ -35,7 +35,7 @@ def leading(*, left_s: float = 0.0) -> Stage:
 # -------------------------------------------------------------------------------------- lease
 
 
-def test_the_lease_runs_from_the_sending_of_the_round_that_a_majority_heard() -> None:
+def test_lease_starts_at_the_send_time_of_the_round_a_majority_acknowledged() -> None:
     stage = leading()
     assert stage.member.lease() is None
     sent_at = stage.now.boot
@@ -56,7 +56,7 @@ def test_1_4_a_new_leader_waits_for_what_its_voter_promised() -> None:
     assert not span.holds(stage.now.boot)
 
 
-def test_1_3_a_start_is_a_promise_that_a_vote_tells_of() -> None:
+def test_1_3_vote_reports_the_lease_promise_implied_by_startup() -> None:
     stage = Stage("abc")
     stage.connect("b")
     stage.mono += 0.1
@@ -64,7 +64,7 @@ def test_1_3_a_start_is_a_promise_that_a_vote_tells_of() -> None:
     assert stage.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S - 0.1)
 
 
-def test_1_3_an_acknowledgement_is_a_promise_that_a_vote_tells_of() -> None:
+def test_1_3_vote_reports_the_lease_promise_of_an_acknowledged_append() -> None:
     stage = Stage("abc", nonvoters="")
     stage.mono += 50
     stage.connect("b", "c")
@@ -73,7 +73,7 @@ def test_1_3_an_acknowledgement_is_a_promise_that_a_vote_tells_of() -> None:
     assert stage.said(RequestVoteReply)[-1].left_s == pytest.approx(promise_s(2.0))
 
 
-def test_1_3_a_refused_call_is_a_promise_too() -> None:
+def test_1_3_rejected_append_also_counts_as_a_lease_promise() -> None:
     stage = Stage("abc")
     stage.mono += 50
     stage.connect("b", "c")
@@ -84,7 +84,7 @@ def test_1_3_a_refused_call_is_a_promise_too() -> None:
     assert stage.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S)
 
 
-def test_1_3_a_node_that_waits_promises_too() -> None:
+def test_1_3_node_waiting_to_be_added_also_makes_lease_promises() -> None:
     stage = Stage("")
     stage.mono += 50
     stage.connect("b", "c")
@@ -128,7 +128,7 @@ def test_no_lease_before_the_first_entry_of_the_term_is_applied() -> None:
     assert stage.member.ready
 
 
-def test_stepping_down_ends_the_lease_and_opens_the_log() -> None:
+def test_stepping_down_with_a_frozen_log_ends_the_lease() -> None:
     stage = leading()
     stage.answer("b")
     stage.member.freeze("A transfer is under way.")
@@ -140,7 +140,7 @@ def test_stepping_down_ends_the_lease_and_opens_the_log() -> None:
 # ---------------------------------------------------------------------------------- handing over
 
 
-def test_1_5_a_transfer_releases_and_asks_the_heir_with_the_own_wait() -> None:
+def test_1_5_transfer_releases_the_lease_and_sends_the_remaining_wait() -> None:
     stage = leading(left_s=0.3)
     stage.answer("b")
     stage.mono += 0.1
@@ -156,7 +156,7 @@ def test_1_5_a_transfer_releases_and_asks_the_heir_with_the_own_wait() -> None:
     assert stage.member.lease() is None
 
 
-def test_1_5_a_term_without_a_lease_ends_by_itself() -> None:
+def test_1_5_leader_steps_down_if_its_transfer_does_not_complete() -> None:
     stage = leading()
     stage.answer("b")
     stage.took(stage.member.transfer("b", stage.now)[1])
@@ -172,7 +172,7 @@ def test_1_5_a_term_without_a_lease_ends_by_itself() -> None:
     ("target", "sentence"),
     [("c", "log index 0 of 3"), ("d", "not a connected voter"), ("a", "not a connected voter")],
 )
-def test_a_transfer_to_who_could_not_lead_is_refused(target: str, sentence: str) -> None:
+def test_transfer_to_an_ineligible_member_is_refused(target: str, sentence: str) -> None:
     stage = leading()
     stage.answer("b")
     with pytest.raises(CommandRefused, match=sentence):
@@ -180,7 +180,7 @@ def test_a_transfer_to_who_could_not_lead_is_refused(target: str, sentence: str)
     assert stage.member.lease() is not None
 
 
-def test_1_5_the_heir_stands_at_once_and_waits_only_what_it_was_handed() -> None:
+def test_1_5_transfer_target_campaigns_at_once_and_waits_only_the_passed_time() -> None:
     stage = Stage("abc")
     stage.mono += 50
     filled(stage, 5)
@@ -195,7 +195,7 @@ def test_1_5_the_heir_stands_at_once_and_waits_only_what_it_was_handed() -> None
 
 
 @pytest.mark.parametrize(("peer", "term"), [("c", 1), ("b", 0), ("b", 2)])
-def test_1_5_only_the_leader_of_this_term_can_ask_to_be_succeeded(peer: str, term: int) -> None:
+def test_1_5_timeout_now_is_accepted_only_from_the_current_leader(peer: str, term: int) -> None:
     stage = Stage("abc")
     stage.connect("b", "c")
     stage.call("b", 1, 2, 0)
@@ -203,7 +203,7 @@ def test_1_5_only_the_leader_of_this_term_can_ask_to_be_succeeded(peer: str, ter
     assert (stage.role(), stage.member.term) == ("follower", 1)
 
 
-def test_1_5_a_release_serves_no_later_candidacy() -> None:
+def test_1_5_lease_release_does_not_apply_to_a_later_election() -> None:
     stage = Stage("abc")
     stage.mono += 50
     filled(stage, 5)
@@ -221,7 +221,7 @@ def test_1_5_a_release_serves_no_later_candidacy() -> None:
     assert span.begins_at > stage.now.boot
 
 
-def test_a_frozen_log_takes_nothing_until_it_is_thawed() -> None:
+def test_frozen_log_refuses_proposals_until_it_is_unfrozen() -> None:
     stage = leading()
     stage.member.freeze("A transfer is under way.")
     with pytest.raises(CommandRefused, match="A transfer is under way"):
@@ -233,7 +233,7 @@ def test_a_frozen_log_takes_nothing_until_it_is_thawed() -> None:
 # ------------------------------------------------------------------------------------- haste
 
 
-def test_1_6_a_closed_stream_of_the_leader_hastens_and_clears_no_promise() -> None:
+def test_1_6_leader_disconnect_triggers_an_early_election_but_keeps_promises() -> None:
     stage = Stage("abc")
     stage.mono += 50
     stage.connect("b", "c")
@@ -247,7 +247,7 @@ def test_1_6_a_closed_stream_of_the_leader_hastens_and_clears_no_promise() -> No
     assert stage.said(RequestVoteReply)[-1].left_s == pytest.approx(PROMISE_S - LAN.heartbeat_s)
 
 
-def test_a_closed_stream_of_another_changes_nothing() -> None:
+def test_follower_disconnect_does_not_change_the_election_deadline() -> None:
     stage = Stage("abc")
     stage.connect("b", "c")
     stage.call("b", 1, 2, 0)
@@ -256,7 +256,7 @@ def test_a_closed_stream_of_another_changes_nothing() -> None:
     assert stage.member.deadline() == due_at
 
 
-def test_a_member_that_connects_is_spoken_to_at_once() -> None:
+def test_leader_sends_an_append_as_soon_as_a_member_connects() -> None:
     stage = leading()
     stage.sent.clear()
     stage.took(stage.member.disconnected("c", stage.now))
@@ -267,7 +267,7 @@ def test_a_member_that_connects_is_spoken_to_at_once() -> None:
 # ------------------------------------------------------------------------------------ asking
 
 
-def test_a_round_confirms_that_it_still_leads_and_writes_nothing() -> None:
+def test_heartbeat_round_confirms_leadership_without_a_disk_write() -> None:
     stage = leading()
     stage.answer("b")
     batches = len(stage.store.batches)
@@ -281,7 +281,7 @@ def test_a_round_confirms_that_it_still_leads_and_writes_nothing() -> None:
     assert stage.member.confirmed(asked) is False
 
 
-def test_it_tells_who_leads_and_when_it_was_heard() -> None:
+def test_member_reports_the_leader_and_the_last_contact_time() -> None:
     stage = Stage("abc")
     assert (stage.member.leader, stage.member.last_contact_at) == (None, None)
     stage.connect("b")
@@ -294,7 +294,7 @@ def test_it_tells_who_leads_and_when_it_was_heard() -> None:
     assert (led.member.heard_at("b"), led.member.match_of("b")) == (led.mono, 3)
 
 
-def test_opaque_bytes_are_kept_and_applied_as_nothing() -> None:
+def test_opaque_command_is_logged_but_not_applied_to_the_state_machine() -> None:
     stage = Stage("a")
     stage.wait(1)
     [ticket], effects = stage.member.propose_all((opaque_command(b"anything"),), stage.now)
@@ -304,7 +304,7 @@ def test_opaque_bytes_are_kept_and_applied_as_nothing() -> None:
     assert stage.member.journal.entries[-1].command[1:] == b"anything"
 
 
-def test_proposals_together_are_one_event_and_each_has_its_own_end() -> None:
+def test_batched_proposals_share_one_write_and_have_separate_outcomes() -> None:
     stage = leading()
     stage.answer("b")
     written = len(stage.store.batches)
@@ -322,7 +322,7 @@ def test_proposals_together_are_one_event_and_each_has_its_own_end() -> None:
     assert stage.machine.lines == [b"0", b"1", b"2"]
 
 
-def test_proposals_together_are_all_refused_or_none() -> None:
+def test_batched_proposals_are_refused_all_or_nothing() -> None:
     stage = leading()
     stage.answer("b")
     last = stage.member.journal.last
@@ -354,7 +354,7 @@ def test_removing_the_other_of_two_leaves_a_leader_that_decides_alone() -> None:
     assert stage.machine.lines == [b"alone"]
 
 
-def test_a_member_without_a_vote_is_kept_up_to_date_and_counts_for_nothing() -> None:
+def test_nonvoter_is_replicated_to_but_does_not_count_toward_commit() -> None:
     stage = Stage("ab", nonvoters="c")
     stage.lead("b")
     stage.connect("c")
@@ -365,7 +365,7 @@ def test_a_member_without_a_vote_is_kept_up_to_date_and_counts_for_nothing() -> 
     assert member("c", "nonvoter") in stage.member.configuration.members
 
 
-def test_a_member_without_a_vote_names_no_leader_that_fell_silent() -> None:
+def test_nonvoter_forgets_a_leader_that_stops_sending_heartbeats() -> None:
     stage = Stage("bc", nonvoters="a")
     stage.connect("b")
     stage.call("b", 1, 2, 0)
@@ -385,7 +385,7 @@ def test_a_member_without_a_vote_names_no_leader_that_fell_silent() -> None:
     assert known == "b"
 
 
-def test_a_member_taken_back_to_an_older_release_stops_at_what_it_does_not_know() -> None:
+def test_downgraded_member_stops_at_an_unsupported_command_version() -> None:
     """It may not go on without a decision that all others have."""
     stage = Stage(settings=Settings(LAN, command_version=2))
     stage.connect("b")

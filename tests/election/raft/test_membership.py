@@ -27,7 +27,7 @@ C = Member("c", "[::1]:3", "nonvoter", "cc")
 THREE = Configuration("cd", 7, (A, B, C))
 
 
-def test_members_voters_and_majorities() -> None:
+def test_configuration_lists_voters_finds_members_and_computes_majorities() -> None:
     assert THREE.voters == {"a", "b"}
     assert THREE.find("c") == C
     assert THREE.find("d") is None
@@ -55,7 +55,7 @@ def test_members_stay_sorted_and_ids_unique() -> None:
         ("incarnation", "XY"),
     ],
 )
-def test_a_member_that_nobody_could_be_is_refused(field: str, value: str) -> None:
+def test_member_with_an_invalid_field_is_rejected(field: str, value: str) -> None:
     values: dict[str, Any] = {field: value}
     with pytest.raises(InvalidValue):
         replace(A, **values)
@@ -77,7 +77,7 @@ MANY = tuple(Member(f"m{i:02}", f"h:{i + 1}", "voter", "aa") for i in range(MEMB
         ("cd", 7, MANY),
     ],
 )
-def test_a_cluster_that_could_not_decide_is_refused(
+def test_invalid_cluster_configuration_is_rejected(
     cluster_id: str, epoch: int, members: tuple[Member, ...]
 ) -> None:
     with pytest.raises(InvalidValue):
@@ -99,7 +99,7 @@ def test_a_cluster_that_could_not_decide_is_refused(
         (THREE.with_member(replace(C, incarnation="dd")), "remove it first"),
     ],
 )
-def test_a_change_that_may_not_be_is_refused_in_a_sentence(
+def test_disallowed_membership_change_is_refused_with_a_reason(
     new: Configuration, sentence: str
 ) -> None:
     refusal = why_change_refused(ConfigurationChange(THREE, new), leader="a")
@@ -118,11 +118,11 @@ def test_a_change_that_may_not_be_is_refused_in_a_sentence(
         replace(THREE, epoch=8),
     ],
 )
-def test_a_change_of_one_voter_at_most_may_be(new: Configuration) -> None:
+def test_change_of_at_most_one_voter_is_allowed(new: Configuration) -> None:
     assert why_change_refused(ConfigurationChange(THREE, new), leader="a") is None
 
 
-def test_bytes_and_back() -> None:
+def test_membership_change_encoding_round_trips() -> None:
     change = ConfigurationChange(Configuration(), THREE)
     assert from_bytes(to_bytes(change)) == change
 
@@ -130,12 +130,12 @@ def test_bytes_and_back() -> None:
 @pytest.mark.parametrize(
     "data", [b"", b"\x80", to_bytes(ConfigurationChange(THREE, THREE))[:-1], b"\xc1" * 9]
 )
-def test_bytes_that_are_no_change_are_refused(data: bytes) -> None:
+def test_malformed_membership_change_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(InvalidValue):
         from_bytes(data)
 
 
-def test_bytes_are_held_against_the_same_rules() -> None:
+def test_decoded_membership_change_is_validated() -> None:
     data = to_bytes(ConfigurationChange(Configuration(), THREE)).replace(b"nonvoter", b"gonvoter")
     with pytest.raises(InvalidValue):
         from_bytes(data)
@@ -147,6 +147,6 @@ def test_bytes_are_held_against_the_same_rules() -> None:
 
 
 @given(st.binary(max_size=80))
-def test_any_bytes_are_a_change_or_refused(data: bytes) -> None:
+def test_arbitrary_bytes_decode_to_a_change_or_raise_invalid_value(data: bytes) -> None:
     with contextlib.suppress(InvalidValue):
         assert isinstance(from_bytes(data), ConfigurationChange)

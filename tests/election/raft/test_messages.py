@@ -50,7 +50,9 @@ from tests.election.raft.stage import configuration, entry
 
 
 @given(st.lists(st.binary(min_size=1, max_size=60), max_size=8), st.data())
-def test_frames_come_whole_however_they_are_cut(frames: list[bytes], data: st.DataObject) -> None:
+def test_frames_are_reassembled_from_arbitrary_chunks(
+    frames: list[bytes], data: st.DataObject
+) -> None:
     stream = b"".join(map(frame, frames))
     reader = FrameReader(60)
     found = []
@@ -71,14 +73,14 @@ def test_any_bytes_give_frames_within_the_limit_or_are_refused(data: bytes) -> N
 
 
 @pytest.mark.parametrize("length", [0, 41, 2**32 - 1])
-def test_a_length_is_judged_before_its_frame_is_there(length: int) -> None:
+def test_invalid_frame_length_is_rejected_before_the_body_arrives(length: int) -> None:
     reader = FrameReader(40)
     reader.feed(length.to_bytes(4, "big"))
     with pytest.raises(InvalidValue, match=f"invalid frame length {length} "):
         reader.next_frame()
 
 
-def test_the_first_byte_is_of_no_other_protocol() -> None:
+def test_first_magic_byte_differs_from_tls_and_text_protocols() -> None:
     assert MAGIC[:1] not in {b"\x16", *(bytes((letter,)) for letter in range(0x20, 0x7F))}
 
 
@@ -99,18 +101,18 @@ MESSAGES: list[Message] = [
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=str)
-def test_messages_and_back(message: Message) -> None:
+def test_message_encoding_round_trips(message: Message) -> None:
     assert from_bytes(to_bytes(message)) == message
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_message_or_refused(data: bytes) -> None:
+def test_arbitrary_bytes_decode_to_a_message_or_raise_invalid_value(data: bytes) -> None:
     with contextlib.suppress(InvalidValue):
         assert to_bytes(from_bytes(data))
 
 
 @given(st.sampled_from(MESSAGES), st.data())
-def test_a_message_that_was_tampered_with_is_a_message_or_refused(
+def test_corrupted_message_decodes_or_raises_invalid_value(
     message: Message, data: st.DataObject
 ) -> None:
     mangled = bytearray(to_bytes(message))
@@ -154,7 +156,7 @@ def test_a_message_beyond_a_bound_is_refused(message: Message) -> None:
 @pytest.mark.parametrize(
     "data", [nested(100_000), msgspec.msgpack.encode(["append", 1]), b"\x80\x04\x95"]
 )
-def test_other_bytes_are_refused(data: bytes) -> None:
+def test_malformed_message_bytes_are_rejected(data: bytes) -> None:
     with pytest.raises(InvalidValue):
         from_bytes(data)
 
@@ -177,7 +179,7 @@ def hello(**values: Any) -> Hello:
     return msgspec.structs.replace(plain, **values)
 
 
-def test_greetings_and_back_within_their_limit() -> None:
+def test_greetings_round_trip_within_their_size_limit() -> None:
     longest = Hello("x" * 128, "y" * 128, "a" * 64, "b" * 64, 255, "probe")
     for greeting in (hello(), longest, Refusal("x" * 500), US.hello("b")):
         reader = FrameReader(HELLO_BYTES_MAX)
@@ -187,7 +189,7 @@ def test_greetings_and_back_within_their_limit() -> None:
 
 
 @given(st.binary(max_size=100))
-def test_any_bytes_are_a_greeting_or_refused(data: bytes) -> None:
+def test_arbitrary_bytes_decode_to_a_greeting_or_raise_invalid_value(data: bytes) -> None:
     with contextlib.suppress(InvalidValue):
         assert isinstance(greeting_from_bytes(data), Hello | Refusal)
 
@@ -205,7 +207,7 @@ def test_any_bytes_are_a_greeting_or_refused(data: bytes) -> None:
         {"purpose": "other"},
     ],
 )
-def test_a_greeting_that_is_none_is_refused(values: dict[str, Any]) -> None:
+def test_greeting_with_an_invalid_field_is_rejected(values: dict[str, Any]) -> None:
     with pytest.raises(InvalidValue):
         greeting_from_bytes(greeting_frame(hello(**values))[4:])
 
@@ -224,7 +226,7 @@ DEPARTED = replace(US, leads=True, removed_members={"z": "by eve (index 9)"})
         (replace(WAITING, leads=True), {"id": "z", "cluster_id": ""}, False),
     ],
 )
-def test_only_a_leader_says_that_one_of_its_own_was_removed(
+def test_only_the_leader_of_its_cluster_reports_a_peer_as_removed(
     us: Identity, values: dict[str, Any], removed: bool
 ) -> None:
     assert is_removed(us, hello(**values)) is removed
@@ -253,7 +255,7 @@ def test_only_a_leader_says_that_one_of_its_own_was_removed(
         ),
     ],
 )
-def test_who_does_not_fit_is_refused_with_the_cure(
+def test_mismatched_peer_is_refused_with_advice(
     us: Identity, values: dict[str, Any], sentence: str
 ) -> None:
     refusal = why_refused(us, hello(**values))
@@ -272,5 +274,5 @@ def test_who_does_not_fit_is_refused_with_the_cure(
         (WAITING, {"to": "d", "cluster_id": "c7"}),
     ],
 )
-def test_a_member_a_newcomer_and_a_probe_may_speak(us: Identity, values: dict[str, Any]) -> None:
+def test_member_new_node_and_probe_are_accepted(us: Identity, values: dict[str, Any]) -> None:
     assert why_refused(us, hello(**values)) is None

@@ -63,7 +63,7 @@ def test_a_member_without_an_id_keeps_that_of_its_old_host_name(
     assert loaded(tmp_path, "-instance-id", "web-2").instance_id == "web-2"
 
 
-def test_a_container_with_another_name_at_each_start_goes_on_as_the_last_one(
+def test_container_with_a_new_hostname_reuses_the_most_recent_instance_id(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for number, name in enumerate(("c3", "c1", "c2")):
@@ -75,7 +75,7 @@ def test_a_container_with_another_name_at_each_start_goes_on_as_the_last_one(
 @pytest.mark.parametrize(
     "beside", ["another address", "own directory", "copy", "waiting", "broken"]
 )
-def test_other_directories_give_no_name(
+def test_instance_id_is_not_taken_from_cloned_running_or_backup_directories(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, beside: str
 ) -> None:
     """Of a cloned machine, of members that run here, too, and of backups."""
@@ -97,7 +97,7 @@ def test_other_directories_give_no_name(
     assert loaded(tmp_path).instance_id == "web-2"
 
 
-async def test_no_cluster_is_founded_beside_a_member_that_does_not_run(
+async def test_bootstrap_is_refused_next_to_the_directory_of_a_stopped_member(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (made, a):
@@ -121,7 +121,7 @@ async def test_no_cluster_is_founded_beside_a_member_that_does_not_run(
         assert c.member.view().role == "leader"
 
 
-async def test_who_waits_to_be_added_names_a_member_that_it_may_be(
+async def test_waiting_node_suggests_the_id_of_a_stopped_sibling_member(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (made, a):

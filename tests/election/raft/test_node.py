@@ -20,7 +20,7 @@ from tests.election.raft.nodes import NodeCluster, RunningNode, node_cluster
 Clock = trio.testing.MockClock
 
 
-async def test_members_join_agree_and_outlive_their_leader(autojump_clock: Clock) -> None:
+async def test_members_join_replicate_and_survive_a_leader_failure(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (made, leader):
         assert leader.id == "a"
         assert leader.node is not None
@@ -37,7 +37,7 @@ async def test_members_join_agree_and_outlive_their_leader(autojump_clock: Clock
         assert (back.member.role, back.member.leader) == ("follower", successor.id)
 
 
-async def test_all_that_is_proposed_at_once_costs_one_sync_each(autojump_clock: Clock) -> None:
+async def test_concurrent_proposals_cost_one_sync_per_member(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (made, leader):
         node = leader.node
         assert node is not None
@@ -58,7 +58,7 @@ async def test_all_that_is_proposed_at_once_costs_one_sync_each(autojump_clock: 
         assert sorted(map(int, leader.machine.lines)) == list(range(100))
 
 
-async def test_what_is_proposed_at_once_is_refused_one_by_one(autojump_clock: Clock) -> None:
+async def test_concurrent_proposals_are_refused_individually(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (_, leader):
         node = leader.node
         assert node is not None
@@ -98,7 +98,7 @@ async def test_a_leader_that_stops_is_succeeded_within_an_election_and_a_lease(
         assert trio.current_time() - began_at < LAN.election_s_max + LAN.lease_s * 1.1 + 0.1
 
 
-async def test_all_start_again_and_nobody_forgets_who_belongs(autojump_clock: Clock) -> None:
+async def test_membership_and_state_survive_a_full_cluster_restart(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (made, leader):
         assert leader.node is not None
         await leader.node.propose(b"kept")
@@ -111,7 +111,9 @@ async def test_all_start_again_and_nobody_forgets_who_belongs(autojump_clock: Cl
         assert again.machine.lines == [b"kept"]
 
 
-async def test_a_leader_alone_loses_its_lease_and_confirms_nothing(autojump_clock: Clock) -> None:
+async def test_leader_without_quorum_steps_down_and_fails_verification(
+    autojump_clock: Clock,
+) -> None:
     async with node_cluster("b", "c") as (made, leader):
         assert leader.node is not None
         assert await leader.node.verify(1.0)
@@ -137,7 +139,9 @@ async def test_a_transfer_moves_the_lease_at_once(autojump_clock: Clock) -> None
         assert trio.current_time() - began_at < 0.05
 
 
-async def test_a_full_disk_ends_the_node_and_the_others_go_on(autojump_clock: Clock) -> None:
+async def test_full_disk_stops_the_node_and_the_others_elect_a_new_leader(
+    autojump_clock: Clock,
+) -> None:
     async with node_cluster("b", "c") as (made, leader):
         assert isinstance(leader.store, MemoryStore)
         assert leader.node is not None
@@ -164,7 +168,7 @@ async def test_a_wall_clock_that_is_set_drops_the_lease(autojump_clock: Clock) -
         assert leader.lost_leases == lost + 1
 
 
-async def test_a_member_that_is_removed_is_hung_up_on(autojump_clock: Clock) -> None:
+async def test_removed_member_is_disconnected(autojump_clock: Clock) -> None:
     async with node_cluster("b", "c") as (made, leader):
         assert leader.node is not None
         # After a start it is c that dials, and c never learns that it was removed.
@@ -182,7 +186,7 @@ async def test_a_member_that_is_removed_is_hung_up_on(autojump_clock: Clock) -> 
         assert gone.member.term == leader.member.term
 
 
-async def test_who_lost_its_directory_is_refused_until_it_is_added_anew(
+async def test_member_that_lost_its_directory_is_refused_until_it_is_readded(
     autojump_clock: Clock,
 ) -> None:
     async with node_cluster("b", "c") as (made, leader):
@@ -202,7 +206,9 @@ async def test_who_lost_its_directory_is_refused_until_it_is_added_anew(
         assert made.places["c"].role() == "follower"
 
 
-async def test_a_newer_language_waits_for_all_members(autojump_clock: Clock) -> None:
+async def test_newer_command_version_is_refused_until_all_members_support_it(
+    autojump_clock: Clock,
+) -> None:
     async with node_cluster("b") as (made, leader):
         assert leader.node is not None
         with pytest.raises(CommandRefused, match=r"b has not announced .* version 2:"):
@@ -217,7 +223,7 @@ async def test_a_newer_language_waits_for_all_members(autojump_clock: Clock) -> 
         assert (await again.node.propose(b"new", version=2)).outcome == "applied"
 
 
-async def test_a_waiting_node_is_silent(autojump_clock: Clock) -> None:
+async def test_node_waiting_to_be_added_starts_no_election(autojump_clock: Clock) -> None:
     async with trio.open_nursery() as nursery:
         made = NodeCluster(nursery)
         place = await made.start("b")
@@ -226,7 +232,7 @@ async def test_a_waiting_node_is_silent(autojump_clock: Clock) -> None:
         nursery.cancel_scope.cancel()
 
 
-def test_only_a_directory_without_a_past_founds_a_cluster() -> None:
+def test_only_an_unused_state_directory_can_bootstrap_a_cluster() -> None:
     store = MemoryStore("aa")
     journal = Journal(store)
     values = {"member_id": "a", "address": "a:1", "cluster_id": "c1"}
@@ -241,7 +247,9 @@ def test_only_a_directory_without_a_past_founds_a_cluster() -> None:
     assert not bootstrap_cluster(voted, epoch=8, **values)
 
 
-async def test_a_node_on_a_real_disk(tmp_path: Path, autojump_clock: Clock) -> None:
+async def test_node_with_a_sqlite_store_keeps_its_state_across_a_restart(
+    tmp_path: Path, autojump_clock: Clock
+) -> None:
     async with trio.open_nursery() as nursery:
         made = NodeCluster(nursery)
         made.places["a"] = RunningNode("a", SqliteStore(tmp_path))

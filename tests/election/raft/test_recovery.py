@@ -64,7 +64,7 @@ def survivor(store: Store, *, compacted: bool = False) -> Journal:
 # ----------------------------------------------------------------------- with the others alive
 
 
-async def test_the_others_live_on_and_both_clusters_refuse_each_other(
+async def test_recovered_cluster_and_surviving_old_cluster_refuse_each_other(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with node_cluster("b") as (made, leader):
@@ -118,7 +118,7 @@ async def test_the_others_live_on_and_both_clusters_refuse_each_other(
         store.close()
 
 
-async def test_the_new_cluster_never_passes_for_the_old_member() -> None:
+async def test_recovered_node_is_never_accepted_as_the_old_member() -> None:
     """Not even by its incarnation, where an old member forgot its cluster."""
     store = MemoryStore("aa")
     before = survivor(store).incarnation
@@ -133,7 +133,9 @@ async def test_the_new_cluster_never_passes_for_the_old_member() -> None:
         assert "lost its state directory, or another instance" in (why_refused(us, hello) or "")
 
 
-async def test_the_others_come_back_with_new_directories(autojump_clock: Clock) -> None:
+async def test_other_members_rejoin_a_recovered_cluster_with_new_directories(
+    autojump_clock: Clock,
+) -> None:
     async with node_cluster("b", "c") as (made, leader):
         assert leader.node is not None
         await leader.node.propose(b"kept")
@@ -157,7 +159,7 @@ async def test_the_others_come_back_with_new_directories(autojump_clock: Clock) 
 
 
 @pytest.mark.parametrize("compacted", [False, True])
-def test_all_that_was_logged_is_kept_where_it_stood(tmp_path: Path, compacted: bool) -> None:
+def test_recovery_keeps_all_log_entries_at_their_indexes(tmp_path: Path, compacted: bool) -> None:
     store = SqliteStore(tmp_path)
     before = survivor(store, compacted=compacted)
     recover(store, "a", before)
@@ -186,7 +188,7 @@ def test_all_that_was_logged_is_kept_where_it_stood(tmp_path: Path, compacted: b
     store.close()
 
 
-def test_whoever_may_still_be_a_member_elsewhere_is_to_be_declared_dead() -> None:
+def test_recovery_lists_members_whose_removal_is_not_committed() -> None:
     """The last change is not known to be committed: without it c can elect together with b."""
     store = MemoryStore()
     journal = survivor(store)
@@ -201,7 +203,7 @@ def test_whoever_may_still_be_a_member_elsewhere_is_to_be_declared_dead() -> Non
     assert [one.id for one in examine(journal, "a").others] == ["b"]
 
 
-def test_a_member_without_a_vote_can_be_all_that_is_left() -> None:
+def test_cluster_can_be_recovered_from_a_nonvoter() -> None:
     store = MemoryStore()
     journal = Journal(store)
     journal.append(bootstrap_entry(configuration("b", "a")))
@@ -222,7 +224,7 @@ def test_the_epoch_is_above_the_old_one_and_the_wall_clock() -> None:
 # ---------------------------------------------------------------------------------- what is not
 
 
-def test_nothing_is_recovered_where_nothing_is_lost() -> None:
+def test_recovery_is_refused_for_a_non_member_or_the_only_voter() -> None:
     waiting = Journal(MemoryStore())
     with pytest.raises(CommandRefused, match="does not belong to a cluster yet"):
         examine(waiting, "a")
@@ -234,7 +236,7 @@ def test_nothing_is_recovered_where_nothing_is_lost() -> None:
         examine(alone, "a")
 
 
-def test_never_twice() -> None:
+def test_second_recovery_is_refused_and_changes_nothing() -> None:
     store = MemoryStore()
     survivor(store)
     recover(store, "a")
@@ -244,7 +246,7 @@ def test_never_twice() -> None:
     assert store.load() == once
 
 
-def test_what_is_no_store_is_told_without_touching_it(tmp_path: Path) -> None:
+def test_store_check_reports_a_missing_store_and_modifies_nothing(tmp_path: Path) -> None:
     assert "there is no raft.sqlite" in (why_no_store(tmp_path) or "")
     assert list(tmp_path.iterdir()) == []
     store = SqliteStore(tmp_path)

@@ -85,33 +85,35 @@ async def test_a_report_arrives_with_its_age(autojump_clock: Clock) -> None:
     assert (got.via, got.sent_wall) == ("member a", None)
 
 
-async def test_the_agents_own_time_travels_as_an_age(autojump_clock: Clock) -> None:
+async def test_agent_timestamp_is_relayed_as_an_age(autojump_clock: Clock) -> None:
     wall = FakeClock().now().wall
     (got,) = await hand(report("a", sent_wall=wall - 7), LIST, later_s=1.0)
     assert got.sent_wall is not None
     assert got.arrived_wall - got.sent_wall == pytest.approx(8.0)
 
 
-async def test_votes_are_read_by_monitor_where_the_lists_differ(autojump_clock: Clock) -> None:
+async def test_votes_are_matched_by_monitor_id_if_the_monitor_lists_differ(
+    autojump_clock: Clock,
+) -> None:
     (got,) = await hand(report("a"), MonitorList((THREE, TWO, ONE), (0, 1, 2)))
     assert got.votes == bytes((UNKNOWN, DOWN, UP))
     assert texts(got.reasons) == {1: "refused"}
     assert not got.complete, "it says nothing about one of ours"
 
 
-async def test_a_vote_of_an_unknown_kind_is_none(autojump_clock: Clock) -> None:
+async def test_unrecognized_vote_value_is_treated_as_unknown(autojump_clock: Clock) -> None:
     (got,) = await hand(report("a", bytes((9, UP))), LIST)
     assert got.votes == bytes((UNKNOWN, UP))
 
 
-async def test_what_was_handed_over_or_is_found_in_a_store_is_not_handed_on(
+async def test_relayed_and_stored_reports_are_not_relayed_again(
     autojump_clock: Clock,
 ) -> None:
     assert await hand(report("a", via="member c"), LIST) == []
     assert await hand(report("a", stored=True), LIST) == []
 
 
-async def test_the_list_is_told_once_and_whoever_comes_later_is_told_the_newest() -> None:
+async def test_monitor_list_is_sent_once_and_a_new_peer_gets_the_latest_report() -> None:
     said: list[tuple[str, PeerMessage]] = []
     relay = ReportRelay(FakeClock(), lambda peer, aside: said.append((peer, aside)))
     relay.connected("b")
@@ -131,7 +133,7 @@ async def test_the_list_is_told_once_and_whoever_comes_later_is_told_the_newest(
     assert said == []
 
 
-async def test_votes_without_a_list_or_of_another_length_say_nothing() -> None:
+async def test_votes_without_a_monitor_list_or_with_the_wrong_length_are_ignored() -> None:
     relay = ReportRelay(FakeClock(), lambda peer, aside: None)
     relay._monitors = Watchable(LIST)
     handed = RelayedReport("a", bytes((UP,)), 0.0, None, True, {})
@@ -144,7 +146,7 @@ async def test_votes_without_a_list_or_of_another_length_say_nothing() -> None:
 
 
 @pytest.mark.parametrize("age_s", [-1.0, math.nan, math.inf])
-def test_an_age_is_a_number_of_seconds(age_s: float) -> None:
+def test_relayed_report_with_an_invalid_age_is_rejected(age_s: float) -> None:
     data = peers.to_bytes(RelayedReport("a", b"", age_s, None, True, {}))
     with pytest.raises(InvalidValue):
         peers.from_bytes(data)
@@ -153,7 +155,7 @@ def test_an_age_is_a_number_of_seconds(age_s: float) -> None:
 @pytest.mark.parametrize(
     "data", [b"", b"\xc0", peers.to_bytes(["farewell"]), peers.to_bytes(["facts", "x"])]
 )
-def test_what_is_nothing_is_refused(data: bytes) -> None:
+def test_malformed_peer_message_is_rejected(data: bytes) -> None:
     with pytest.raises(InvalidValue, match="invalid peer message"):
         peers.from_bytes(data)
     assert peers.from_bytes(peers.to_bytes(SoftwareInfo("0.1.0", "ab"))) == SoftwareInfo(
@@ -161,7 +163,7 @@ def test_what_is_nothing_is_refused(data: bytes) -> None:
     )
 
 
-async def test_members_hand_reports_to_each_other_and_compare_what_they_decide_by(
+async def test_members_relay_reports_and_alert_on_differing_configs(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -196,7 +198,7 @@ async def test_members_hand_reports_to_each_other_and_compare_what_they_decide_b
         assert ("config-differs", "b") not in a.rows
 
 
-async def test_members_agree_when_all_voters_say_so_now(
+async def test_config_is_agreed_only_while_all_voters_announce_the_same_digest(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """A voter that is not heard, or has not said it over this stream, agrees to nothing."""
@@ -227,7 +229,7 @@ async def test_members_agree_when_all_voters_say_so_now(
         assert b.agreed[-1] == ""
 
 
-async def test_a_member_with_a_mistake_lets_one_with_another_configuration_lead(
+async def test_leader_with_a_config_error_transfers_to_a_member_with_another_config(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a), trio.open_nursery() as nursery:
@@ -260,7 +262,7 @@ def test_the_largest_report_of_the_largest_configuration_fits() -> None:
         assert len(data) < PEER_PAYLOAD_BYTES_MAX / 2
 
 
-async def test_what_is_too_long_to_be_handed_on_is_noted_once(
+async def test_oversized_peer_message_is_dropped_and_logged_once(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (_, a):
@@ -270,7 +272,7 @@ async def test_what_is_too_long_to_be_handed_on_is_noted_once(
         assert noted.startswith("dropped a message of type answered to another member: 2097")
 
 
-async def test_the_checks_of_a_member_that_is_gone_count_no_more(
+async def test_own_report_of_a_disconnected_member_is_marked_as_cut_off(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Those of other agents, which it only handed on, grow old by themselves."""

@@ -17,7 +17,7 @@ Clock = trio.testing.MockClock
 
 
 @pytest.mark.parametrize("restarted", [True, False])
-async def test_who_is_removed_says_so_and_by_whom(
+async def test_removed_member_reports_its_removal_and_who_requested_it(
     autojump_clock: Clock, tmp_path: Path, restarted: bool
 ) -> None:
     """Whoever dialled the stream to it."""
@@ -49,7 +49,7 @@ async def test_who_is_removed_says_so_and_by_whom(
         assert "c was removed from this cluster by eve" in a.rows["raft-refused", "c"]
 
 
-async def test_who_was_away_when_it_was_removed_is_told_at_its_next_start(
+async def test_member_removed_while_down_learns_of_it_at_its_next_start(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """By whoever leads by then, since the others were told; and nothing of it once it is back."""
@@ -86,7 +86,7 @@ async def test_who_was_away_when_it_was_removed_is_told_at_its_next_start(
         assert "c knows of no leader" in await refused(c, "barrier")
 
 
-async def test_a_member_that_is_refused_is_not_called_silent(
+async def test_refused_member_is_not_reported_as_unreachable(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """The refusal says what to do, and stays for as long as it is the newest that is known."""
@@ -111,9 +111,7 @@ async def test_a_member_that_is_refused_is_not_called_silent(
         assert ("raft-refused", "c") not in a.rows
 
 
-async def test_what_is_remembered_of_who_was_taken_out_has_an_end(
-    autojump_clock: Clock, tmp_path: Path
-) -> None:
+async def test_list_of_removed_members_is_bounded(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path) as (_, a):
         for i in range(200):
             a.member._removals.receive(MemberRemoved(f"m{i}", "eve", i, 0.0))

@@ -27,7 +27,7 @@ def places(daemon: RaftDaemon) -> dict[str, str]:
     return {one.id: one.address for one in daemon.member.view().members}
 
 
-async def test_who_is_on_its_way_to_a_vote_is_shown_so(
+async def test_node_catching_up_to_become_a_voter_is_shown_as_staging(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a), trio.open_nursery() as nursery:
@@ -41,7 +41,7 @@ async def test_who_is_on_its_way_to_a_vote_is_shown_so(
 
 
 @pytest.mark.parametrize("address", ["c:1", "c2:1"])
-async def test_who_had_no_vote_before_goes_on_without_one_where_it_was(
+async def test_failed_promotion_leaves_a_nonvoter_at_its_old_address(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, address: str
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a):
@@ -54,7 +54,7 @@ async def test_who_had_no_vote_before_goes_on_without_one_where_it_was(
         assert places(a)["c"] == "c:1"
 
 
-async def test_why_it_got_no_vote_is_said(
+async def test_failed_promotion_reports_its_cause(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a):
@@ -73,7 +73,7 @@ async def test_why_it_got_no_vote_is_said(
         assert suffrages(a) == {"a": "voter", "b": "voter"}
 
 
-async def test_what_cannot_be_seen_to_be_taken_back_is_not_called_so(
+async def test_unconfirmed_rollback_is_not_reported_as_done(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a):
@@ -107,7 +107,7 @@ async def test_handover_that_is_cancelled_while_writes_drain_lets_them_resume(
         assert a.rested == [f"resume {a.lease.term}"]
 
 
-async def test_a_hand_over_that_is_cut_off_leaves_the_lease_and_the_workers(
+async def test_cancelled_handover_keeps_the_lease_and_resumes_the_writers(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -126,7 +126,7 @@ async def test_a_hand_over_that_is_cut_off_leaves_the_lease_and_the_workers(
         assert isinstance(state, StoredState)
 
 
-async def test_who_has_the_log_and_does_not_answer_gets_no_vote(
+async def test_caught_up_but_unresponsive_node_is_not_promoted(
     autojump_clock: Clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with raft_cluster(tmp_path, "b") as (made, a):
@@ -136,7 +136,7 @@ async def test_who_has_the_log_and_does_not_answer_gets_no_vote(
         assert suffrages(a) == {"a": "voter", "b": "voter"}
 
 
-async def test_who_is_alone_disturbs_no_write_for_a_hand_over(
+async def test_transfer_by_the_only_voter_is_refused_without_pausing_writes(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path) as (_, a):

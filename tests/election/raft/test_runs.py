@@ -29,7 +29,7 @@ def takes_part(daemon: RaftDaemon) -> bool:
     return daemon.member_ is not None and daemon.member.view().leader is not None
 
 
-async def test_a_copy_from_before_the_last_start_counts_for_nothing(
+async def test_directory_clone_from_before_the_last_start_is_rejected(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -57,9 +57,7 @@ async def test_a_copy_from_before_the_last_start_counts_for_nothing(
         assert COPY not in a.rows
 
 
-async def test_a_copy_of_a_running_member_is_told_from_it(
-    autojump_clock: Clock, tmp_path: Path
-) -> None:
+async def test_clone_of_a_running_member_is_rejected(autojump_clock: Clock, tmp_path: Path) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
         await trio.sleep(2)
         copy = copied(made)
@@ -78,7 +76,7 @@ async def test_a_copy_of_a_running_member_is_told_from_it(
             await a.raft("add_voter", "b", "copy:1", "0")
 
 
-async def test_rule_5_2_a_process_takes_no_part_while_one_voter_objects(
+async def test_rule_5_2_process_is_not_admitted_while_one_voter_objects(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     """Nor with a voter that does not hear the member itself, and so does not object."""
@@ -96,7 +94,7 @@ async def test_rule_5_2_a_process_takes_no_part_while_one_voter_objects(
 
 
 @pytest.mark.parametrize("later_s", [0.0, 0.3, 0.9])
-async def test_of_two_that_start_at_once_one_takes_part(
+async def test_exactly_one_of_two_clones_started_together_is_admitted(
     autojump_clock: Clock, tmp_path: Path, later_s: float
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -111,7 +109,7 @@ async def test_of_two_that_start_at_once_one_takes_part(
         assert COPY in a.rows
 
 
-async def test_a_directory_that_was_moved_is_the_member(
+async def test_moved_directory_is_accepted_as_the_same_member(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -124,7 +122,7 @@ async def test_a_directory_that_was_moved_is_the_member(
         await a.raft("add_voter", "b", "copy:1", "0")
 
 
-async def test_a_backup_of_a_running_member_is_old_after_an_hour_of_work(
+async def test_backup_of_a_running_member_is_rejected_after_an_hour_of_activity(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
@@ -139,7 +137,7 @@ async def test_a_backup_of_a_running_member_is_old_after_an_hour_of_work(
         assert not takes_part(copy)
 
 
-async def test_a_start_waits_for_nobody_who_does_not_answer(
+async def test_startup_does_not_wait_for_unreachable_members(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):

@@ -76,7 +76,7 @@ CHANGES: tuple[StateChange, ...] = (
 )
 
 
-def test_every_change_is_applied_as_it_was_said() -> None:
+def test_every_change_type_round_trips_and_is_applied() -> None:
     data = to_bytes((*CHANGES, RecordMarkers(("example.org",))), by="n1", wall=77.0)
     assert from_bytes(data) == ("n1", 77.0, (*CHANGES, RecordMarkers(("example.org",))))
     machine = DecisionMachine()
@@ -89,7 +89,7 @@ def test_every_change_is_applied_as_it_was_said() -> None:
     assert (machine.composed, machine.composed_wall) == (1, 77.0)
 
 
-def test_the_guards_memory_is_as_old_as_its_newest_record() -> None:
+def test_guard_state_timestamp_is_that_of_the_latest_decision_record() -> None:
     machine = DecisionMachine()
     machine.apply(3, to_bytes((RECORD,), by="n1", wall=77.0))
     machine.apply(4, to_bytes((SetPause(Pause("", "r", "eve", 2.0)),), by="n2", wall=99.0))
@@ -97,7 +97,7 @@ def test_the_guards_memory_is_as_old_as_its_newest_record() -> None:
     assert (machine.composed, machine.composed_wall) == (1, 77.0)
 
 
-def test_a_snapshot_holds_all_of_it() -> None:
+def test_snapshot_restores_the_complete_state() -> None:
     machine, other = DecisionMachine(), DecisionMachine()
     machine.apply(3, to_bytes((*CHANGES, RecordMarkers(("b", "a"))), by="n1", wall=77.0))
     other.load(machine.save()())
@@ -108,7 +108,7 @@ def test_a_snapshot_holds_all_of_it() -> None:
         other.load(b"nothing of the kind")
 
 
-def test_what_was_said_once_needs_no_announcement_any_more() -> None:
+def test_highest_applied_command_version_is_kept_in_snapshots() -> None:
     """A snapshot remembers it; one of before there were languages knows the first."""
     machine, other = DecisionMachine(), DecisionMachine()
     machine.apply(3, to_bytes(CHANGES, by="n1", wall=1.0))
@@ -124,7 +124,7 @@ def test_what_was_said_once_needs_no_announcement_any_more() -> None:
     assert other.language == 1
 
 
-def test_decisions_can_be_said_to_members_that_know_no_additions() -> None:
+def test_decisions_can_be_encoded_for_members_with_command_version_1() -> None:
     lost = ("www.example.org", "192.0.2.2")
     guard = replace(RECORD.guard, lost={lost: 4.0}, kept_out=frozenset({lost}))
     added = replace(RECORD, guard=guard, places={"example.org": "p1"})
@@ -138,7 +138,7 @@ def test_decisions_can_be_said_to_members_that_know_no_additions() -> None:
     assert other.state.checkpoint.places == {"example.org": "p1"}
 
 
-def test_what_cannot_be_read_changes_nothing() -> None:
+def test_malformed_command_changes_nothing() -> None:
     machine = DecisionMachine()
     good = to_bytes(CHANGES, by="n1", wall=1.0)
     for bad in (b"", b"\x00", good[:-1], good + b"\x00", good.replace(b"settle", b"sattle")):
@@ -152,7 +152,7 @@ def long_command() -> tuple[PutInForce, tuple[bytes, ...]]:
     return newest, split_command(to_bytes((newest,), by="n1", wall=1.0), by="n1", wall=1.0)
 
 
-def test_a_long_command_is_in_force_with_its_last_part() -> None:
+def test_split_command_takes_effect_with_its_last_part() -> None:
     newest, parts = long_command()
     assert len(parts) > 2
     assert max(map(len, parts)) < COMMAND_BYTES_MAX
@@ -167,7 +167,7 @@ def test_a_long_command_is_in_force_with_its_last_part() -> None:
     assert machine.apply(9, parts[-1]).checkpoint.precedent == newest.precedent
 
 
-def test_of_a_long_command_that_was_cut_off_nothing_counts() -> None:
+def test_incomplete_split_command_has_no_effect() -> None:
     newest, parts = long_command()
     machine = DecisionMachine()
     for part in parts[:-1]:
@@ -184,7 +184,7 @@ def test_of_a_long_command_that_was_cut_off_nothing_counts() -> None:
     assert machine.state.checkpoint.precedent == newest.precedent
 
 
-async def test_what_is_learned_waits_until_all_members_know_plain_addresses(
+async def test_auto_detected_checks_are_stored_only_once_all_members_support_them(
     autojump_clock: trio.testing.MockClock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The language that they share stays: a member can go back to the release before."""

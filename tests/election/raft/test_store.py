@@ -66,7 +66,7 @@ def written(directory: Path, count: int = 12) -> StoredMember:
 # ------------------------------------------------------------------------------- what it keeps
 
 
-def test_a_first_start_mints_an_incarnation_that_stays(tmp_path: Path) -> None:
+def test_first_start_creates_a_unique_persistent_incarnation_id(tmp_path: Path) -> None:
     first = read(tmp_path)
     assert (first.hard_state, first.entries, first.snapshot) == (HardState(), (), None)
     assert len(bytes.fromhex(first.incarnation)) == 8
@@ -89,7 +89,7 @@ def test_a_store_that_is_in_use_can_be_copied(tmp_path: Path) -> None:
     assert read(copy).entries == (*stored.entries, Entry(command(12), 12, 3))
 
 
-def test_where_nothing_is_stored_there_is_nothing_to_copy(tmp_path: Path) -> None:
+def test_copying_a_missing_store_creates_nothing(tmp_path: Path) -> None:
     copy_store(tmp_path / "never made", tmp_path)
     assert [*tmp_path.iterdir()] == []
 
@@ -108,7 +108,7 @@ def _add(journal: Journal, member: Member) -> None:
     journal.append(Entry(configuration_command(change), journal.last + 1, 3))
 
 
-def test_runs_are_kept_of_this_directory_and_of_members(tmp_path: Path) -> None:
+def test_run_ids_of_this_directory_and_of_members_are_persisted(tmp_path: Path) -> None:
     written(tmp_path)
     journal = Journal(SqliteStore(tmp_path))
     _add(journal, Member("b", "b:1", "voter", "bb"))
@@ -127,7 +127,7 @@ def test_runs_are_kept_of_this_directory_and_of_members(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("commits", "left"), [(1, 2 * FORGET_ENTRIES_MAX), (3, 6)])
-def test_a_long_log_goes_in_steps(tmp_path: Path, commits: int, left: int) -> None:
+def test_long_log_is_deleted_in_batches(tmp_path: Path, commits: int, left: int) -> None:
     """A commit that deleted all of it at once would hold up heartbeats."""
     journal = Journal(SqliteStore(tmp_path))
     journal.set_term(3, "b")
@@ -143,7 +143,7 @@ def test_a_long_log_goes_in_steps(tmp_path: Path, commits: int, left: int) -> No
     assert len(read(tmp_path).entries) == left
 
 
-def test_writes_go_through_a_log_that_is_synced_each_time(tmp_path: Path) -> None:
+def test_database_uses_wal_with_full_sync_and_exclusive_locking(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path)
     ask = store._database.execute
     assert ask("pragma journal_mode").fetchone() == ("wal",)
@@ -152,12 +152,12 @@ def test_writes_go_through_a_log_that_is_synced_each_time(tmp_path: Path) -> Non
     store.close()
 
 
-def test_only_the_owner_can_read_it(tmp_path: Path) -> None:
+def test_database_file_is_readable_only_by_its_owner(tmp_path: Path) -> None:
     read(tmp_path)
     assert (tmp_path / DATABASE_NAME).stat().st_mode & 0o777 == 0o600
 
 
-def test_a_second_start_on_the_same_ground_is_refused(tmp_path: Path) -> None:
+def test_opening_a_store_that_is_in_use_is_refused(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path)
     with pytest.raises(StoreError, match="in use by another process"):
         SqliteStore(tmp_path)
@@ -165,7 +165,7 @@ def test_a_second_start_on_the_same_ground_is_refused(tmp_path: Path) -> None:
     read(tmp_path)
 
 
-def test_a_closed_store_takes_nothing(tmp_path: Path) -> None:
+def test_closed_store_refuses_writes(tmp_path: Path) -> None:
     journal = Journal(SqliteStore(tmp_path))
     journal.close()
     with pytest.raises(StoreError, match="closed"):
@@ -208,13 +208,13 @@ def test_kill_9_loses_nothing_that_was_durable(tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_kill_9_over_and_over(tmp_path: Path) -> None:
+def test_repeated_kill_9_loses_nothing_that_was_durable(tmp_path: Path) -> None:
     rng = random.Random(4)
     for _ in range(200):
         kill_and_look(tmp_path, rng.randrange(1, 150))
 
 
-def test_a_full_disk_fails_and_nothing_is_in_force(tmp_path: Path) -> None:
+def test_write_to_a_full_disk_fails_and_is_not_applied(tmp_path: Path) -> None:
     with start_writer(tmp_path, "150000") as process:
         output, _ = process.communicate()
     *said, failed, refused = output.splitlines()
@@ -232,7 +232,7 @@ def test_a_full_disk_fails_and_nothing_is_in_force(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------------- torn, rotten
 
 
-def test_a_log_of_writes_that_is_torn_anywhere_leaves_a_whole_past(tmp_path: Path) -> None:
+def test_wal_truncated_at_any_point_recovers_to_an_earlier_commit(tmp_path: Path) -> None:
     store = SqliteStore(tmp_path)
     journal = Journal(store)
     pasts: list[tuple[Entry, ...]] = [()]
@@ -264,7 +264,7 @@ def flipped(directory: Path, at: int) -> Path:
     return rotten
 
 
-def test_a_rotten_bit_is_refused_or_harmless(tmp_path: Path) -> None:
+def test_flipped_bit_is_detected_or_harmless(tmp_path: Path) -> None:
     stored = written(tmp_path)
     size = (tmp_path / DATABASE_NAME).stat().st_size
     rng = random.Random(1)

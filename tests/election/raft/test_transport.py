@@ -42,7 +42,9 @@ from tests.patience import PATIENCE_S
 # ------------------------------------------------------------------------------------- together
 
 
-async def test_two_members_greet_and_speak(autojump_clock: trio.testing.MockClock) -> None:
+async def test_two_members_connect_and_exchange_messages(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with network() as net:
         a, b = await net.add("a"), await net.add("b")
         b.set_peers({"a": "a"})
@@ -85,7 +87,7 @@ async def test_a_stream_that_ends_is_dialled_again(autojump_clock: trio.testing.
         assert net.drivers["a"].told == told
 
 
-async def test_who_is_no_peer_any_more_is_not_dialled(
+async def test_removed_peer_is_disconnected_and_not_redialled(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
@@ -99,7 +101,9 @@ async def test_who_is_no_peer_any_more_is_not_dialled(
         assert len(net.dialled) == 1
 
 
-async def test_attempts_grow_rarer_and_go_on(autojump_clock: trio.testing.MockClock) -> None:
+async def test_dial_attempts_back_off_and_never_stop(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with network() as net:
         b = await net.add("b")
         b.set_peers({"a": "nowhere"})
@@ -113,7 +117,7 @@ async def test_attempts_grow_rarer_and_go_on(autojump_clock: trio.testing.MockCl
 # ---------------------------------------------------------------------------------- one stream
 
 
-async def test_the_newest_stream_wins_and_the_older_is_not_heard_any_more(
+async def test_newer_stream_from_a_peer_replaces_the_older_one(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
@@ -159,7 +163,7 @@ async def test_bytes_that_wait_on_an_older_stream_are_dropped(
 # ------------------------------------------------------------------------------------- bounds
 
 
-async def test_a_full_queue_ends_the_stream(autojump_clock: trio.testing.MockClock) -> None:
+async def test_full_send_queue_closes_the_stream(autojump_clock: trio.testing.MockClock) -> None:
     async with network() as net:
         a = await net.add("a")
         await read_frame(await raw(a, net.nursery, "b"))
@@ -201,7 +205,9 @@ async def test_after_the_greeting_messages_may_be_large(
         assert net.drivers["b"].told[-1] == ("a", large)
 
 
-async def test_messages_to_nobody_are_gone(autojump_clock: trio.testing.MockClock) -> None:
+async def test_messages_to_a_disconnected_peer_are_dropped(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with network() as net:
         a = await net.add("a")
         a.send("b", StaleTerm(1))
@@ -225,7 +231,7 @@ async def test_messages_to_nobody_are_gone(autojump_clock: trio.testing.MockCloc
         MAGIC[:3],
     ],
 )
-async def test_what_is_no_greeting_ends_the_stream(
+async def test_invalid_greeting_closes_the_stream(
     data: bytes, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with network() as net:
@@ -238,7 +244,7 @@ async def test_what_is_no_greeting_ends_the_stream(
         assert net.drivers["a"].told == []
 
 
-async def test_bytes_that_were_read_already_are_the_begin(
+async def test_accept_treats_bytes_already_read_as_the_start_of_the_greeting(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
@@ -252,7 +258,7 @@ async def test_bytes_that_were_read_already_are_the_begin(
             assert greeting_from_bytes(await read_frame(ours)) == identity("a").hello("b")
 
 
-async def test_greetings_under_way_are_bounded_and_who_is_new_gets_in(
+async def test_pending_greetings_are_limited_by_closing_the_oldest(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
@@ -271,7 +277,7 @@ async def test_greetings_under_way_are_bounded_and_who_is_new_gets_in(
         assert trio.current_time() < GREETING_S
 
 
-async def test_strangers_with_a_stream_are_bounded_and_the_newest_stay(
+async def test_streams_from_unknown_peers_are_limited_by_closing_the_oldest(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     """Whoever waits to be added does not know yet who will add it."""
@@ -288,7 +294,7 @@ async def test_strangers_with_a_stream_are_bounded_and_the_newest_stay(
 @pytest.mark.parametrize(
     "data", [frame(b"\x80"), (MESSAGE_BYTES_MAX + 1).to_bytes(4, "big"), frame(b"x" * 5000)]
 )
-async def test_what_is_no_message_ends_the_stream_and_is_told(
+async def test_invalid_message_closes_the_stream_and_is_reported(
     data: bytes, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with network() as net:
@@ -305,7 +311,7 @@ async def test_what_is_no_message_ends_the_stream_and_is_told(
 # ---------------------------------------------------------------------------------------- TCP
 
 
-async def test_members_meet_over_real_sockets() -> None:
+async def test_members_connect_over_real_sockets() -> None:
     async with trio.open_nursery() as nursery:
         a = Transport(driver_a := Driver(identity("a")), rng=random.Random(1))
         b = Transport(Driver(identity("b")), rng=random.Random(1))

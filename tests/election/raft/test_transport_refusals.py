@@ -17,7 +17,7 @@ from tests.election.raft.stage import configuration
 # ----------------------------------------------------------------------------------- refusals
 
 
-async def test_who_is_refused_hears_why_and_so_do_we(
+async def test_refusal_reason_is_reported_on_both_ends(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
@@ -32,7 +32,9 @@ async def test_who_is_refused_hears_why_and_so_do_we(
         assert ("connected", "b") not in net.drivers["a"].told
 
 
-async def test_whom_we_dialled_is_judged_too(autojump_clock: trio.testing.MockClock) -> None:
+async def test_dialling_side_also_validates_its_peer(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with network() as net:
         await net.add("a")
         net.drivers["a"].us = replace(identity("a"), configuration=configuration("ab"))
@@ -50,7 +52,7 @@ async def test_whom_we_dialled_is_judged_too(autojump_clock: trio.testing.MockCl
 
 
 @pytest.mark.parametrize("proved", [True, False])
-async def test_only_who_proves_itself_hears_that_it_was_removed(
+async def test_only_an_authenticated_peer_is_informed_of_its_removal(
     autojump_clock: trio.testing.MockClock, proved: bool
 ) -> None:
     async with network() as net:
@@ -64,7 +66,9 @@ async def test_only_who_proves_itself_hears_that_it_was_removed(
         assert (failure.spoken, failure.removed) == (True, proved)
 
 
-async def test_another_id_at_the_address_is_named(autojump_clock: trio.testing.MockClock) -> None:
+async def test_wrong_member_id_at_an_address_is_reported(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with network() as net:
         await net.add("a")
         b = await net.add("b")
@@ -75,7 +79,9 @@ async def test_another_id_at_the_address_is_named(autojump_clock: trio.testing.M
         )
 
 
-async def test_a_certificate_has_to_prove_the_id(autojump_clock: trio.testing.MockClock) -> None:
+async def test_peer_certificate_must_match_the_member_id(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     def of_c_only(_: trio.abc.Stream, one: str) -> str | None:
         return None if one == "c" else f"the certificate is for 'c', not for {one!r}"
 
@@ -95,7 +101,7 @@ async def test_a_certificate_has_to_prove_the_id(autojump_clock: trio.testing.Mo
         assert "does not identify a" in net.drivers["b"].sentences()[0]
 
 
-async def test_who_answers_under_another_name_is_hung_up_on(
+async def test_peer_that_responds_with_another_id_is_disconnected(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
@@ -113,7 +119,9 @@ async def test_who_answers_under_another_name_is_hung_up_on(
         assert b.peers == frozenset()
 
 
-async def test_a_silent_address_is_given_up(autojump_clock: trio.testing.MockClock) -> None:
+async def test_dial_to_an_unresponsive_address_times_out(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     async with network() as net:
         b = await net.add("b")
         streams = []
@@ -133,7 +141,7 @@ async def test_a_silent_address_is_given_up(autojump_clock: trio.testing.MockClo
 # -------------------------------------------------------------------------------------- probes
 
 
-async def test_a_probe_learns_who_answers_and_leaves_no_stream(
+async def test_probe_returns_the_peer_identity_and_leaves_no_stream_open(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     async with network() as net:
@@ -150,7 +158,7 @@ async def test_a_probe_learns_who_answers_and_leaves_no_stream(
     ("peer", "address", "sentence"),
     [("c", "a", "This is a, not c"), ("a", "nowhere", "cannot be reached")],
 )
-async def test_a_probe_that_finds_nobody_says_so(
+async def test_failed_probe_reports_the_reason(
     peer: str, address: str, sentence: str, autojump_clock: trio.testing.MockClock
 ) -> None:
     async with network() as net:
