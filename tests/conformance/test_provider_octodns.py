@@ -113,9 +113,11 @@ class TestOctodnsProviderWithBind:
     test_broken_zone = ProviderSuite.test_broken_zone_is_an_error_and_not_empty
     test_conflict = ProviderSuite.test_change_since_the_preparation_is_a_conflict
     test_write = ProviderSuite.test_write_does_exactly_what_the_plan_says
-    test_removal = ProviderSuite.test_rrset_can_be_removed_and_return
+    test_removal = ProviderSuite.test_rrset_can_be_deleted_and_recreated
     test_fence_is_taken = FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out
-    test_fence_touches_nothing_else = FenceSuite.test_nothing_else_is_touched
+    test_fence_touches_nothing_else = (
+        FenceSuite.test_marker_operations_leave_other_records_unchanged
+    )
 
     @pytest.fixture
     def bench(self, named: StartNamed) -> BindBench:
