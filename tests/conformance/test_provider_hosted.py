@@ -24,15 +24,19 @@ def bench(request: pytest.FixtureRequest, host: Host[Any]) -> HostedBench[Any]:
 
 
 class TestHostedServices:
-    test_broken_zone = ProviderSuite.test_broken_zone_is_an_error_and_not_empty
-    test_unknown_zone = ProviderSuite.test_unknown_zone_is_an_error_and_not_empty
-    test_write = ProviderSuite.test_write_does_exactly_what_the_plan_says
-    test_removal = ProviderSuite.test_rrset_can_be_deleted_and_recreated
-    test_readiness = ProviderSuite.test_first_withdrawal_succeeds_if_the_readiness_check_passes
-    test_quiet_minute = (
+    test_broken_zone_is_an_error = ProviderSuite.test_broken_zone_is_an_error_and_not_empty
+    test_unknown_zone_is_an_error = ProviderSuite.test_unknown_zone_is_an_error_and_not_empty
+    test_write_matches_the_plan = ProviderSuite.test_write_does_exactly_what_the_plan_says
+    test_rrset_can_be_deleted_and_recreated = ProviderSuite.test_rrset_can_be_deleted_and_recreated
+    test_withdrawal_succeeds_if_ready = (
+        ProviderSuite.test_first_withdrawal_succeeds_if_the_readiness_check_passes
+    )
+    test_writes_converge = (
         ConvergenceSuite.test_no_further_write_follows_within_a_minute_of_each_change
     )
-    test_fence_is_taken = FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out
+    test_newer_token_fences_out_the_older = (
+        FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out
+    )
 
 
 @pytest.mark.long

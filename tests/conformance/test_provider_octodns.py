@@ -110,11 +110,15 @@ class TestOctodnsProviderWithYaml(ProviderSuite, FenceSuite):
 class TestOctodnsProviderWithBind:
     """What an answer or a write of the class itself can spoil."""
 
-    test_broken_zone = ProviderSuite.test_broken_zone_is_an_error_and_not_empty
-    test_conflict = ProviderSuite.test_change_since_the_preparation_is_a_conflict
-    test_write = ProviderSuite.test_write_does_exactly_what_the_plan_says
-    test_removal = ProviderSuite.test_rrset_can_be_deleted_and_recreated
-    test_fence_is_taken = FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out
+    test_broken_zone_is_an_error = ProviderSuite.test_broken_zone_is_an_error_and_not_empty
+    test_concurrent_edit_is_a_conflict = (
+        ProviderSuite.test_change_since_the_preparation_is_a_conflict
+    )
+    test_write_matches_the_plan = ProviderSuite.test_write_does_exactly_what_the_plan_says
+    test_rrset_can_be_deleted_and_recreated = ProviderSuite.test_rrset_can_be_deleted_and_recreated
+    test_newer_token_fences_out_the_older = (
+        FenceSuite.test_a_newer_token_takes_over_and_shuts_the_older_one_out
+    )
     test_fence_touches_nothing_else = (
         FenceSuite.test_marker_operations_leave_other_records_unchanged
     )
