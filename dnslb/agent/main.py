@@ -1,7 +1,7 @@
-"""``dnslb agent``: from a command line to a running agent, and its exit code.
+"""The entry point of ``dnslb agent``: parses the options, sets up logging and runs the agent.
 
-Exit 0 when it was told to stop (SIGTERM, SIGINT) or asked for its usage; 1 for wrong flags and
-files, with one sentence for each. Nothing that a network does ends it.
+It exits with 0 after SIGTERM, SIGINT or ``--help``, and with 1 for invalid flags or files, printing
+one line per error. Network failures never make it exit.
 """
 
 from __future__ import annotations
@@ -38,13 +38,13 @@ from dnslb.net.tls import ReloadingContext, TlsError, TlsFiles, client_context
 from dnslb.sources.prober.prober import Prober
 
 REPORT_MAX_AGE_S = 45.0
-"""After which the original and dnslb, unless told otherwise, no longer trust a report."""
+"""The default age at which both the Go dnslb and this one stop counting a report."""
 
 log = logging.getLogger(__name__)
 
 
 def run(argv: Sequence[str]) -> int:
-    """Runs an agent with the arguments after ``dnslb agent``; returns its exit code."""
+    """Run an agent with the arguments that follow ``dnslb agent``, and return its exit code."""
     if asks_for_help(argv):
         print(HELP_PAGE.render())
         return 0
@@ -102,7 +102,7 @@ async def _run(options: Options, context: ReloadingContext) -> None:
                 await nursery.start(_serve_metrics, options.metrics, prober)
             nursery.start_soon(agent.run)
             log.info("agent %s started", options.name)
-            # Whether anybody is in reach is no part of being ready: an agent waits for that itself.
+            # Readiness does not depend on reaching an upstream; the agent keeps retrying by itself.
             await notifier.insist_ready(agent.described())
             nursery.start_soon(notifier.run, agent.described)
             async for number in signals:
@@ -117,7 +117,7 @@ async def _serve_metrics(
     prober: Prober,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Raises `ListenError`."""
+    """Serve the agent's metrics and health endpoints until cancelled. Raises `ListenError`."""
     counts = prober.counts
     counters = Counters(checks=lambda: Checks(counts.started, counts.missed, prober.held))
     host, port = address
@@ -136,7 +136,7 @@ async def _serve_metrics(
 
 
 class _LateChecks:
-    """Logs that checks come late once, and that they are in time again."""
+    """Logs once when checks fall behind schedule, and once when they catch up."""
 
     def __init__(self) -> None:
         self._are_late = False
@@ -156,7 +156,7 @@ def _refuse(sentences: Sequence[str]) -> int:
 
 
 def _open_files(files: TlsFiles, findings: Findings) -> ReloadingContext | None:
-    """None if there are none, or they are wrong, which is noted."""
+    """Load the TLS files; return None if none are given, or after recording an error."""
     if files == TlsFiles():
         return None
     try:
@@ -167,7 +167,7 @@ def _open_files(files: TlsFiles, findings: Findings) -> ReloadingContext | None:
 
 
 class _TextFormatter(logging.Formatter):
-    """``dated``: with the time."""
+    """Formats log records as plain text, with a timestamp if ``dated``."""
 
     def __init__(self, dated: bool) -> None:
         super().__init__()
@@ -179,7 +179,7 @@ class _TextFormatter(logging.Formatter):
 
 
 class _JsonFormatter(logging.Formatter):
-    """One object per line, with healthagent's keys."""
+    """Formats each log record as one JSON object, with the Go healthagent's keys."""
 
     def format(self, record: logging.LogRecord) -> str:
         entry = {"time": _at(record), "level": record.levelname.lower()}
