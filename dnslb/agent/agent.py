@@ -83,7 +83,7 @@ class Link:
             return failure
         if self.announced is None:
             return None
-        told = "told of" if self.posts else "not told yet of"
+        told = "reported on" if self.posts else "not yet reported on"
         return f"{self.name}: {told} {len(self.announced.monitors)} monitors"
 
     async def sync(self) -> bool:
@@ -326,13 +326,13 @@ class ResolvedUpstream:
         }
         for address, absences in self._absences.items():
             if absences >= (ABSENCES_MAX if self._links[address].works else 2):
-                log.info("%s: %s has left DNS and is no longer told", self.url, address)
+                log.info("%s: %s is no longer in DNS; stopped reporting to it", self.url, address)
                 del self._links[address]
                 self._scopes.pop(address).cancel()
         new = [address for address in dict.fromkeys(found) if address not in self._links]
         taken = new[: max(0, ADDRESSES_MAX - len(self._links))]
         for address in taken:
-            log.info("%s: %s is told from now on", self.url, address)
+            log.info("%s: reporting to %s", self.url, address)
             self._links[address] = self._open_link(address)
             self._scopes[address] = trio.CancelScope()
         before, self._left_out = self._left_out, len(new) - len(taken)
@@ -342,13 +342,15 @@ class ResolvedUpstream:
 
     def _left_out_sentence(self) -> str:
         return (
-            f"{self.url}: {self._left_out} more addresses are not told: "
-            f"at most {ADDRESSES_MAX} of one name are"
+            f"{self.url}: not reporting to {self._left_out} more addresses: the limit is "
+            f"{ADDRESSES_MAX} per host name"
         )
 
     def _note_failure(self, error: NotResolved) -> None:
         known = len(self._links)
-        stays = f"the {known} addresses known before are told" if known else "nobody is told"
+        stays = (
+            f"reporting to the {known} addresses known before" if known else "no reports are sent"
+        )
         sentence = f"{self.url}: the host name cannot be resolved: {error}; {stays} meanwhile"
         if sentence != self._failure:
             log.warning("%s", sentence)

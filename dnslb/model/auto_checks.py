@@ -62,7 +62,7 @@ _TOLD_MAX = 3
 _CERTIFICATE_KINDS: frozenset[ReasonKind] = frozenset(
     {"certificate", "certificate-name", "certificate-expired"}
 )
-_DISPUTED = Reason("other", "answers only some of the agents")
+_DISPUTED = Reason("other", "responds to only some of the agents")
 
 
 class Seen(NamedTuple):
@@ -101,7 +101,7 @@ class Seen(NamedTuple):
             return f"{self.protocol} {self.problem}"
         text = f"{self.protocol} {self.status}"
         if self.status in UNKNOWN_HERE:
-            return f"{text}, as for a name that it does not know"
+            return f"{text} (unknown host name)"
         return f"{text} to {self.leads_to}" if self.leads_to else text
 
 
@@ -283,10 +283,13 @@ def endpoints_of(server: Endpoint, way: Way) -> tuple[Endpoint, ...]:
 def checked_by(name: str, way: Way) -> str:
     """Return the event log message that describes the auto-detected check of ``name``."""
     if way.protocol == "tcp":
-        return f"{name} is checked by port {way.port} alone, since no answer there can be judged"
+        return (
+            f"{name} uses a TCP check on port {way.port} only: its HTTP responses cannot be "
+            "evaluated"
+        )
     also = f", and {way.status} is healthy" if way.status != 200 else ""
     also += f", and so is a redirect to {way.leads_to}" if way.leads_to else ""
-    return f"{name} is checked as visitors use it: {way.protocol}://{name}/{also}"
+    return f"{name} uses the auto-detected check {way.protocol}://{name}/{also}"
 
 
 _NO_VISITS = Visits()
@@ -424,7 +427,7 @@ def told(name: str, seen: Iterable[Seen]) -> str:
         by_host.setdefault(one.host, []).append(str(one))
     rows = [f"{host}: {', '.join(texts)}" for host, texts in by_host.items()]
     more = [f"and {len(rows) - _TOLD_MAX} more"] if len(rows) > _TOLD_MAX else []
-    return f"no server shows {name} to visitors ({'; '.join([*rows[:_TOLD_MAX], *more])})"
+    return f"no server returns a working page for {name} ({'; '.join([*rows[:_TOLD_MAX], *more])})"
 
 
 def next_step(seen: Iterable[Seen]) -> str:
@@ -434,7 +437,7 @@ def next_step(seen: Iterable[Seen]) -> str:
     if any(one.status in UNKNOWN_HERE for one in seen):
         return "add the name to the configuration of the servers, or set host-header"
     if any(one.status >= 500 for one in seen):
-        return "look at the logs of the servers: they answer with an error"
+        return "check the servers' logs: they return an HTTP error"
     if "certificate-name" in kinds:
         return "give the servers a certificate for this name, or set server-name to the name in it"
     if "certificate-expired" in kinds:
@@ -442,11 +445,11 @@ def next_step(seen: Iterable[Seen]) -> str:
     if "certificate" in kinds:
         return 'name the CA of the servers: ca = "/path/to/ca.pem"'
     if any(one.answers for one in seen):
-        return "nothing, if it is enough that the port takes connections"
+        return "no action is needed if a TCP check of the port is sufficient"
     host = seen[0].host if seen else "192.0.2.1"
     host = f"[{host}]" if ":" in host else host
-    wall = "if a firewall keeps the agents out, open it; " if "timeout" in kinds else ""
+    wall = "if a firewall blocks the agents, open it; " if "timeout" in kinds else ""
     return (
-        f"{wall}if it is no web site, say how to check it: "
-        f"smtp://{host}, ssh://{host} or tcp://{host}:PORT"
+        f"{wall}if this is not a website, specify the check: smtp://{host}, ssh://{host} or "
+        f"tcp://{host}:PORT"
     )

@@ -35,9 +35,9 @@ def pitfalls(
     if address := next((one for one in addresses if one in _ONLY_HERE), None):
         yield Pitfall(
             "loopback-published",
-            f"{lb.name} is published with {address}, which leads visitors to their own machines",
-            "give each endpoint the address for visitors, such as "
-            '{ monitor = "http://127.0.0.1:8080/", address = "192.0.2.1" }',
+            f"{lb.name} is published with {address}, which points clients to their own machines",
+            "give each endpoint an address that clients can reach, such as { monitor = "
+            '"http://127.0.0.1:8080/", address = "192.0.2.1" }',
         )
     for source in lb.sources:
         place = source.place.removesuffix(".")

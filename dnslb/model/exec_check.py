@@ -25,9 +25,7 @@ _URL = re.compile(r"exec://(\[[^\]]*\]|[^/:\[\]]+)(?::(\d{1,5}))?(/.+)")
 def split_exec_url(url: str) -> tuple[str, int, str]:
     """Return the host, port (0 if omitted) and command of an exec URL, or raise `InvalidValue`."""
     if (match := _URL.fullmatch(url)) is None:
-        raise InvalidValue(
-            f"{url[:80]!r} is no command with its endpoint: expected {EXPECTED_COMMAND}"
-        )
+        raise InvalidValue(f"{url[:80]!r} is not a valid exec check: expected {EXPECTED_COMMAND}")
     return match[1].removeprefix("[").removesuffix("]"), int(match[2] or 0), match[3]
 
 
@@ -41,7 +39,7 @@ def arguments_of(command: str, host: str, port: int) -> tuple[str, ...]:
             f"a command has at most {COMMAND_LENGTH_MAX} characters, all of them printable"
         )
     if "{port}" in command and not port:
-        raise InvalidValue(f"{{port}} stands for nothing: expected {EXPECTED_COMMAND}")
+        raise InvalidValue(f"{{port}} is used, but no port is given: expected {EXPECTED_COMMAND}")
     try:
         arguments = shlex.split(command)
     except ValueError as error:

@@ -66,7 +66,7 @@ class HttpOptions:
             raise InvalidValue("a header is listed twice")
         for name, value in self.headers:
             if not _HEADER_NAME.fullmatch(name):
-                raise InvalidValue(f"{name[:80]!r} is no name of a header")
+                raise InvalidValue(f"{name[:80]!r} is not a valid header name")
             if (why := _OURS.get(name.lower())) is not None:
                 raise InvalidValue(f"the header {name} cannot be set here: {why}")
             if not _HEADER_VALUE.fullmatch(value.value):
@@ -74,14 +74,14 @@ class HttpOptions:
         if len(self.body) > BODY_LENGTH_MAX:
             raise InvalidValue(f"body has more than {BODY_LENGTH_MAX} characters")
         if self.body and self.method == "HEAD":
-            raise InvalidValue("the answer to HEAD has no body that could be searched")
+            raise InvalidValue("body cannot be used with HEAD, whose response has no body")
         if (expression := self.expression) is not None:
             if not expression:
-                raise InvalidValue(f"there is no expression behind {EXPRESSION}")
+                raise InvalidValue(f"the regular expression after {EXPRESSION} is empty")
             try:
                 re.compile(expression)
             except (re.error, OverflowError, RecursionError) as error:
-                raise InvalidValue(f"this is no regular expression: {error}") from error
+                raise InvalidValue(f"invalid regular expression: {error}") from error
 
     def fingerprint(self) -> str:
         """Return the text that digests hash; see `dnslb.model.fingerprint`."""

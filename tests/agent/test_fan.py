@@ -65,7 +65,7 @@ async def test_each_address_is_told(start: Start, autojump_clock: MockClock) -> 
     assert replicas.at(A).said == replicas.at(B).said == ["U", "D"]
     assert stage.source.lists[-1].monitors == (ONE,)
     assert stage.agent.described() == (
-        f"https://lb/ at {A}: told of 1 monitors; https://lb/ at {B}: told of 1 monitors"
+        f"https://lb/ at {A}: reported on 1 monitors; https://lb/ at {B}: reported on 1 monitors"
     )
 
 
@@ -142,7 +142,7 @@ async def test_a_failing_resolver_keeps_the_last_addresses(
     assert replicas.at(A).said[-1] == replicas.at(B).said[-1] == "U"
     sentence = (
         "https://lb/: the host name cannot be resolved: name or service not known; "
-        "the 2 addresses known before are told meanwhile"
+        "reporting to the 2 addresses known before meanwhile"
     )
     assert warnings(caplog) == [sentence]
     assert stage.agent.described().startswith(sentence)
@@ -157,7 +157,7 @@ async def test_a_name_that_is_not_known_yet_is_asked_for_until_it_is(
     replicas = Replicas(A)
     replicas.resolver.failing = "name or service not known"
     stage = await start(fans=[replicas.fan])
-    assert stage.agent.described().endswith("not known; nobody is told meanwhile")
+    assert stage.agent.described().endswith("not known; no reports are sent meanwhile")
     await trio.sleep(60)
     gaps = gaps_of(replicas.resolver.asked_at)
     assert gaps[0] == pytest.approx(0.5)
@@ -217,7 +217,7 @@ async def test_the_number_of_addresses_is_bounded(
     assert list(replicas.opened) == many[:ADDRESSES_MAX]
     assert {len(made) for made in replicas.opened.values()} == {1}
     assert warnings(caplog) == [
-        "https://lb/: 3 more addresses are not told: at most 16 of one name are"
+        "https://lb/: not reporting to 3 more addresses: the limit is 16 per host name"
     ]
     assert stage.agent.described().endswith(warnings(caplog)[0])
     # Who leaves makes room.

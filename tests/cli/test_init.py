@@ -94,7 +94,7 @@ def test_names_that_need_a_person() -> None:
     )
     assert "old.example.org is a CNAME for www.example.org, so it cannot have address" in text
     assert "new.example.org is not in DNS yet: enter the addresses of its servers" in text
-    assert "no server shows gone.example.org to visitors" in text
+    assert "no server returns a working page for gone.example.org" in text
     text = text_of(Site("www.example.org", PLACE, Standing(proxy="Cloudflare")))
     assert "is proxied by Cloudflare, so DNS shows only the proxy's addresses: enter" in text
 

@@ -32,13 +32,13 @@ def test_the_example_of_the_reference(loader: Loader) -> None:
     [
         (
             '"exec:///bin/true"',
-            "'exec:///bin/true' is no command with its endpoint: expected exec:",
+            "'exec:///bin/true' is not a valid exec check: expected exec:",
         ),
         (
             '"exec://192.0.2.1"',
-            "'exec://192.0.2.1' is no command with its endpoint: expected exec:",
+            "'exec://192.0.2.1' is not a valid exec check: expected exec:",
         ),
-        ('"exec://192.0.2.1/bin/x {port}"', "{port} stands for nothing: expected exec:"),
+        ('"exec://192.0.2.1/bin/x {port}"', "{port} is used, but no port is given: expected exec:"),
         (
             '"exec://192.0.2.1/bin/x \'a"',
             'the command "/bin/x \'a" cannot be split: No closing quotation',

@@ -40,13 +40,16 @@ def test_the_example_of_the_reference(loader: Loader) -> None:
     ("written", "sentence"),
     [
         ('method = "PUT"', ".method: expected GET, HEAD, OPTIONS or POST, found 'PUT'"),
-        ('method = "HEAD"\nbody = "x"', ": the answer to HEAD has no body that could be searched"),
+        (
+            'method = "HEAD"\nbody = "x"',
+            ": body cannot be used with HEAD, whose response has no body",
+        ),
         ("headers = 5", ".headers: expected a list, found 5"),
         (
             "headers = { X = 5 }",
             f".headers: expected {HEADERS.expected}, found 5",
         ),
-        ('headers = { "A B" = "x" }', ".headers: 'A B' is no name of a header"),
+        ('headers = { "A B" = "x" }', ".headers: 'A B' is not a valid header name"),
         (
             'headers = { Host = "x" }',
             ".headers: the header Host cannot be set here: it is set by host-header",
@@ -68,13 +71,13 @@ def test_the_example_of_the_reference(loader: Loader) -> None:
         ),
         (
             'body = "regex:(?P<a"',
-            ".body: this is no regular expression: missing >, unterminated name at position 4",
+            ".body: invalid regular expression: missing >, unterminated name at position 4",
         ),
         (
             'headers = { A = { env = "TOKEN" } }',
-            ".headers: 'A.env' is no name of a header",
+            ".headers: 'A.env' is not a valid header name",
         ),
-        ('body = "regex:"', ".body: there is no expression behind regex:"),
+        ('body = "regex:"', ".body: the regular expression after regex: is empty"),
         ('ca = "none.pem"', ".ca: 'none.pem' cannot be read: No such file or directory"),
         ('ca = "/dev/null"', ".ca: '/dev/null' contains no PEM certificate"),
         ('server-name = "a b"', ".server-name: expected an IP address or a host name, found 'a b'"),

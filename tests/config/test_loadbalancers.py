@@ -305,7 +305,7 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
         ('"http://example.300:80"', "'example.300' is no IPv4 or IPv6 address"),
         ('"http://a..example:80"', "'a..example' is no DNS name: '' is no valid label"),
         ('"http://192.0.2.1:0"', "port 0 is not between 1 and 65535"),
-        ('"tcp://192.0.2.1:80/x"', "a path means nothing to tcp"),
+        ('"tcp://192.0.2.1:80/x"', "tcp checks take no path"),
         ('"http://192.0.2.1:80/a b"', "path '/a b' has characters that no request may carry"),
         (f'"http://192.0.2.1:80/{"x" * 4000}"', "an endpoint URL must not exceed 2048 characters"),
         ('"tcp://192.0.2.1"', "'tcp://192.0.2.1' has no port: write tcp://192.0.2.1:PORT"),

@@ -56,7 +56,7 @@ def test_a_header_is_named_without_its_value(loader: Loader) -> None:
             '{ Authorization = "Bearer s3cret" }',
             "the Authorization header must not be written in plain text; use env:NAME",
         ),
-        ('{ "X Y" = "s3cret" }', "'X Y' is no name of a header"),
+        ('{ "X Y" = "s3cret" }', "'X Y' is not a valid header name"),
         ('{ Authorization = "env:TOKEN" }', "has characters it may not have"),
     ):
         problems = loader.problems(table + value, environ={"TOKEN": "s3cret\x01"})

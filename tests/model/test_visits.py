@@ -162,8 +162,9 @@ def test_a_way_is_common_if_most_servers_live_by_it() -> None:
 def test_people_read_what_each_server_answers_and_what_helps() -> None:
     refused = seen(a=(REFUSED, REFUSED), b=("421", REFUSED))
     assert told(NAME, refused) == (
-        "no server shows www.example.org to visitors (192.0.2.1: https connection refused, "
-        "http connection refused; 192.0.2.2: https 421, as for a name that it does not know, "
+        "no server returns a working page for www.example.org "
+        "(192.0.2.1: https connection refused, "
+        "http connection refused; 192.0.2.2: https 421 (unknown host name), "
         "http connection refused)"
     )
     assert "host-header" in next_step(refused)
@@ -178,7 +179,7 @@ def test_people_read_what_each_server_answers_and_what_helps() -> None:
         ("certificate: it is for another host name", "server-name"),
         ("certificate: it has expired", "renew"),
         ("502", "logs"),
-        ("the answer is not HTTP", "enough"),
+        ("the answer is not HTTP", "sufficient"),
     ],
 )
 def test_each_problem_has_a_next_step(answer: str, helps: str) -> None:

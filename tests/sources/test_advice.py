@@ -128,7 +128,7 @@ async def test_the_first_words_of_the_answer(body: str, words: str) -> None:
     async with endpoints.serving(serving(lambda *_: answer("400 Bad Request", body))) as port:
         said = await explained(Monitor("http", "127.0.0.1", port))
         expected = f"status code is `400` at http://127.0.0.1:{port}/healthz"
-        assert said == expected + (f", which says: {words}" if words else "")
+        assert said == expected + (f", response body: {words}" if words else "")
 
 
 async def test_a_server_that_wants_a_login() -> None:
@@ -152,7 +152,7 @@ async def test_a_server_that_lived_is_asked_once_more() -> None:
 
     async with endpoints.serving(serving(answers)) as port:
         said = await explained(Monitor("http", "127.0.0.1", port), has_lived=True)
-    assert said.endswith("/healthz, which says: the database is away")
+    assert said.endswith("/healthz, response body: the database is away")
     assert len(asked) == 2
 
 

@@ -134,7 +134,7 @@ async def test_a_head_may_end_with_the_connection() -> None:
     ],
 )
 async def test_what_is_not_http_is_a_failed_check(answer: bytes) -> None:
-    assert outcome(await answered(answer)) == (False, "the answer is not HTTP")
+    assert outcome(await answered(answer)) == (False, "the response is not HTTP")
 
 
 @pytest.mark.parametrize(

@@ -185,7 +185,7 @@ async def test_a_redirect_elsewhere_is_not_followed(location: str, shown: str) -
         shown = shown.replace("PORT", str(site.port))
     assert not result.healthy
     assert result.message == (
-        f"status code is `301`: it leads to {shown}, which is not this endpoint; "
+        f"status code is `301`: redirect to {shown}, which is not this endpoint; "
         "to take it for healthy, set expect = [200, 399]"
     )
 

@@ -100,7 +100,7 @@ async def test_what_old_agents_never_see_is_named_once(
         await client.get("")
     (record,) = caplog.records
     assert record.getMessage() == (
-        "agent fra-1 understands only the old list, which leaves out 1 monitors: "
+        "agent fra-1 supports only the legacy monitor list, which omits 1 monitors: "
         "tcp://[2001:db8::1]:443"
     )
 

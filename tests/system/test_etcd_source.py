@@ -99,7 +99,7 @@ async def test_values_that_are_no_reports_are_named_and_cost_nobody_else(
             before = b.source.counters["malformed"]
             store.put("ams", value)
             await b.wait(partial(b.has_counted, "malformed", before + 1))
-            assert "for agent ams is no report" in b.rows["etcd-malformed"]
+            assert "for agent ams is not a valid report" in b.rows["etcd-malformed"]
         store.report("fra", {A: True, B: True})
         await b.wait_votes("fra", "up up")
         assert b.votes("ams") == "-"
@@ -122,7 +122,7 @@ async def test_a_giant_costs_its_own_agent_alone(
         await b.wait_votes("fra", "up down")
         await b.wait_live()
         await b.wait(lambda: "too large" in b.rows.get("etcd-malformed", ""))
-        assert "for agent ams is no report" in b.rows["etcd-malformed"]
+        assert "for agent ams is not a valid report" in b.rows["etcd-malformed"]
         store.report("ams", {A: True, B: True})
         await b.wait_votes("ams", "up up")
         await b.wait(lambda: b.rows == {})

@@ -276,9 +276,9 @@ class HeldConnections(Generic[K]):
         if not self._was_full:
             self._was_full = True
             log.warning(
-                "only %d connections stay open between checks: at the other endpoints, dnslb "
-                "notices the end of a server later. Allow this process four times as many open "
-                "files as there are endpoints (LimitNOFILE)",
+                "idle connections are limited to %d, so failures of the other endpoints are "
+                "detected later. Raise the open file limit (LimitNOFILE) to four times the "
+                "number of endpoints",
                 self._count_max,
             )
 

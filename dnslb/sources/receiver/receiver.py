@@ -458,7 +458,7 @@ class HealthdReceiver:
     async def _doubts(self, request: Request, doubts: DoubtQueue) -> Response:
         if not doubts.polls.take(self._clock.now().mono):
             retry = (("retry-after", "1"),)
-            raise self._refusal("too_fast", 429, "Doubts are asked for too often.", retry)
+            raise self._refusal("too_fast", 429, "Recheck polls are too frequent.", retry)
         ids = await doubts.wait(request.closing, self._clock)
         return Response(body=write_doubts(ids), content_type=DOUBTS_TYPE)
 
@@ -475,7 +475,7 @@ class HealthdReceiver:
         if wire.left_out:
             self._warn(
                 ("left out", posts.agent, wire),
-                "agent %s understands only the old list, which leaves out %d monitors: %s",
+                "agent %s supports only the legacy monitor list, which omits %d monitors: %s",
                 posts.agent,
                 len(wire.left_out),
                 few(wire.left_out),

@@ -45,7 +45,7 @@ async def explain(
     words = ""
     with trio.move_on_after(monitor.timeout_s):
         words = await _first_words(monitor, trust)
-    told = f"{asked}, which says: {words}" if words else asked
+    told = f"{asked}, response body: {words}" if words else asked
     if why == _NO_LOGIN and _has_login(monitor):
         told += "; it refuses the configured login"
     elif why == _NO_LOGIN and not has_lived:
