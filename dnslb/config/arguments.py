@@ -126,8 +126,7 @@ def read_arguments(
 def _origin(argument: Argument) -> FromFlag:
     """Return the origin that errors report for a flag, keeping an alias such as ``-c``."""
     written = argument.written_name.lstrip("-")
-    name = written if written in _CONFIG_ALIASES else argument.name
-    return FromFlag(name if len(name) == 1 else f"-{name}")
+    return FromFlag(written if written in _CONFIG_ALIASES else argument.name)
 
 
 def _refuse_word(text: str, before: Argument | None, findings: Findings) -> None:

@@ -219,7 +219,7 @@ class FromFlag:
     name: str
 
     def place(self, *below: str | int) -> str:
-        return f"-{self.name}"
+        return f"-{self.name}" if len(self.name) == 1 else f"--{self.name}"
 
 
 @dataclass(frozen=True, slots=True)

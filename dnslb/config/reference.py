@@ -31,15 +31,15 @@ _BARE: dict[type, object] = {
 """For each class of keys, a model object with default values, from which the defaults are read."""
 _TITLES = {
     None: "All installations",
-    ("election", "raft"): "With -election raft",
-    ("election", "k8s"): "With -election k8s",
-    ("healthd-listen", ""): "With -healthd-listen",
-    ("etcd", ""): "With -etcd",
-    ("provider", "file"): "With -provider file",
-    ("provider", "bind"): "With -provider bind",
-    ("provider", "autodns"): "With -provider autodns",
-    ("provider", "octodns"): "With -provider octodns",
-    ("provider", "powerdns"): "With -provider powerdns",
+    ("election", "raft"): "With --election raft",
+    ("election", "k8s"): "With --election k8s",
+    ("healthd-listen", ""): "With --healthd-listen",
+    ("etcd", ""): "With --etcd",
+    ("provider", "file"): "With --provider file",
+    ("provider", "bind"): "With --provider bind",
+    ("provider", "autodns"): "With --provider autodns",
+    ("provider", "octodns"): "With --provider octodns",
+    ("provider", "powerdns"): "With --provider powerdns",
 }
 
 
@@ -69,7 +69,7 @@ def help_lines(width: int = 80) -> list[str]:
 
     lines = []
     for title, members in sections():
-        lines += ["", f"{title.replace(' -', ' --')}:"]
+        lines += ["", f"{title}:"]
         for flag in members:
             lines.append(f"  {option_head(flag)}")
             text = f"{flag.meaning} (default: {default_text(flag)})"

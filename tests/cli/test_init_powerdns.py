@@ -12,7 +12,7 @@ from dnslb.cli.init.zone_location import find_place
 from tests.system.pdns import Pdns, pdns, pdns_server
 
 __all__ = ["pdns", "pdns_server"]
-FLAGS = "-provider powerdns -powerdns-key file:FILE"
+FLAGS = "--provider powerdns --powerdns-key file:FILE"
 
 
 @pytest.mark.parametrize(
@@ -21,11 +21,11 @@ FLAGS = "-provider powerdns -powerdns-key file:FILE"
         ("api=yes", FLAGS),
         ("api=yes\ndnsupdate=yes\nwebserver-address=0.0.0.0", FLAGS),
         ("", FLAGS),
-        ("api=yes\nwebserver-port=90", f"{FLAGS} -powerdns-url http://127.0.0.1:90"),
-        ("api=yes\nwebserver-address=::", f"{FLAGS} -powerdns-url http://[::1]:8081"),
-        ("api=yes\nwebserver-address=192.0.2.1", f"{FLAGS} -powerdns-url https://HOST"),
-        ("api=yes\nwebserver-address=/run/pdns.sock", f"{FLAGS} -powerdns-url https://HOST"),
-        ("dnsupdate=yes", "-bind-key-file FILE"),
+        ("api=yes\nwebserver-port=90", f"{FLAGS} --powerdns-url http://127.0.0.1:90"),
+        ("api=yes\nwebserver-address=::", f"{FLAGS} --powerdns-url http://[::1]:8081"),
+        ("api=yes\nwebserver-address=192.0.2.1", f"{FLAGS} --powerdns-url https://HOST"),
+        ("api=yes\nwebserver-address=/run/pdns.sock", f"{FLAGS} --powerdns-url https://HOST"),
+        ("dnsupdate=yes", "--bind-key-file FILE"),
     ],
 )
 async def test_init_names_the_flags_for_the_enabled_interface(

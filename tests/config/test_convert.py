@@ -52,7 +52,7 @@ def test_a_whole_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: C
     assert shown.out == Path("dnslb.toml").read_text()
     told = [line.removeprefix("dnslb: warning: dnslb.yaml:") for line in shown.err.splitlines()]
     kept, twice, empty = told
-    assert kept == "25: loglevel: the Go program knows no such key; kept as a comment"
+    assert kept == "25: loglevel: unknown key, which the Go program ignored; kept as a comment"
     assert twice.startswith("32: Shop.example.org: http://192.0.2.2:80 was listed twice")
     assert empty.startswith("34: old.example.org: has no endpoints; kept as a comment")
 
@@ -209,7 +209,9 @@ def test_an_instance_with_an_agents_name_gets_another() -> None:
         assert tomllib.loads(done.toml)["instance-identifier"] == "dnslb-fra-1"
         assert "# here" in done.toml
         (warning,) = done.warnings
-        assert warning.startswith("dnslb.yaml:1: instance-identifier: 'fra-1' is an agent's name")
+        assert warning.startswith(
+            "dnslb.yaml:1: instance-identifier: 'fra-1' is also an agent name"
+        )
     done = converted("instance-identifier: fra-1\nagents: [fra-10]\n")
     assert tomllib.loads(done.toml)["instance-identifier"] == "fra-1"
 
@@ -390,7 +392,7 @@ def test_with_a_mistake_nothing_is_written(tmp_path: Path, capsys: Captured) -> 
         (("convert", "-x", "a"), "unknown flag '-x'"),
         (("convert", "a", "-o"), "-o needs a value"),
         (("convert", "a", "-o=x", "-o=y"), "-o is given 2 times"),
-        (("convert", "a", "-owner-id", "x y"), "-owner-id: expected 1 to 63 letters"),
+        (("convert", "a", "-owner-id", "x y"), "--owner-id: expected 1 to 63 letters"),
         (("convert", "/nonexistent.yaml"), "/nonexistent.yaml: cannot be read: No such file"),
         (("convert", "/"), "/: cannot be read: Is a directory"),
     ],

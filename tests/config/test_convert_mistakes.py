@@ -30,9 +30,9 @@ def mistakes(text: str) -> list[str]:
         ("port: 70000", "dnslb.yaml:1: port: expected a whole number from 0 to 65535, "),
         ("a: 1\nport: [1]", "dnslb.yaml:2: port: expected a whole number from 0 to 65535"),
         ("debug: maybe", "dnslb.yaml:1: debug: expected true or false, found 'maybe'"),
-        ("agents: {a: b}", "dnslb.yaml:1: agents: expected a list of texts"),
-        ("agents:\n- a\n- [b]", "dnslb.yaml:3: agents: expected a list of texts"),
-        ("agents:\n- a\n-", "dnslb.yaml:3: agents: expected a list of texts"),
+        ("agents: {a: b}", "dnslb.yaml:1: agents: expected a list of strings"),
+        ("agents:\n- a\n- [b]", "dnslb.yaml:3: agents: expected a list of strings"),
+        ("agents:\n- a\n-", "dnslb.yaml:3: agents: expected a list of strings"),
         ("agents: [monitors]", "dnslb.yaml:1: agents: expected an agent name"),
         ("dnsProvider: route53", "dnslb.yaml:1: dnsProvider: expected autodns, bind, "),
         (
@@ -41,35 +41,35 @@ def mistakes(text: str) -> list[str]:
         ),
         ("election: bully", "dnslb.yaml:1: election: expected singleton, k8s or raft, "),
         ("raft-address: ':3648'", "dnslb.yaml:1: raft-address: expected host:port"),
-        ("port: 1\nPort: 1", "dnslb.yaml:2: Port: is given twice; the other is in line 1"),
+        ("port: 1\nPort: 1", "dnslb.yaml:2: Port: duplicate key; first defined on line 1"),
         ("lb: {a.example.org: [x]}", "dnslb.yaml:1: a.example.org: 'x' is no endpoint"),
-        ("lb: {a.example.org: {b: c}}", "dnslb.yaml:1: a.example.org: expected a list of texts"),
+        ("lb: {a.example.org: {b: c}}", "dnslb.yaml:1: a.example.org: expected a list of strings"),
         ("lb: {a..b: ['tcp://192.0.2.1:1']}", "dnslb.yaml:1: lb: 'a..b' is no DNS name"),
         ("lb: {_dnslb.a.org: [x]}", "dnslb.yaml:1: lb: _dnslb is reserved"),
         ("lb: hello", "dnslb.yaml:1: lb: expected a name and its list of endpoints"),
         ("lb: [[a]]", "dnslb.yaml:1: lb: expected a name and its list of endpoints"),
         (
             "lb:\n  A.org: [tcp://192.0.2.1:1]\n  a.org: [tcp://192.0.2.1:1]",
-            "dnslb.yaml:3: a.org: is given twice; the other is in line 2",
+            "dnslb.yaml:3: a.org: duplicate name; first defined on line 2",
         ),
         ("lb: {a.org: [tcp://db1:1]}", "dnslb.yaml:1: a.org: 'db1' is no IPv4 or IPv6 address"),
-        ("[1]", "dnslb.yaml:1: expected keys and their values"),
-        ("hello", "dnslb.yaml:1: expected keys and their values"),
+        ("[1]", "dnslb.yaml:1: expected a mapping of keys to values"),
+        ("hello", "dnslb.yaml:1: expected a mapping of keys to values"),
         ("", "dnslb.yaml:1: is empty"),
         ("# nothing\n", "dnslb.yaml:1: is empty"),
-        ("a: 1\n---\nb: 2", "dnslb.yaml:2: one document was expected, here begins another"),
-        ("a: 1\nb: c: d", "dnslb.yaml:2: is no valid YAML: mapping values are not allowed here"),
-        ("a: [1", "dnslb.yaml:1: is no valid YAML"),
-        ("a:\n\t- 1", "dnslb.yaml:2: is no valid YAML: a tab stands where blanks belong"),
-        ("a: 1\nb: \x01", "dnslb.yaml:2: is no valid YAML: a character that no text has"),
-        ("a: !!python/name:os.system", "dnslb.yaml:1: a value with a tag is not read here"),
-        ("a: !!python/object:os.system {}", "dnslb.yaml:1: a value with a tag is not read"),
-        ("a: &x {}\n<<: *x", "dnslb.yaml:2: a merge key (<<) is not read here"),
-        ("a: *x", "dnslb.yaml:1: an alias names what does not stand before it"),
-        ("a: &x [*x]", "dnslb.yaml:1: an alias names what does not stand before it"),
-        ("? [a]\n: b", "dnslb.yaml:1: a key is a list or a mapping; a text was expected"),
-        ("[" * 5000, "dnslb.yaml:1: lists or mappings are nested more than 20 deep"),
-        ("- " * 5000 + "x", "dnslb.yaml:1: lists or mappings are nested more than 20 deep"),
+        ("a: 1\n---\nb: 2", "dnslb.yaml:2: expected one YAML document, found a second one"),
+        ("a: 1\nb: c: d", "dnslb.yaml:2: invalid YAML: mapping values are not allowed here"),
+        ("a: [1", "dnslb.yaml:1: invalid YAML"),
+        ("a:\n\t- 1", "dnslb.yaml:2: invalid YAML: found a tab; indent with spaces"),
+        ("a: 1\nb: \x01", "dnslb.yaml:2: invalid YAML: unprintable character"),
+        ("a: !!python/name:os.system", "dnslb.yaml:1: a tagged value is not supported"),
+        ("a: !!python/object:os.system {}", "dnslb.yaml:1: a tagged value is not supported"),
+        ("a: &x {}\n<<: *x", "dnslb.yaml:2: a merge key (<<) is not supported"),
+        ("a: *x", "dnslb.yaml:1: an alias refers to an undefined anchor"),
+        ("a: &x [*x]", "dnslb.yaml:1: an alias refers to an undefined anchor"),
+        ("? [a]\n: b", "dnslb.yaml:1: a key must be a string, not a list or a mapping"),
+        ("[" * 5000, "dnslb.yaml:1: lists or mappings are nested more than 20 levels deep"),
+        ("- " * 5000 + "x", "dnslb.yaml:1: lists or mappings are nested more than 20 levels deep"),
     ],
 )
 def test_a_mistake_has_its_line(text: str, told: str) -> None:
@@ -93,7 +93,7 @@ def test_aliases_of_aliases_are_bounded() -> None:
     rows = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     rows += [f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 10)}]" for i in range(1, 30)]
     assert mistakes("\n".join(rows)) == [
-        "dnslb.yaml:5: holds more than 100000 values, with its aliases"
+        "dnslb.yaml:5: contains more than 100000 values after expanding aliases"
     ]
 
 
@@ -104,7 +104,7 @@ def test_a_large_file_is_not_read(tmp_path: Path, capsys: Captured) -> None:
     assert capsys.readouterr().err == f"dnslb: {path}: is larger than 1 MiB\n"
     path.write_bytes(b"port: 1\na: \xff\n")
     assert run(["config", "convert", str(path)]) == 1
-    assert f"{path}:2: UTF-8 text was expected" in capsys.readouterr().err
+    assert f"{path}:2: invalid UTF-8" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,7 @@
-"""The recipes of docs/recipes.md and the configuration of the README have no mistakes, and the
-commands make what dnslb reads."""
+"""The recipes in docs/guides/recipes.md and the configuration in the README are valid.
+
+The commands in the recipes produce files that dnslb can read.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +16,7 @@ from dnslb.config.target_file import read_targets
 from tests.config.loading import Loader
 from tests.tidy import ROOT
 
-PAGE = (ROOT / "docs/recipes.md").read_text()
+PAGE = (ROOT / "docs/guides/recipes.md").read_text()
 RECIPES = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
 OF_THIS_MACHINE = ("no --provider is configured", "grpc_health_probe", "is world-readable")
 """Warnings about what the page does not show, or what is not installed here."""

@@ -60,7 +60,7 @@ def test_targets(text: str, listed: list[ListedTarget]) -> None:
     ("text", "sentence"),
     [
         ("", "f:1: is empty"),
-        ('[{"targets": ["10.1.0', "f:1: is no valid YAML"),
+        ('[{"targets": ["10.1.0', "f:1: invalid YAML"),
         ("targets: []", "f:1: expected a list of groups"),
         ('[\n {"labels": {}}]', "f:2: expected a list of groups"),
         (

@@ -185,7 +185,7 @@ async def test_a_file_counts_once_it_stands_still(tmp_path: Path) -> None:
     assert await look(file, 1) == [A]
     assert await look(file, 1) == [B]
     path.write_text("[{")
-    with pytest.raises(InvalidValue, match="is no valid YAML"):
+    with pytest.raises(InvalidValue, match="invalid YAML"):
         await look(file, 2)
 
 

@@ -35,48 +35,50 @@ class Becomes(NamedTuple):
 
 
 UPLOAD = (
-    "Now the least time between two writes to one zone: the first change goes out at once. The Go "
-    "program looked for changes so often, by default every 60 s; here it is 1 s or less by default."
+    "This is now the minimum interval between two updates of a zone, and the first change is "
+    "written immediately. The Go program polled for changes at this interval (default 60 s); "
+    "the default is now 1 s or less."
 )
 DOWNLOAD = (
-    "Time between full comparisons with the provider. The Go program's default was 3600; here it "
-    "is 300, since what others changed is seen no sooner."
+    "How often each zone is read in full from the provider. The default is now 300 instead of "
+    "3600, because external changes are not detected any sooner."
 )
 AGENTS = (
-    'A silent or stale agent has no vote now; the Go program counted it as "down". An address '
-    "enters or leaves DNS when more than half of these agents freshly say so; else it stays. An "
-    "instance whose own name (without instance-identifier: its host's) is among them checks by "
-    "itself and votes under that name, so give it another than a healthagent has."
+    'An unreachable or stale agent now has no vote; the Go program counted it as "down". An '
+    "address is published or withdrawn only when fresh reports from more than half of these "
+    "agents agree. If the instance name (instance-identifier, by default the host name) is "
+    "listed here, the instance runs health checks and votes under that name, so it must "
+    "differ from the name of every healthagent."
 )
 ETCD = (
-    "Changes are followed as they happen, by the same v2 API where etcd has it. The list under "
-    '"monitors" is written by the instance that may write DNS, and mended when it differs.'
+    "dnslb watches etcd for changes, using the same v2 API if etcd provides it. The leader "
+    'writes the "monitors" list and restores it if it is changed.'
 )
 LISTEN = (
-    "/metrics and /healthz answer at 127.0.0.1 now; the Go program answered at every address. For "
-    "a Prometheus or a kubelet elsewhere:"
+    "/metrics and /healthz now listen on 127.0.0.1; the Go program listened on all "
+    "interfaces. To allow access by a remote Prometheus or the kubelet:"
 )
 PASSWORD = (
-    "Better env:NAME or file:PATH: then this file holds no secret. Without either, keep it to "
-    "its owner (chmod 600)."
+    "Prefer env:NAME or file:PATH, which keep the secret out of this file. Otherwise make the "
+    "file readable only by its owner (chmod 600)."
 )
 RAFT_DIR = (
-    "Nothing of the Go program's own state there is read: the two cannot be members of one "
-    "cluster. Begin a new one, in a directory of its own."
+    "dnslb does not read the Go program's Raft state, and the two cannot be members of the "
+    "same cluster. Bootstrap a new cluster in a separate directory."
 )
-BOOTSTRAP = "On the first member alone, as before; ignored where there is state."
+BOOTSTRAP = "Set this on the first member only, as before. It is ignored once Raft state exists."
 
 # The keys are lower case, because the Go program's parser (viper) ignores case.
 BECOMES: dict[str, Becomes] = {
     "port": Becomes(Config.port),
     "debug": Becomes(Config.debug),
     "json-logging": Becomes(Config.json_logging),
-    "dump-http": Becomes(Config.dump_http, "Secrets are no longer in what it shows."),
+    "dump-http": Becomes(Config.dump_http, "Secrets are now redacted from the output."),
     "agents": Becomes(Config.agents, AGENTS),
     "etcendpoint": Becomes(EtcdConfig.urls, ETCD),
     "etcd-interval-monitoring": Becomes(
         EtcdConfig.interval_monitoring_s,
-        "Now only the longest time between two looks, beside following what changes.",
+        "This is now only the maximum interval between two checks; dnslb also watches for changes.",
     ),
     "dnsprovider": Becomes(Config.provider),
     "election": Becomes(Config.election),
@@ -93,62 +95,67 @@ BECOMES: dict[str, Becomes] = {
     "autodns-password": Becomes(AutodnsConfig.password, PASSWORD),
 }
 GONE: dict[str, str] = {
-    "mockzonepath": "There is no mock provider: see -dry-run, dnslb plan and dnslb demo.",
-    "mockzonestatepath": "There is no mock provider: see -dry-run, dnslb plan and dnslb demo.",
-    "bully-address": "The Go program reads it and does nothing with it; so does this one.",
-    "bully-proto": "The Go program reads it and does nothing with it; so does this one.",
-    "bully-peer": "The Go program reads it and does nothing with it; so does this one.",
+    "mockzonepath": "The mock provider was removed: use --dry-run, dnslb plan or dnslb demo.",
+    "mockzonestatepath": "The mock provider was removed: use --dry-run, dnslb plan or dnslb demo.",
+    "bully-address": "This key had no effect in the Go program, and dnslb does not use it.",
+    "bully-proto": "This key had no effect in the Go program, and dnslb does not use it.",
+    "bully-peer": "This key had no effect in the Go program, and dnslb does not use it.",
 }
-NO_PROVIDER = "Decisions are shown and nothing is published, until a provider is configured."
+NO_PROVIDER = "Until a provider is configured, dnslb shows its decisions but does not update DNS."
 OWNER_ID = (
-    "New: who owns the names' records at the provider, written to a TXT record _dnslb.ZONE. The "
-    "same on all instances of this installation, and on no other's. This one is made of the names "
-    "below; choose another now rather than later."
+    "New: the owner name in the ownership marker, the TXT record _dnslb.ZONE. It must be the "
+    "same on all instances of this installation, and differ from that of any other. This "
+    "value was derived from the names below; if you want a different one, change it before "
+    "the first start."
 )
 OWNER_CHOSEN = (
-    "New: who owns the names' records at the provider, written to a TXT record _dnslb.ZONE. The "
-    "same on all instances of this installation, and on no other's."
+    "New: the owner name in the ownership marker, the TXT record _dnslb.ZONE. It must be the "
+    "same on all instances of this installation, and differ from that of any other."
 )
 ADOPT = (
-    "New: a name whose addresses differ from the wanted ones when it is first seen is held until "
-    "dnslbctl approve. To take over without asking:"
+    "New: if a name's existing records differ from the desired addresses when dnslb first "
+    "reads them, the change is held until you run dnslbctl approve. To take over without "
+    "approval:"
 )
 VERIFY = (
-    "New: after each write the zone's name servers are asked whether they answer it. Where they "
-    "cannot be reached from here, name others, or:"
+    "New: after each update, dnslb queries the zone's name servers to verify it. If they are "
+    "unreachable from this machine, list other servers or disable verification:"
 )
 LEASE = (
-    "As the Go program has them, so that both may compete for one lock. When no Go program is "
-    "left, take these three out: 15, 10 and 2 are enough, and a take-over is faster."
+    "These timings match the Go program's, so that both can compete for the same lock. Once "
+    "no Go instance is left, remove these three keys: the defaults (15, 10 and 2) give a "
+    "faster leader failover."
 )
 INSECURE = (
-    "The Go program's members spoke without TLS, so this is needed to do the same. dnslb pki makes "
-    "certificates: put raft-ca, raft-crt and raft-key in place of this line (docs/tls.md)."
+    "The Go program ran Raft without TLS, and this setting keeps that behavior. To enable "
+    "TLS, create certificates with dnslb pki and replace this line with raft-ca, raft-crt and "
+    "raft-key (docs/operations/tls.md)."
 )
 LB = (
-    "Checks, thresholds and what happens when all are down can be set for each name now. When all "
-    "are down, the records stay, as before. An address that lives again is published at once, and "
-    "later if it comes and goes (up-after). dnslb's own agents vote after two checks in a row "
-    "(rise, fall); the old agents vote as ever."
+    "Health checks, thresholds and the all-down policy can now be set per name. If all "
+    "endpoints are down, the records stay, as before. A recovered address is published "
+    "immediately, or after a delay if it is flapping (up-after). dnslb's own agents change "
+    "their vote after two consecutive checks (rise, fall); the Go agents vote as before."
 )
 TTL = (
-    "Records get a ttl of 60 unless a name says otherwise, and a name whose records stand there "
-    "with another one is held as well when it is first seen. To keep theirs, write the name in the "
-    "long form:"
+    "New records get a TTL of 60, and existing records keep their TTL, unless you set ttl. To "
+    "set it for one name, use the long form:"
 )
 GUARD = (
-    "New: from 10 published addresses up, what would leave beyond this share within a minute is "
-    "held until dnslbctl approve, or until it lives again. The Go program let all of it go."
+    "New: with 10 or more published addresses, withdrawals beyond this percentage per minute "
+    "are held until you run dnslbctl approve or the endpoints recover. The Go program had no "
+    "withdrawal limit."
 )
 RENAMED = (
-    "Was {name}, which is an agent's name too. Here that would mean that this instance checks by "
-    "itself and votes as that agent, beside the healthagent that is called so."
+    "Renamed from {name}, which is also an agent name. Under that name this instance would "
+    "run health checks and vote as that agent, in addition to the healthagent of the same "
+    "name."
 )
 SHARED = (
-    "{host} has several monitors here: it lives only when all of them say so. With the Go program "
-    "each gave an agent a vote of its own."
+    "{host} has several monitors, and is healthy only if all of them pass. In the Go program, "
+    "each monitor was a separate vote."
 )
-SAME = "was listed twice, and stands here once"
+SAME = "was listed twice; the duplicate was removed"
 
 
 WIDTH = 98
@@ -196,13 +203,13 @@ class _Conversion:
 
     def run(self) -> None:
         if self.file.root.entries is None:
-            self._error(self.file.root, "", "expected keys and their values")
+            self._error(self.file.root, "", "expected a mapping of keys to values")
             return
         lines: dict[str, int] = {}
         for key, node in self.file.root.entries:
             name = (key.text or "").lower()
             if (other := lines.setdefault(name, key.line)) != key.line:
-                self._error(key, key.text, f"is given twice; the other is in line {other}")
+                self._error(key, key.text, f"duplicate key; first defined on line {other}")
             elif name == "lb":
                 self.tables += self._comments(key.line - 1)
                 self._loadbalancers(node)
@@ -214,11 +221,16 @@ class _Conversion:
     def _convert(self, name: str, key: Node, node: Node) -> None:
         if (becomes := BECOMES.get(name)) is not None:
             if node.is_null or node.text == "" or node.items == ():
-                self._keep(self.settings, key, node, "Was empty, which is as if it was not there:")
+                self._keep(
+                    self.settings, key, node, "This key was empty, which is the same as unset:"
+                )
             elif becomes.flag is Config.provider and node.text in _MOCKS:
                 self._keep(self.settings, key, node, GONE["mockzonepath"], NO_PROVIDER)
                 self.given[Config.provider.name] = None
-                self.findings.warn(self._place(key), "there is no mock provider; see the comment")
+                self.findings.warn(
+                    self._place(key),
+                    "the mock provider was removed; see the comment in the converted file",
+                )
             else:
                 self._setting(becomes, key, node)
             return
@@ -227,9 +239,9 @@ class _Conversion:
             return
         known = {**dict.fromkeys(BECOMES), "lb": None}
         hint = similar(name, known) if name else ""
-        self._keep(self.settings, key, node, "The Go program knows no such key, and skipped it:")
+        self._keep(self.settings, key, node, "The Go program ignored this unknown key:")
         self.findings.warn(
-            self._place(key), f"the Go program knows no such key; kept as a comment{hint}"
+            self._place(key), f"unknown key, which the Go program ignored; kept as a comment{hint}"
         )
 
     # ------------------------------------------------------------------------------- one setting
@@ -255,7 +267,7 @@ class _Conversion:
             self.settings += _block(INSECURE, {RaftConfig.insecure.key: True})
             self.findings.warn(
                 self._place(key),
-                "the members go on speaking without TLS (raft-insecure), as the Go program's did",
+                "Raft will run without TLS (raft-insecure), as it did in the Go program",
             )
 
     def _agent_names(self) -> set[str]:
@@ -273,8 +285,10 @@ class _Conversion:
             self.settings += self._comments(key.end_line)
             comment = RENAMED.format(name=name)
             self.settings += _block(comment, {Config.instance_id.key: other})
-            sentence = f"{name!r} is an agent's name too; the instance is called {other!r} now"
-            self.findings.warn(self._place(key), f"{sentence}, since it would vote as that agent")
+            sentence = f"{name!r} is also an agent name; the instance was renamed to {other!r}"
+            self.findings.warn(
+                self._place(key), f"{sentence} so that it does not vote as that agent"
+            )
 
     def _list(self, flag: Flag[Any], key: Node, node: Node) -> dict[str, int] | None:
         """Return the distinct items of a list with their line numbers, or None on error."""
@@ -298,7 +312,7 @@ class _Conversion:
         scalars = [node] if node.text is not None else node.items
         if scalars is None or any(item.text is None or item.is_null for item in scalars):
             wrong = next((i for i in scalars or () if i.text is None or i.is_null), node)
-            self._error(wrong, key.text, "expected a list of texts")
+            self._error(wrong, key.text, "expected a list of strings")
             return None
         return [
             Node(item.line, item.end_line, part, item.kind)
@@ -323,12 +337,15 @@ class _Conversion:
     def _read(self, kind: Kind[Any], key: Node, node: Node, text: str) -> object:
         """Parse a value as the daemon would, or record the error and return None."""
         if kind.is_secret and text.startswith(("env:", "file:")):
-            sentence = "begins with env: or file:, which names another place now"
-            self._error(node, key.text, f"{sentence}; write it to a file and give file:PATH")
+            sentence = "starts with env: or file:, which dnslb reads as a reference to a secret"
+            self._error(node, key.text, f"{sentence}; store the value in a file and use file:PATH")
             return None
         is_text = kind.toml_types == (str,)
         if is_text and node.kind not in ("str", "") and not _AS_WRITTEN.fullmatch(text):
-            sentence = f"stands there without quotes, as a {node.kind}; taken as it is written"
+            sentence = (
+                f"unquoted value has the YAML type {node.kind}; converted as a string, exactly as "
+                "written"
+            )
             self.findings.warn(self._place(key, node.line), sentence)
         try:
             value: object = kind.read(text)
@@ -361,9 +378,12 @@ class _Conversion:
 
     def _loadbalancer(self, key: Node, node: Node) -> None:
         if node.is_null or node.text == "" or node.items == ():
-            self._keep(self.tables, key, node, "Has no endpoints, so nothing was done for it:")
+            self._keep(
+                self.tables, key, node, "This name has no endpoints, so it was not converted:"
+            )
             self.findings.warn(
-                self._place(key), "has no endpoints; kept as a comment, and its records stay"
+                self._place(key),
+                "has no endpoints; kept as a comment, and its DNS records are left unchanged",
             )
             return
         name = self._name(key)
@@ -395,12 +415,12 @@ class _Conversion:
         try:
             name = to_name(key.text or "")
             if name.partition(".")[0] == MARKER_LABEL:
-                raise InvalidValue(f"{MARKER_LABEL} is reserved for the fencing marker")
+                raise InvalidValue(f"{MARKER_LABEL} is reserved for the ownership marker")
         except InvalidValue as error:
             self._error(key, "lb", str(error))
             return None
         if name in self.names:
-            self._error(key, key.text, f"is given twice; the other is in line {self.names[name]}")
+            self._error(key, key.text, f"duplicate name; first defined on line {self.names[name]}")
             return None
         self.names[name] = key.line
         return name
@@ -411,8 +431,9 @@ class _Conversion:
         """Return the complete TOML text, adding the settings that are new in dnslb."""
         self._add_new(owner_id)
         head = _comment(
-            f"Written by dnslb config convert from {self.file.name}. What has changed its meaning "
-            "says so. See docs/migration.md, and dnslb check -cfg for what it amounts to."
+            f"Written by dnslb config convert from {self.file.name}. Comments mark the "
+            "settings whose meaning has changed. See docs/migrating-from-go.md, and validate this "
+            "file with dnslb check --config FILE."
         )
         self.tables += self._comments(len(self.file.lines))
         ttl = _comment(

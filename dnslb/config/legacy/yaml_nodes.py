@@ -76,7 +76,7 @@ def read_yaml(path: str) -> YamlFile | Problem:
     try:
         content = read_file(path, FILE_BYTES_MAX)
     except (OSError, ValueError) as error:
-        why = error.strerror if isinstance(error, OSError) else "this is no file name"
+        why = error.strerror if isinstance(error, OSError) else "invalid file name"
         return Problem(name, f"cannot be read: {why}")
     if len(content) > FILE_BYTES_MAX:
         return Problem(name, f"is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
@@ -84,7 +84,7 @@ def read_yaml(path: str) -> YamlFile | Problem:
         return parse_yaml(name, to_text(content))
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
-        return Problem(f"{name}:{line}", "UTF-8 text was expected, which these bytes are not")
+        return Problem(f"{name}:{line}", "invalid UTF-8; save the file as UTF-8")
 
 
 def parse_yaml(name: str, text: str) -> YamlFile | Problem:
@@ -100,15 +100,15 @@ def parse_yaml(name: str, text: str) -> YamlFile | Problem:
         # Omit PyYAML's message if it quotes the input, which may be part of a password.
         why = f": {said}" if said and "'" not in said and '"' not in said else ""
         if r"'\t'" in said:
-            why = ": a tab stands where blanks belong"
+            why = ": found a tab; indent with spaces"
         line = mark.line + 1 if mark else 1
         # Check the previous line too: a look-alike character there can cause the error here.
         hint = lookalike("".join(_BREAK.split(text)[max(line - 2, 0) : line]))
-        return Problem(f"{name}:{line}", f"is no valid YAML{why}{hint}")
+        return Problem(f"{name}:{line}", f"invalid YAML{why}{hint}")
     except yaml.YAMLError as error:
         position = getattr(error, "position", 0)
         line = len(_BREAK.findall(text[:position])) + 1
-        return Problem(f"{name}:{line}", "is no valid YAML: a character that no text has")
+        return Problem(f"{name}:{line}", "invalid YAML: unprintable character")
     lines = tuple(_BREAK.split(text))
     return YamlFile(name, lines, root, tuple(_comments(lines, reading.spans)))
 
@@ -132,14 +132,14 @@ class _Reading:
         self.loader.get_event()
         if not self.loader.check_event(yaml.StreamEndEvent):
             line = self.loader.get_event().start_mark.line + 1
-            raise _Refused(line, "one document was expected, here begins another")
+            raise _Refused(line, "expected one YAML document, found a second one")
         return root
 
     def _node(self, depth: int) -> Node:
         event = self.loader.get_event()
         line = event.start_mark.line + 1
         if depth > DEPTH_MAX:
-            raise _Refused(line, f"lists or mappings are nested more than {DEPTH_MAX} deep")
+            raise _Refused(line, f"lists or mappings are nested more than {DEPTH_MAX} levels deep")
         match event:
             case yaml.AliasEvent():
                 node = self._alias(event.anchor, line)
@@ -151,14 +151,14 @@ class _Reading:
                 node = self._mapping(event, depth)
         self.total += node.count if isinstance(event, yaml.AliasEvent) else 1
         if self.total > NODES_MAX:
-            raise _Refused(line, f"holds more than {NODES_MAX} values, with its aliases")
+            raise _Refused(line, f"contains more than {NODES_MAX} values after expanding aliases")
         if event.anchor is not None and not isinstance(event, yaml.AliasEvent):
             self.anchors[event.anchor] = node
         return node
 
     def _alias(self, anchor: str, line: int) -> Node:
         if (node := self.anchors.get(anchor)) is None:
-            raise _Refused(line, "an alias names what does not stand before it")
+            raise _Refused(line, "an alias refers to an undefined anchor")
         return replace(node, line=line, end_line=line)
 
     def _scalar(self, event: yaml.ScalarEvent, line: int) -> Node:
@@ -172,8 +172,8 @@ class _Reading:
         if tag in (None, "!"):
             tag = self.loader.resolve(yaml.ScalarNode, event.value, event.implicit)
         if tag not in _SCALARS:
-            what = "a merge key (<<)" if tag == f"{_TAG}merge" else "a value with a tag"
-            raise _Refused(line, f"{what} is not read here; write out what it stands for")
+            what = "a merge key (<<)" if tag == f"{_TAG}merge" else "a tagged value"
+            raise _Refused(line, f"{what} is not supported; write out the plain value instead")
         return Node(line, end, event.value, kind=tag.removeprefix(_TAG))
 
     def _list(self, event: yaml.SequenceStartEvent, depth: int) -> Node:
@@ -189,7 +189,7 @@ class _Reading:
         while not self.loader.check_event(yaml.MappingEndEvent):
             key = self._node(depth + 1)
             if key.text is None:
-                raise _Refused(key.line, "a key is a list or a mapping; a text was expected")
+                raise _Refused(key.line, "a key must be a string, not a list or a mapping")
             entries.append((key, self._node(depth + 1)))
         inner = [node for entry in entries for node in entry]
         return self._closed(line, inner, Node(line, line, entries=tuple(entries)))
@@ -197,7 +197,7 @@ class _Reading:
     def _untagged(self, event: yaml.CollectionStartEvent, kind: str) -> int:
         line: int = event.start_mark.line + 1
         if event.tag not in (None, "!", _TAG + kind):
-            raise _Refused(line, "a value with a tag is not read here; write it without")
+            raise _Refused(line, "a tagged value is not supported; remove the tag")
         return line
 
     def _closed(self, line: int, inner: list[Node], node: Node) -> Node:
