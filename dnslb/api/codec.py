@@ -35,11 +35,11 @@ def encode(value: object) -> bytes:
 def decode(data: bytes, bytes_max: int = BODY_BYTES_MAX) -> object:
     """Decode a JSON document. Raises `Malformed` if it is invalid or larger than ``bytes_max``."""
     if len(data) > bytes_max:
-        raise Malformed(f"{len(data)} bytes of JSON are more than the {bytes_max} allowed")
+        raise Malformed(f"JSON document too large: {len(data)} bytes (limit {bytes_max})")
     try:
         value: object = json.loads(data)
     except (ValueError, RecursionError) as error:
-        raise Malformed(f"JSON was expected: {error}") from error
+        raise Malformed(f"invalid JSON: {error}") from error
     return value
 
 
@@ -70,7 +70,9 @@ def from_time(text: str) -> float:
             raise ValueError
         return days * 86400 + to_second_of_day(clock) - offset_s
     except (ValueError, IndexError):
-        raise Malformed(f"{text[:40]!r} is no RFC 3339 time such as 2026-01-31T03:12:00Z") from None
+        raise Malformed(
+            f"{text[:40]!r} is not an RFC 3339 time like 2026-01-31T03:12:00Z"
+        ) from None
 
 
 def to_second_of_day(clock: str) -> float:
@@ -78,10 +80,10 @@ def to_second_of_day(clock: str) -> float:
     whole, dot, fraction = clock.partition(".")
     parts = [_number(part) for part in whole.split(":")]
     if any(len(part) != 2 for part in whole.split(":")) or (dot and len(parts) != 3):
-        raise ValueError(f"{clock[:20]!r} is no time of day such as 03:12 or 03:12:30")
+        raise ValueError(f"{clock[:20]!r} is not a time of day such as 03:12 or 03:12:30")
     hour, minute, second = (*parts, 0) if len(parts) == 2 else parts
     if hour > 23 or minute > 59 or second > 60:
-        raise ValueError(f"{clock[:20]!r} is no time of day such as 03:12 or 03:12:30")
+        raise ValueError(f"{clock[:20]!r} is not a time of day such as 03:12 or 03:12:30")
     thousandths = _number(fraction[:9]) / 10 ** len(fraction[:9]) if dot else 0.0
     return hour * 3600 + minute * 60 + second + thousandths
 

@@ -154,12 +154,12 @@ class Preview:
     def _one(self, order: Command) -> None:
         if not self._found:
             if order.kind == "clear" and self._is_overridden(order):
-                self._say("the agents decide again")
+                self._say("health checks apply again")
             elif order.kind == "clear":
-                self._told["forbids"] = "nothing overrides it any more"
+                self._told["forbids"] = "it no longer has an override"
             else:
-                where = f" of {order.lb} any more" if order.lb else ""
-                self._told["forbids"] = f"{order.subjects[0]} is no endpoint{where}"
+                where = f" of {order.lb}" if order.lb else ""
+                self._told["forbids"] = f"{order.subjects[0]} is not an endpoint{where}"
             return
         one = self._found[0]
         match order.kind:
@@ -174,23 +174,25 @@ class Preview:
 
     def _drain_one(self, one: Concerned) -> None:
         if not one.living & one.leaving:
-            self._say("it counts as dead or unknown already: the living stay as they are")
+            self._say("it is already down or unknown; healthy endpoints are not affected")
             if one.rest == "nothing":
-                forbids = "no published address would be left; not even --yes does that"
+                forbids = "no published address would remain; --yes cannot override this"
                 self._told["forbids"] = forbids
         else:
             self._say(f"{_of_living(one)}, min-published {one.view.min_published}")
             if one.rest == "nothing":
-                forbids = "it is the last living endpoint; not even --yes drains it"
+                forbids = "it is the last healthy endpoint; --yes cannot override this"
                 self._told["forbids"] = forbids
             self._check_few(one)
         if self._told["forbids"] is None and any(row.published for row in one.endpoints):
-            self._say(f"out of DNS at once; clients follow within the TTL, {one.view.ttl} s")
+            self._say(
+                f"withdrawn from DNS immediately; clients follow within the TTL ({one.view.ttl} s)"
+            )
             self._next_priority(one)
 
     def _check_few(self, one: Concerned) -> None:
         if one.rest == "few":
-            self._warn("fewer than min-published remain: the rest gets all the load")
+            self._warn("fewer than min-published endpoints remain to take all the load")
             self._told["confirm"] = True
             self._told["insist"] += one.orders
 
@@ -205,41 +207,40 @@ class Preview:
             self._warn(f"priority {min(left)} takes over with {takes_over}")
 
     def _force_up(self, one: Concerned) -> None:
-        self._say("it is published whatever the agents say")
+        self._say("it is published regardless of its health checks")
         row = one.endpoints[0]
         if row.verdict.state != "up":
             votes = self._votes(row)
             self._warn(
-                f"{votes.count('d')} of {len(votes)} agents say that it is down: clients will be "
-                "sent there all the same"
+                f"{votes.count('d')} of {len(votes)} agents report it down; clients will be "
+                "sent to it anyway"
             )
             self._told["confirm"] = True
 
     def _force_down(self, one: Concerned) -> None:
         if not one.remain and one.living & one.leaving:
             self._warn(
-                "it is the last living endpoint: then nothing lives, and when-all-down decides "
-                "what is published"
+                "it is the last healthy endpoint; when-all-down will decide what is published"
             )
             self._told["confirm"] = True
             return
-        self._say(f"{_of_living(one)}; it is treated as dead")
+        self._say(f"{_of_living(one)}; it is treated as down")
         if len(one.remain) < (least := one.view.min_published):
-            self._warn(f"min-published is {least}: the set is not made smaller than that")
+            self._warn(f"min-published is {least}, so at least that many addresses stay in DNS")
 
     def _clear_one(self, one: Concerned, order: Command) -> None:
         row = one.endpoints[0]
         if row.override is None and not self._is_overridden(order):
-            self._told["forbids"] = "nothing overrides it any more"
+            self._told["forbids"] = "it no longer has an override"
             return
-        self._say("the agents decide again")
+        self._say("health checks apply again")
         votes, state = self._votes(row), row.verdict.state
-        effect = "as in DNS"
+        effect = "no DNS change"
         if state == "up" and not row.published:
             effect = "it returns to DNS"
         elif state == "down" and row.published:
             effect = "it leaves DNS"
-        said = f"{votes.count('u')} of {len(votes)} say up, so the verdict is {state}"
+        said = f"{votes.count('u')} of {len(votes)} agents report it up, so its state is {state}"
         self._say(f"{said}: {effect}")
 
     def _is_overridden(self, order: Command) -> bool:
@@ -271,18 +272,18 @@ class Preview:
         known = {place for one in self._found for place in one.orders}
         gone = [place for place in range(len(self._orders)) if place not in known]
         if gone:
-            self._warn(f"{_count(len(gone), 'endpoint')} left the configuration meanwhile")
+            self._warn(f"skipping {_count(len(gone), 'endpoint')} no longer in the configuration")
         self._told["left_out"] = sorted({*self._told["left_out"], *gone})
         if len(self._told["left_out"]) == len(self._orders):
             self._told["forbids"] = (
-                "no order on any of them can be ended here: the agents decide"
+                "none of them has an override that can be cleared individually"
                 if kind == "clear"
                 else "none of them can be drained"
             )
 
     def _drain_several(self, one: Concerned) -> None:
         if one.rest == "nothing":
-            self._warn("stays as it is: nothing else lives there", one.name)
+            self._warn("skipped: it has no other healthy endpoint", one.name)
             self._told["left_out"] += one.orders
         else:
             least = one.view.min_published
@@ -294,14 +295,16 @@ class Preview:
     def _force_several(self, one: Concerned, kind: str) -> None:
         if kind == "force-up":
             dead = sum(row.verdict.state != "up" for row in one.endpoints)
-            self._say(f"{_count(len(one.endpoints), 'endpoint')} published anyway", one.name)
+            self._say(f"{_count(len(one.endpoints), 'endpoint')} forced into DNS", one.name)
             if dead:
-                self._warn(f"{dead} of them not up: clients will be sent there")
+                self._warn(f"{dead} of them not healthy; clients will be sent there anyway")
             self._told["confirm"] |= dead > 0
         else:
             self._say(_of_living(one), one.name)
             if one.living and not one.remain:
-                self._warn("nothing lives then: when-all-down decides what is published")
+                self._warn(
+                    "no healthy endpoint remains; when-all-down will decide what is published"
+                )
                 self._told["confirm"] = True
         self._list(one.orders)
 
@@ -315,14 +318,14 @@ class Preview:
         mine = [row for row in held if row.override and not row.override.site]
         if of_site := len(held) - len(mine):
             self._warn(
-                f"{of_site} held by an order on the whole site: c on one of them ends that",
+                f"{of_site} skipped (site-wide override); press c on one of them to clear the site",
                 one.name,
             )
         called = [read_called(order.subjects[0]) for order in self._orders]
         cleared = [i for i in one.orders if any(r.endpoint.is_called(called[i]) for r in mine)]
         if mine:
             back = sum(row.verdict.state == "up" and not row.published for row in mine)
-            said = f"the agents decide again: {back} of {len(mine)} return to DNS"
+            said = f"health checks apply again: {back} of {len(mine)} return to DNS"
             self._say(said, one.name)
             self._list(cleared)
         self._told["left_out"] += [i for i in one.orders if i not in cleared]
@@ -337,9 +340,9 @@ class Preview:
     def _drain_site(self) -> None:
         endpoints = _count(sum(len(one.endpoints) for one in self._found), "endpoint")
         names = _count(len(self._found), "name")
-        self._say(f"{endpoints} of {names} leave DNS; later ones stay out, too")
+        self._say(f"withdraws {endpoints} of {names}, and any added to the site later")
         if alone := [one.name for one in self._found if one.living and not one.remain]:
-            self._warn(f"nothing else lives for {_some(alone)}: there it still serves")
+            self._warn(f"the site stays in DNS for {_some(alone)}: no other healthy endpoint")
         few = [one.name for one in self._found if 0 < len(one.remain) < one.view.min_published]
         if few:
             self._warn(f"fewer than min-published remain for {_some(few)}")
@@ -350,9 +353,9 @@ class Preview:
         if any(
             one.endpoint == to_subject(site) for one in self._status.operator.overrides.values()
         ):
-            self._say("the agents decide again on all of its endpoints")
+            self._say("health checks apply again to all of its endpoints")
         else:
-            self._told["forbids"] = "nothing overrides the site any more"
+            self._told["forbids"] = "the site no longer has an override"
 
     # ------------------------------------------------------------------- held changes, old names
 
@@ -363,37 +366,37 @@ class Preview:
             self._return(kind, subjects[0])
             return
         if not all(map(_HELD_ID.fullmatch, subjects)):
-            raise InvalidValue(f"{kind}: the id of a held change, a name or a site was expected")
+            raise InvalidValue(f"{kind}: expected the id of a held change, a name or a site")
         held = [self._changes[id_] for id_ in subjects if id_ in self._changes]
         gone = [i for i, id_ in enumerate(subjects) if id_ not in self._changes]
         self._told["left_out"] = gone
         if not held:
             which = ", ".join(subjects[:3])
-            self._told["forbids"] = f"{which} is not held any more, or is another now"
+            self._told["forbids"] = f"{which} is no longer held, or was replaced by another change"
         elif kind == "drop":
             records = "these records" if len(held) > 1 else "this record"
             self._say(f"DNS stays as it is for {records}")
-            self._say("life that returns, or another set of addresses, ends the decision")
+            self._say("the rejection lapses if an endpoint recovers or the change differs")
         else:
             self._approve(held)
             if gone:
-                self._say(f"{len(gone)} of them: not held any more, or another change now")
+                self._say(f"{len(gone)} skipped: no longer held, or replaced by another change")
 
     def _return(self, kind: str, subject: str) -> None:
         """Preview approving or rejecting the held failback of a site or a load balancer."""
         waiting = {row.subject for row in self._status.attention if row.kind == "held-return"}
         if subject not in waiting:
-            self._told["forbids"] = "nothing waits to return there any more"
+            self._told["forbids"] = "no failback is waiting for approval there"
         elif kind == "approve":
-            self._say("they enter DNS at once")
+            self._say("the addresses return to DNS immediately")
         else:
-            self._say("they stay out until you approve it")
+            self._say("the addresses stay out of DNS until you approve the failback")
 
     def _approve(self, held: Sequence[messages.Change]) -> None:
         self._told["confirm"] = True
         gone = sum(len({*c["before"]} - {*c["after"]}) for c in held)
         come = sum(len({*c["after"]} - {*c["before"]}) for c in held)
-        self._say(f"written at once: {_count(gone, 'address', 'es')} out, {come} in")
+        self._say(f"applied immediately: {_count(gone, 'address', 'es')} withdrawn, {come} added")
         empty = [change for change in held if not change["after"]]
         for change in empty[:3]:
             addresses = ", ".join(change["before"][:_ADDRESSES_MAX])
@@ -402,8 +405,8 @@ class Preview:
         if len(empty) > 3:
             self._warn(f"and {len(empty) - 3} more records")
         if gone:
-            self._warn("a guard holds this back: it lets go of addresses on your word")
-        self._say("valid for exactly these addresses, for ten minutes")
+            self._warn("approving overrides the safety check that held this withdrawal")
+        self._say("the approval covers exactly these addresses and expires in ten minutes")
         for change in held if len(held) > 1 else ():
             before, after = {*change["before"]}, {*change["after"]}
             out = [f"-{address}" for address in change["before"] if address not in after]
@@ -413,16 +416,16 @@ class Preview:
     def _release(self, order: Command) -> None:
         name = order.subjects[0]
         if name not in self._status.released:
-            self._told["forbids"] = f"{name} waits for no release any more"
+            self._told["forbids"] = f"{name} is no longer waiting to be released"
         elif order.delete:
             self._warn("its address records are deleted from DNS: the name stops resolving")
             self._told["confirm"] = True
         else:
-            self._say("dnslb forgets the name; its records stay in DNS, and are yours")
+            self._say("dnslb stops managing the name; its records stay in DNS")
 
 
 def _of_living(one: Concerned) -> str:
-    return f"living {len(one.living)} → {len(one.remain)}"
+    return f"healthy {len(one.living)} → {len(one.remain)}"
 
 
 def _count(number: int, noun: str, plural: str = "s") -> str:

@@ -140,7 +140,7 @@ class Handlers:
         except HttpError as error:
             sentence = str(error)
             if error.status == 404:
-                sentence = f"there is no {request.path[:80]} here: this API is {PREFIX}"
+                sentence = f"unknown path {request.path[:80]}; API paths start with {PREFIX}"
             return self._error(error.status, sentence, headers=error.headers)
 
     async def recall_changes(self) -> None:
@@ -197,7 +197,7 @@ class Handlers:
 
     async def why(self, request: Request) -> Response:
         if len(request.segments) != 3:
-            raise Malformed(f"{PREFIX}/why/NAME was expected")
+            raise Malformed(f"invalid path: expected {PREFIX}/why/NAME")
         name, now = request.segments[2], self._clock.now()
         at = request.parameters.get("at")
         if at is not None and self.past is not None:
@@ -226,7 +226,7 @@ class Handlers:
             names = self._operations.status.value.meant(name, {row["lb"] for row in rows})
             rows = [row for row in rows if row["lb"] in names]
             if not rows:
-                raise Unknown(f"the journal has no load balancer {name} in that time")
+                raise Unknown(f"the journal has no data for load balancer {name} in that period")
         return _with_missing(self._stream(list_pieces(iter(rows))), missing)
 
     async def snapshot(self, request: Request) -> Response:
@@ -236,7 +236,7 @@ class Handlers:
         """
         try:
             if self.take_snapshot is None:
-                raise CommandRefused("this instance has no state that could be saved")
+                raise CommandRefused("this instance has no state to back up")
             backup = await self.take_snapshot()
             return self._json({"snapshot": backup.data.decode(), "stale": backup.stale})
         except DnslbError as error:
@@ -245,7 +245,7 @@ class Handlers:
     @property
     def _past(self) -> PastAnswers:
         if self.past is None:
-            raise NotKept("this instance keeps no journal: see -journal-max-age")
+            raise NotKept("the journal is disabled on this instance; see --journal-max-age")
         return self.past
 
     async def _known_best(
@@ -298,7 +298,9 @@ class Handlers:
         if "since" in parameters:
             since_wall = parse_at(parameters["since"], self._clock.now())
             if self.past is None:
-                missing = "this instance keeps no journal, so it knows only the newest events"
+                missing = (
+                    "the journal is disabled on this instance, so only recent events are available"
+                )
                 told = Told([entry for entry in entries if entry.at_wall >= since_wall], missing)
             else:
                 told = await self.past.events(since_wall, entries)
@@ -344,7 +346,9 @@ class Handlers:
 
     async def watch(self, request: Request) -> Response:
         if self._watchers.count >= WATCHERS_MAX:
-            raise HttpError(503, f"{WATCHERS_MAX} consoles are watching already; close one")
+            raise HttpError(
+                503, f"too many consoles are connected (limit {WATCHERS_MAX}); close one"
+            )
         return Response(200, self._watchers.stream(request.closing), EVENTS, self._headers())
 
     # -------------------------------------------------------------------------------- steering
@@ -370,7 +374,7 @@ class Handlers:
         command, timeout_s = to_command(request.body, by, self._clock.now().wall)
         dry = self._operations.status.value.dry_run
         if self._cluster.view().leader is None and not dry:
-            sentence = "no leader is known, so nobody can carry that out; nothing was changed"
+            sentence = "there is no leader to run the command; nothing was changed"
             return self._without_leader(NoLeader(sentence))
         try:
             reply = await self._operations.perform(command, timeout_s)
@@ -395,7 +399,7 @@ class Handlers:
     async def reload(self, request: Request) -> Response:
         """Reload the configuration of this instance only; each cluster member has its own file."""
         if self.reload_configuration is None:
-            return self._error(409, "this instance has no configuration that it could read again")
+            return self._error(409, "this instance has no configuration to reload")
         reply = await self.reload_configuration()
         if not reply.ok:
             return self._error(409, "\n".join(reply.sentences))
@@ -432,7 +436,9 @@ class Handlers:
         name, *others = status.meant(name, status.loadbalancers) or [name]
         if others:
             names = ", ".join([name, *others])
-            raise Unknown(f"several providers have {plain_name(name)}; say which: {names}")
+            raise Unknown(
+                f"{plain_name(name)} exists at several providers; specify one of: {names}"
+            )
         return name
 
     def _loadbalancer(self, text: str) -> LoadBalancerView:
@@ -475,7 +481,7 @@ class Handlers:
 
 
 def _no_loadbalancer(name: str) -> Unknown:
-    return Unknown(f"there is no load balancer {name}; see dnslbctl endpoints")
+    return Unknown(f"unknown load balancer {name}; see dnslbctl endpoints")
 
 
 def _to_name(text: str) -> str:

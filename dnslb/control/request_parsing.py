@@ -65,30 +65,30 @@ def to_orders(body: bytes, wall_s: float) -> list[list[Command]]:
     orders = _object(body).get("orders")
     lists = orders if isinstance(orders, list) else []
     if not 0 < len(lists) <= ORDERS_MAX:
-        raise Malformed(f"orders: 1 to {ORDERS_MAX} lists of commands were expected")
+        raise Malformed(f"orders: expected 1 to {ORDERS_MAX} lists of commands")
     return [[*_alike(commands, wall_s)] for commands in lists]
 
 
 def _alike(commands: object, wall_s: float) -> Iterator[Command]:
     if not isinstance(commands, list) or not 0 < len(commands) <= SUBJECTS_MAX:
-        raise Malformed(f"orders: 1 to {SUBJECTS_MAX} commands were expected in each list")
+        raise Malformed(f"orders: expected 1 to {SUBJECTS_MAX} commands in each list")
     for fields in commands:
         if not isinstance(fields, dict) or fields.get("kind") != commands[0].get("kind"):
-            raise Malformed("orders: commands of one kind were expected in each list")
+            raise Malformed("orders: all commands in a list must be of the same kind")
         command, _ = _to_command(fields, "", wall_s)
         if command.kind not in FORESEEN or len(command.subjects) != 1:
             kinds = ", ".join(FORESEEN)
-            raise Malformed(f"orders: one of {kinds} on one subject was expected")
+            raise Malformed(f"orders: expected one of {kinds}, with exactly one subject")
         yield command
 
 
 def _to_command(fields: Mapping[str, object], by: str, wall_s: float) -> tuple[Command, float]:
     for key in fields:
         if key not in _KEYS:
-            raise Malformed(f"unknown key {key[:40]!r}; known are {', '.join(sorted(_KEYS))}")
+            raise Malformed(f"unknown key {key[:40]!r}; valid keys: {', '.join(sorted(_KEYS))}")
     kind = next((known for known in COMMAND_KINDS if known == fields.get("kind")), None)
     if kind is None:
-        raise Malformed(f"kind: one of {', '.join(COMMAND_KINDS)} was expected")
+        raise Malformed(f"kind: expected one of {', '.join(COMMAND_KINDS)}")
     subjects = _texts(fields, "subjects")
     least, most, what = _SUBJECTS[kind]
     if not least <= len(subjects) <= most:
@@ -105,7 +105,7 @@ def _to_command(fields: Mapping[str, object], by: str, wall_s: float) -> tuple[C
         wait=_flag(fields, "wait"),
     )
     if command.wait and kind not in ("drain", "clear"):
-        raise Malformed("wait: only drain and clear can wait until DNS answers so")
+        raise Malformed("wait: only drain and clear can wait for DNS propagation")
     timeout_s = _number(fields, "timeout")
     return command, min(timeout_s or TIMEOUT_DEFAULT_S, TIMEOUT_S_MAX)
 
@@ -118,10 +118,10 @@ def to_cluster_command(body: bytes, by: str) -> ClusterCommand:
     fields = _object(body)
     for key in fields:
         if key not in ("command", "arguments", "async"):
-            raise Malformed(f"unknown key {key[:40]!r}; known are arguments, async, command")
+            raise Malformed(f"unknown key {key[:40]!r}; valid keys: arguments, async, command")
     name = _text(fields, "command")
     if not name:
-        raise Malformed("command: the name of a raft command was expected")
+        raise Malformed("command: expected the name of a raft command")
     most = DATA_LENGTH_MAX if name == "apply_log" else TEXT_LENGTH_MAX
     return ClusterCommand(name, _texts(fields, "arguments", most), by, _flag(fields, "async"))
 
@@ -130,7 +130,7 @@ def to_flag(parameters: Mapping[str, str], name: str) -> bool:
     """Parse a query parameter that is 0, 1 or absent. Raises `Malformed` for any other value."""
     value = parameters.get(name, "0")
     if value not in ("0", "1"):
-        raise Malformed(f"{name}: 0 or 1 was expected, not {value[:40]!r}")
+        raise Malformed(f"{name}: expected 0 or 1, got {value[:40]!r}")
     return value == "1"
 
 
@@ -141,14 +141,14 @@ def to_count(parameters: Mapping[str, str], name: str) -> int:
     """
     value = parameters.get(name, "0")
     if not (value.isascii() and value.isdecimal()) or len(value) > 18:
-        raise Malformed(f"{name}: a whole number was expected, not {value[:40]!r}")
+        raise Malformed(f"{name}: expected a whole number, got {value[:40]!r}")
     return int(value)
 
 
 def _object(body: bytes) -> dict[str, object]:
     value = codec.decode(body, codec.REQUEST_BYTES_MAX)
     if not isinstance(value, dict):
-        raise Malformed("a JSON object was expected")
+        raise Malformed("expected a JSON object")
     return value
 
 
@@ -169,18 +169,18 @@ def _texts(
     if values is None:
         return ()
     if not isinstance(values, Sequence) or isinstance(values, str):
-        raise Malformed(f"{key}: a list of texts was expected")
+        raise Malformed(f"{key}: expected a list of strings")
     if len(values) > SUBJECTS_MAX:
-        raise Malformed(f"{key}: at most {SUBJECTS_MAX} were expected")
+        raise Malformed(f"{key}: expected at most {SUBJECTS_MAX} items")
     return tuple(_check_text(value, key, length_max) for value in values)
 
 
 def _check_text(value: object, key: str, length_max: int = TEXT_LENGTH_MAX) -> str:
     if not isinstance(value, str) or len(value) > length_max:
-        raise Malformed(f"{key}: a text of at most {length_max} characters was expected")
+        raise Malformed(f"{key}: expected a string of at most {length_max} characters")
     # The text is later printed on terminals and written to logs.
     if not without_joiners(value).isprintable():
-        raise Malformed(f"{key}: one line without control characters was expected")
+        raise Malformed(f"{key}: expected one line without control characters")
     return value
 
 
@@ -188,7 +188,7 @@ def _flag(fields: Mapping[str, object], key: str) -> bool:
     value = fields.get(key)
     if value is None or isinstance(value, bool):
         return bool(value)
-    raise Malformed(f"{key}: true or false was expected")
+    raise Malformed(f"{key}: expected true or false")
 
 
 def _number(fields: Mapping[str, object], key: str) -> float | None:
@@ -196,9 +196,9 @@ def _number(fields: Mapping[str, object], key: str) -> float | None:
     if value is None:
         return None
     if isinstance(value, bool) or not isinstance(value, int | float):
-        raise Malformed(f"{key}: a number of seconds was expected")
+        raise Malformed(f"{key}: expected a number of seconds")
     if not (0 < value < 1e10 and math.isfinite(value)):
-        raise Malformed(f"{key}: a number of seconds above 0 was expected")
+        raise Malformed(f"{key}: expected a number of seconds above 0")
     return float(value)
 
 
@@ -207,7 +207,7 @@ def _expiry(fields: Mapping[str, object], wall_s: float) -> float | None:
     for_s = _number(fields, "for_seconds")
     at = _text(fields, "expires_at")
     if for_s is not None and at:
-        raise Malformed("expires_at and for_seconds exclude each other")
+        raise Malformed("expires_at and for_seconds are mutually exclusive")
     if for_s is not None:
         return wall_s + for_s
     return codec.from_time(at) if at else None
@@ -261,13 +261,14 @@ class Permission:
     def _check_plain(self, peer: Peer, changes: bool) -> None:
         if not (self.insecure or _is_local(peer)):
             raise Denied(
-                "without TLS this member answers on its own machine only: run dnslbctl there, or "
-                "give all members certificates (dnslb pki init, -raft-ca, -raft-crt, -raft-key)"
+                "without TLS, this member accepts only local clients: run dnslbctl on its "
+                "host, or give all members certificates (dnslb pki init, --raft-ca, "
+                "--raft-crt, --raft-key)"
             )
         if changes:
             raise Denied(
-                "without TLS this port answers questions only: commands go through the control "
-                f"socket {self.socket} on its machine",
+                "without TLS, this port is read-only: send commands through the control "
+                f"socket {self.socket} on the member's host",
                 "control-socket",
                 socket=self.socket,
             )
@@ -278,10 +279,10 @@ def _check_roles(peer: Peer, roles: frozenset[str], changes: bool) -> None:
         return
     having = f"role {', '.join(sorted(roles))}" if roles else "no role"
     wanted = OPERATOR if changes else f"viewer or {OPERATOR}"
-    may = "may look, but not steer" if roles & LOOKS else "may do nothing here"
+    may = "has read-only access" if roles & LOOKS else "has no access"
     raise Denied(
-        f"{peer} {may}: its certificate has {having}, and this takes {wanted} "
-        f"(dnslb pki issue NAME -role {wanted.split()[0]})"
+        f"{peer} {may}: its certificate has {having}, but this request requires {wanted} "
+        f"(dnslb pki issue NAME --role {wanted.split()[0]})"
     )
 
 

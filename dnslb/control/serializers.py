@@ -454,8 +454,8 @@ def _why_no_vote(report: Report, index: int) -> str:
     if not report.complete:
         return "not checked yet"
     if monitor.is_plain:
-        return "no vote; its machine or network prevents the check"
-    return "no vote; its machine or network prevents the check, or its release cannot make it"
+        return "no vote; a problem on the agent's host or network prevents the check"
+    return "no vote; the agent's host, network or version prevents the check"
 
 
 class OwnAgent(NamedTuple):
@@ -529,7 +529,7 @@ class Votes:
                 why = "no fresh report"
                 if agent.is_disregarded:
                     why = agent.sentence.removeprefix(f"{agent.name} ")
-                message = f"{why}; its last word was {word}"
+                message = f"{why}; its last vote was {word}"
                 word = "unknown"
             votes[agent.name] = {
                 "vote": word,

@@ -89,9 +89,11 @@ def why_message_at(
     past = [decision for decision in view.history if decision.at_wall <= at_wall]
     if not past:
         oldest = view.history[0].at_wall if view.history else None
-        known = f"the oldest is of {to_time(oldest)}" if oldest is not None else "none is"
+        known = (
+            f"the oldest is from {to_time(oldest)}" if oldest is not None else "none is recorded"
+        )
         raise NotKept(
-            f"no decision about {view.name} is kept from before {to_time(at_wall)}; {known}"
+            f"no decision about {view.name} is available from before {to_time(at_wall)}; {known}"
         )
     decision = past[-1]
     own = [change for change in status.changes if change.key.name == view.name]
@@ -127,7 +129,7 @@ def parse_at(text: str, now: Now) -> float:
     """
     at_wall = _read_time(text, now)
     if at_wall > now.wall + _AHEAD_S_MAX:
-        raise Malformed(f"{text[:40]} is still to come: it is {to_time(now.wall)} now")
+        raise Malformed(f"{text[:40]} is in the future; the current time is {to_time(now.wall)}")
     return at_wall
 
 
@@ -141,7 +143,7 @@ def _read_time(text: str, now: Now) -> float:
         return from_time(text)
     except ValueError:
         raise Malformed(
-            f"{text[:40]!r} is no time such as 2026-01-31T03:12:00Z, 03:12 (UTC) or 15m (ago)"
+            f"invalid time {text[:40]!r}; examples: 2026-01-31T03:12:00Z, 03:12 (UTC), 15m (ago)"
         ) from None
 
 

@@ -66,9 +66,9 @@ class Changes:
 
     def _add_stored(self, stored: Checkpoint, wall: float, by_others: bool) -> None:
         if by_others and self._stored is not None:
-            why = "the journal has no reason for it"
+            why = "reason not recorded in this journal"
             if self._leader:
-                why = f"{self._leader} wrote this, and its journal has the reason"
+                why = f"applied by {self._leader}, whose journal has the reason"
             for change in changes_between(self._stored, stored, wall, why):
                 if sorted(change.after) != sorted(self._newest.get(change.key, change.before)):
                     self._put(change)

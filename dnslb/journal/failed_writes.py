@@ -145,7 +145,7 @@ class _Spans:
             try:
                 outcome = msgspec.json.decode(value, type=_Outcome)
             except msgspec.MsgspecError as error:
-                log.debug("an answer in the journal cannot be used: %s", error)
+                log.debug("skipping an invalid provider response in the journal: %s", error)
             else:
                 self._add_outcome(name, outcome, step.at.wall)
 

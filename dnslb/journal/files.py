@@ -137,7 +137,7 @@ class JournalFiles:
         older = files_in(self._directory)[:-1]
         while not self._has_room():
             if not older:
-                why = "the disk is almost full, and the rest of it is left to the state of dnslb"
+                why = "the disk is almost full; the remaining space is reserved for dnslb's state"
                 raise OSError(errno.ENOSPC, why)
             older.pop(0).unlink()
 

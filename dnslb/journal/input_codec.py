@@ -287,7 +287,7 @@ def _event(name: str, raw: msgspec.Raw, find_plan: FindPlan) -> ZoneAnswer | Eve
             )
         )
     if (kind := _PLAIN.get(name)) is None:
-        raise Unreadable(f"the journal has an event {name!r}, which this release does not know")
+        raise Unreadable(f"the journal has an event {name!r} that this release does not support")
     event: Event = msgspec.json.decode(raw, type=kind)
     if isinstance(event, LeaseChanged) and event.lease is not None:
         return LeaseChanged(replace(event.lease, good_until_boot=math.inf))
@@ -321,7 +321,7 @@ def has_members(settings: msgspec.Raw) -> bool:
     try:
         return bool(msgspec.json.decode(settings, type=_Digest).digest)
     except msgspec.ValidationError as error:
-        log.debug("settings in the journal cannot be used: %s", error)
+        log.debug("invalid settings in the journal: %s", error)
         return False
 
 
@@ -490,7 +490,7 @@ class EventReader:
         try:
             return self._event(line)
         except (msgspec.MsgspecError, ValueError, LookupError) as error:
-            raise Unreadable(f"a line of the journal cannot be used: {error}") from error
+            raise Unreadable(f"invalid journal line: {error}") from error
 
     def _event(self, line: AnyLine) -> Event | None:
         match line:

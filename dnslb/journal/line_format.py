@@ -289,9 +289,9 @@ def from_bytes(data: bytes) -> AnyLine:
     try:
         line: AnyLine = _decoder.decode(data)
     except msgspec.ValidationError as error:
-        raise Unreadable(f"the journal has a line that is unknown here: {error}") from error
+        raise Unreadable(f"unsupported journal line: {error}") from error
     except (msgspec.MsgspecError, ValueError) as error:
-        raise Damaged(f"a line of the journal cannot be read: {error}") from error
+        raise Damaged(f"corrupt journal line: {error}") from error
     if isinstance(line, Began) and line.format > FORMAT:
         raise Unreadable(
             f"the journal has format {line.format}, this dnslb reads up to {FORMAT}: "

@@ -103,22 +103,22 @@ def _gone(picture: Picture, subjects: Sequence[str]) -> _Gone:
         if subject.startswith(_AGENT):
             agent = subject.removeprefix(_AGENT)
             if agent not in settings.agents:
-                raise InvalidValue(f"{agent} is no agent; {_there_are(settings.agents)}")
+                raise InvalidValue(f"unknown agent {agent}; {_there_are(settings.agents)}")
             gone.agents.add(agent)
             continue
         called = read_called(subject)
         found = {one.monitor.id: one.monitor for one in endpoints if one.is_called(called)}
         if not found and (site := site_in(called)) is not None:
             sites = sorted({one.site for one in endpoints if one.site})
-            raise InvalidValue(f"{site} is no site; {_there_are(sites)}")
+            raise InvalidValue(f"unknown site {site}; {_there_are(sites)}")
         if not found:
-            raise InvalidValue(f"no endpoint is called {subject}: dnslbctl endpoints lists them")
+            raise InvalidValue(f"unknown endpoint {subject}; see dnslbctl endpoints")
         gone.monitors.update(found)
     return gone
 
 
 def _there_are(names: Sequence[str]) -> str:
-    return f"there are {', '.join(names)}" if names else "none is configured"
+    return f"choose from {', '.join(names)}" if names else "none is configured"
 
 
 def _with_dead(report: Report, dead: Container[str]) -> Report:

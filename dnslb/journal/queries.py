@@ -42,7 +42,7 @@ class Past:
         """Reconstruct the controller's state at a past time. Raises `NotKept`."""
         since_wall = self.unwritten_since_wall
         if since_wall is not None and wall > since_wall:
-            raise NotKept(f"the journal cannot be written since {to_time(since_wall)}")
+            raise NotKept(f"journal writes have been failing since {to_time(since_wall)}")
         files = all_files(self.directory)
         earlier = [file for file in files if file.began.wall <= wall]
         if not earlier:
@@ -54,12 +54,12 @@ class Past:
                 break
             if isinstance(line, Damage) and wall > picture.now.wall:
                 then = to_time(picture.now.wall or earlier[-1].began.wall)
-                raise NotKept(f"the journal is damaged after {then}: {line.why}")
+                raise NotKept(f"the journal is corrupt after {then}: {line.why}")
             picture.add(line)
         else:
             if earlier[-1].is_last_known and wall > picture.now.wall + _PAUSE_S:
                 then = to_time(picture.now.wall)
-                raise NotKept(f"the file of the journal after {then} cannot be read")
+                raise NotKept(f"the journal file after {then} cannot be read")
             if earlier[-1] is not files[-1]:
                 self._check_running(picture, wall, files[len(earlier)])
         return picture
@@ -78,8 +78,8 @@ class Past:
             )
         if following.began.run != picture.run:
             raise NotKept(
-                f"the journal has nothing of {to_time(wall)}: dnslb last wrote to it at "
-                f"{to_time(last)}, and started again at {to_time(following.began.wall)}"
+                f"the journal has no data for {to_time(wall)}: dnslb last wrote to it at "
+                f"{to_time(last)} and restarted at {to_time(following.began.wall)}"
             )
 
     def begins(self) -> float:
@@ -97,7 +97,7 @@ class Past:
                 names = picture.settings.by_name.keys()
                 if names and len(known) >= len(names) and names <= known and not picture.repeats:
                     return picture.now.wall
-        raise NotKept("the journal has no time yet of which it knows what was in DNS")
+        raise NotKept("the journal has not yet recorded the DNS records of all names")
 
     def kept_since(self) -> float:
         """Return the time at which the journal starts, or infinity if there is no journal."""

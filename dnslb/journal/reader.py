@@ -78,7 +78,7 @@ def records(
             if is_wanted or not data.startswith(_START) or not data.endswith(_END):
                 yield from _known(data)
     except Damaged as error:
-        log.warning("%s is damaged, so the rest of it is not read: %s", path, error)
+        log.warning("%s is corrupt; skipping the rest of the file: %s", path, error)
         damage = Damage(str(error))
     if last:
         yield from _known(last)
@@ -93,4 +93,4 @@ def _known(data: bytes) -> Iterator[AnyLine]:
     except Damaged:
         raise
     except Unreadable as error:
-        log.debug("a line of the journal is left out: %s", error)
+        log.debug("skipping a journal line: %s", error)

@@ -137,7 +137,7 @@ class Picture:
             case StateLoaded(state, guard_age_s):
                 self.guard_wall = self.now.wall - guard_age_s
                 if self._leader and not self.repeats:
-                    why = f"{self._leader} wrote this"
+                    why = f"applied by {self._leader}"
                     for change in changes_between(before, state.checkpoint, self.now.wall, why):
                         self._add_change(change)
             case Committed(_, state) if state.checkpoint.guard != before.guard:

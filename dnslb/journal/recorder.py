@@ -166,7 +166,7 @@ class Recorder:
             "warning",
             "journal",
             str(self._directory),
-            f"the journal cannot be written, so this time will be missing from it: {why}",
+            f"the journal cannot be written, so its history will have a gap: {why}",
             "check the disk space and permissions there; dnslb retries every minute, and recreates "
             "the directory if it is missing",
         )

@@ -56,7 +56,7 @@ def replay(directory: Path) -> Iterator[Decided | LeftOut]:
             process = _Process()
         elif process is None or not process.has_all_before(file):
             process = None
-            yield LeftOut(file.path, "the journal lacks a part of what came before")
+            yield LeftOut(file.path, "earlier events of this run are missing from the journal")
             continue
         try:
             yield from process.go_on(file)

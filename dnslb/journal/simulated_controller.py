@@ -208,7 +208,7 @@ class Simulation:
                 waiting.append(Woke())
             for action in self._controller.step(_take(waiting), self.now):
                 waiting.extend(self._carry_out(action))
-        raise RuntimeError("the simulation does not come to rest: this is a defect")
+        raise RuntimeError("the simulation does not converge; this is a bug in dnslb")
 
     def _carry_out(self, action: Action) -> Iterator[Event]:
         match action:

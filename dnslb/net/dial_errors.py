@@ -14,4 +14,4 @@ def unreached_sentence(error: OSError) -> str:
     each = tried.exceptions if isinstance(tried, ExceptionGroup) else ()
     codes = {one.errno for one in each if isinstance(one, OSError) and one.errno}
     reasons = "; ".join(sorted(os.strerror(code) for code in codes))
-    return reasons or error.strerror or str(error) or "the system does not say why"
+    return reasons or error.strerror or str(error) or "unknown error"

@@ -48,7 +48,7 @@ class Attempt(Generic[T]):
         if self._error is not None:
             raise self._error
         if not self._results:
-            why = "no answer in time (a mount that hangs, or a pipe without a writer?)"
+            why = "file access timed out (hung mount, or pipe without a writer?)"
             raise TimeoutError(errno.ETIMEDOUT, why)
         return self._results[0]
 

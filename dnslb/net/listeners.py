@@ -123,7 +123,7 @@ def _tcp_error(where: str, error: OSError | None) -> ListenError:
     why = {
         errno.EADDRINUSE: "the port is already in use by another process",
         errno.EADDRNOTAVAIL: "this machine does not have that address",
-        errno.EAFNOSUPPORT: "this machine does not speak that kind of address",
+        errno.EAFNOSUPPORT: "this machine does not support that address family",
         errno.EACCES: "not permitted (a port below 1024 needs CAP_NET_BIND_SERVICE)",
     }.get(code or 0, error.strerror if error else None)
     return ListenError(f"cannot listen on {where}: {why}", in_use=code == errno.EADDRINUSE)
@@ -192,7 +192,7 @@ def group_id(group: str | int | None) -> int | None:
     except KeyError:
         if group.isdecimal():
             return int(group)
-        raise ListenError(f"there is no group {group!r} for the control socket") from None
+        raise ListenError(f"unknown group {group!r} for the control socket") from None
 
 
 def _make_directory(directory: Path, gid: int | None) -> None:
@@ -214,7 +214,7 @@ def _make_directory(directory: Path, gid: int | None) -> None:
             f"{directory} belongs to user {found.st_uid}, not to this daemon's user or root"
         )
     if found.st_mode & stat.S_IWOTH and not found.st_mode & stat.S_ISVTX:
-        raise ListenError(f"{directory} can be written by everybody: take that right away")
+        raise ListenError(f"{directory} is world-writable; run chmod o-w on it")
     if gid is not None and found.st_uid == os.geteuid():
         _let_in(directory, found, gid)
 
@@ -249,7 +249,7 @@ def _clear_dead(path: Path) -> None:
     except FileNotFoundError:
         return
     if not stat.S_ISSOCK(mode):
-        raise ListenError(f"cannot listen on {path}: a file that is no socket has this name")
+        raise ListenError(f"cannot listen on {path}: the file exists and is not a socket")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.setblocking(False)
         try:
@@ -261,7 +261,7 @@ def _clear_dead(path: Path) -> None:
             return
         except BlockingIOError:
             pass  # the backlog is full, so a process is listening
-    raise ListenError(f"cannot listen on {path}: another process serves it", in_use=True)
+    raise ListenError(f"cannot listen on {path}: another process is using it", in_use=True)
 
 
 def _bind_unix(path: Path, gid: int | None, backlog: int) -> UnixListener:

@@ -23,7 +23,9 @@ def find_damage(content: bytes, *, one_line_is_enough: bool = False) -> str | No
         begun = line, what
         is_first = mark.start() == 0 or content[mark.start() - 1 : mark.start()] in b"\r\n"
         if not (is_first or one_line_is_enough):
-            return f"line {line}: the {what} that begins there needs a line of its own"
+            return f"line {line}: the {what} must begin on a new line"
     return (
-        None if begun is None else f"line {begun[0]}: the {begun[1]} that begins there has no end"
+        None
+        if begun is None
+        else f"line {begun[0]}: the {begun[1]} that begins here has no END line"
     )

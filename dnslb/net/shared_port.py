@@ -134,7 +134,7 @@ class SharedPort:
             if not self._closing.is_set():
                 decided = await self._decide(stream, peer)
         if scope.cancelled_caught and not self._closing.is_set():
-            self._on_refused(Refusal.EVICTED, peer, "it had said nothing, and its place was needed")
+            self._on_refused(Refusal.EVICTED, peer, "silent connection closed to make room")
         return decided
 
     # --------------------------------------------------------------------------- the first byte
@@ -151,7 +151,7 @@ class SharedPort:
         except _GONE:
             return None
         if in_time.cancelled_caught:
-            self._on_refused(Refusal.HEADER_TIMEOUT, peer, "it connected and said nothing")
+            self._on_refused(Refusal.HEADER_TIMEOUT, peer, "it connected but sent no data")
             return None
         if not received:
             return None  # closed without sending data, as TCP probes do
@@ -163,8 +163,8 @@ class SharedPort:
             return self._http, stream, received, peer
         if first in self._others_first:
             return self._others, stream, received, peer
-        what = "TLS to a port without" if first == TLS_FIRST else "nothing that is known here"
-        self._on_refused(Refusal.UNSUPPORTED, peer, f"it speaks {what}")
+        what = "TLS on a plaintext port" if first == TLS_FIRST else "an unknown protocol"
+        self._on_refused(Refusal.UNSUPPORTED, peer, f"it uses {what}")
         return None
 
     async def _shake_hands(

@@ -88,7 +88,7 @@ class CertificateNames:
         DNS names and the common name are ignored, because a host may have the same name as an
         instance.
         """
-        whose = repr(self.common_name) if self.common_name else "a nameless owner"
+        whose = repr(self.common_name) if self.common_name else "an unnamed peer"
         if MEMBER not in self.roles:
             having = f"role {', '.join(sorted(self.roles))}" if self.roles else "no role"
             return f"the certificate of {whose} has {having}; member was expected"
@@ -104,7 +104,7 @@ class CertificateNames:
         """
         if not self.roles or AGENT in self.roles:
             return None
-        whose = repr(self.common_name) if self.common_name else "a nameless owner"
+        whose = repr(self.common_name) if self.common_name else "an unnamed peer"
         return f"the certificate of {whose} has role {', '.join(sorted(self.roles))}, not agent"
 
     def _after(self, prefix: str) -> frozenset[str]:
@@ -137,7 +137,7 @@ def server_context(files: TlsFiles) -> ssl.SSLContext:
     Raises `TlsError`.
     """
     if files.ca is None:
-        raise TlsError("a CA file is needed to know the clients' certificates")
+        raise TlsError("a CA file is required to verify client certificates")
     if files.cert is None:
         raise TlsError("a server needs a certificate file")
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -157,7 +157,7 @@ def client_context(files: TlsFiles, ca_pem: str | None = None) -> ssl.SSLContext
         try:
             context.load_verify_locations(cadata=ca_pem)
         except ssl.SSLError as error:
-            raise TlsError("the certificates of the CA are damaged") from error
+            raise TlsError("the CA certificates are corrupt") from error
     elif files.ca is None:
         _load_system_certs(context)
     return _load(context, files)
@@ -287,7 +287,7 @@ _Found = tuple[_Signature, ssl.SSLContext | TlsError | None]
 
 
 def _log_problem(error: TlsError) -> None:
-    log.error("%s; the certificate in force stays", error)
+    log.error("%s; keeping the previous certificate", error)
 
 
 class ReloadingContext:
@@ -408,32 +408,32 @@ class TlsListener(trio.abc.Listener["trio.SSLStream[trio.SocketStream]"]):
 
 # Messages by OpenSSL reason code (sslerr.h), for local errors and for alerts from the peer.
 _SENTENCES = {
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the peer showed no certificate",
-    "TLSV1_ALERT_UNKNOWN_CA": "our certificate was refused by the peer: it does not know our CA",
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "the peer presented no certificate",
+    "TLSV1_ALERT_UNKNOWN_CA": "the peer rejected our certificate (unknown CA)",
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the peer requires a certificate and got none",
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "our certificate was refused by the peer: expired",
-    "SSLV3_ALERT_CERTIFICATE_REVOKED": "our certificate was refused by the peer: revoked",
-    "SSLV3_ALERT_BAD_CERTIFICATE": "our certificate was refused by the peer: bad certificate",
-    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "our certificate was refused by the peer",
-    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "our certificate was refused by the peer: wrong kind",
-    "TLSV1_ALERT_ACCESS_DENIED": "our certificate was refused by the peer: access denied",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "the peer rejected our certificate (expired)",
+    "SSLV3_ALERT_CERTIFICATE_REVOKED": "the peer rejected our certificate (revoked)",
+    "SSLV3_ALERT_BAD_CERTIFICATE": "the peer rejected our certificate (bad certificate)",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "the peer rejected our certificate",
+    "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": "the peer rejected our certificate (unsupported type)",
+    "TLSV1_ALERT_ACCESS_DENIED": "the peer rejected our certificate (access denied)",
     "TLSV1_ALERT_DECRYPT_ERROR": "the peer could not verify our signature",
     "SSLV3_ALERT_HANDSHAKE_FAILURE": "the peer accepted none of our TLS settings",
-    "TLSV1_ALERT_PROTOCOL_VERSION": "the peer does not speak our TLS versions",
-    "UNSUPPORTED_PROTOCOL": "the peer speaks only an outdated TLS version",
+    "TLSV1_ALERT_PROTOCOL_VERSION": "the peer does not support our TLS versions",
+    "UNSUPPORTED_PROTOCOL": "the peer supports only an outdated TLS version",
     "NO_SHARED_CIPHER": "the peer has no cipher in common with us",
-    "HTTP_REQUEST": "the peer speaks plain HTTP to a TLS port",
-    "HTTPS_PROXY_REQUEST": "the peer speaks plain HTTP to a TLS port",
+    "HTTP_REQUEST": "the peer sent plain HTTP to a TLS port",
+    "HTTPS_PROXY_REQUEST": "the peer sent plain HTTP to a TLS port",
     "WRONG_VERSION_NUMBER": "the peer does not speak TLS",
 }
 
 # Reasons for rejecting the peer's certificate, by X509_V_ERR_* code (x509_vfy.h).
 _VERIFY_SENTENCES = {
     2: "its issuer is not in our CA file",
-    3: "our list of revoked certificates is not from its issuer",
+    3: "our revocation list (CRL) is not from its issuer",
     9: "it is not valid yet (is a clock wrong?)",
     10: "it has expired",
-    12: "our list of revoked certificates has expired",
+    12: "our revocation list (CRL) has expired",
     18: "it is self-signed, not issued by our CA",
     19: "it comes from an unknown CA",
     20: "it comes from an unknown CA",
@@ -470,11 +470,11 @@ def handshake_sentence(error: BaseException) -> str:
     while cause is not None and not isinstance(cause, ssl.SSLError):
         cause = cause.__cause__ or cause.__context__
     if cause is None:
-        return "the peer hung up during the handshake"
+        return "the peer closed the connection during the TLS handshake"
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return f"the peer's certificate is refused: {verify_sentence(cause)}"
+        return f"the peer's certificate was rejected: {verify_sentence(cause)}"
     if is_hang_up(cause):
-        return "the peer hung up during the handshake"
+        return "the peer closed the connection during the TLS handshake"
     reason = getattr(cause, "reason", None) or ""  # set only by OpenSSL itself
     return (
         _SENTENCES.get(reason) or f"TLS failed: {(reason or str(cause)).replace('_', ' ').lower()}"
@@ -483,7 +483,7 @@ def handshake_sentence(error: BaseException) -> str:
 
 def hung_up_sentence() -> str:
     """Return the message for a TLS client disconnected before any response (RFC 8446 4.4.2.4)."""
-    return "the server hung up before answering: it may have refused our certificate"
+    return "the server disconnected without responding; it may have rejected our certificate"
 
 
 T = TypeVar("T", bound=trio.abc.Stream)
@@ -578,12 +578,12 @@ def read_own(files: TlsFiles, host: str) -> OwnCertificate:
     except ssl.SSLCertVerificationError as error:
         why = _VERIFY_SENTENCES.get(error.verify_code, error.verify_message)
         if error.verify_code in _NOT_OF_OUR_CA:
-            why = f"{files.ca} has not signed it"
+            why = f"it is not signed by {files.ca}"
         raise RefusedByPeers(
-            f"{files.cert} is of no use at {host}, since others refuse it: {why}"
+            f"peers connecting to {host} would reject {files.cert}: {why}"
         ) from error
     except ssl.SSLError as error:
-        raise TlsError(f"{files.cert} is of no use: {handshake_sentence(error)}") from error
+        raise TlsError(f"{files.cert} is unusable: {handshake_sentence(error)}") from error
     found = client.getpeercert() or {}
     return OwnCertificate(
         CertificateNames.from_peercert(found),

@@ -80,7 +80,7 @@ class PastAnswers:
             others = await self._others(f"{PREFIX}/why/{name}", parameters)
             found += (_Explained(**answer) for answer in others.told.values())
         if not found:
-            raise not_kept or NotKept(f"nobody remembers {name} at {to_time(at_wall)}")
+            raise not_kept or NotKept(f"no member's journal covers {name} at {to_time(at_wall)}")
         best = next((one for one in found if one.led), found[0])
         for one in found:
             best.why["plan_id"] = best.why["plan_id"] or one.why["plan_id"]
@@ -125,7 +125,7 @@ class PastAnswers:
             ]
 
         rows = await trio.to_thread.run_sync(add_up, abandon_on_cancel=True)
-        missing = others.missing("some outages and times to DNS", since_wall, ours[2])
+        missing = others.missing("some outages and withdrawal times", since_wall, ours[2])
         return Told(rows, missing)
 
     async def events(self, since_wall: float, newest: Sequence[LogEntry]) -> Told[list[LogEntry]]:
@@ -195,7 +195,7 @@ class PastAnswers:
                 try:
                     answer = _unpacked(data) if data else None
                 except (zlib.error, ValueError):  # leaders of older releases use another format
-                    silent[name] = "its answer cannot be read: it may be of another release"
+                    silent[name] = "unreadable response; it may run another release"
                     continue
                 if answer is not None:
                     told[name] = answer["told"]
@@ -226,12 +226,10 @@ class _Others(NamedTuple):
         """
         sentences = []
         if since_wall < (begins := min(kept_since, self.kept_since)) < math.inf:
-            sentences.append(
-                f"what was before {to_time(begins)} is unknown: the journal begins there"
-            )
+            sentences.append(f"no data before {to_time(begins)}, when the journal starts")
         if self.silent:
             members = ", ".join(f"{name} ({why})" for name, why in sorted(self.silent.items()))
-            sentences.append(f"could not ask {members}, so {what} may be missing")
+            sentences.append(f"could not query {members}, so {what} may be missing")
         return "; ".join(sentences)
 
 
@@ -254,7 +252,7 @@ def _own(archive: Archive, question: Sequence[str], wall: float) -> object:
             return {"timelines": archive.timelines(wall), "changes": changes}
         case ["events"]:
             return _recollection(archive, wall)._asdict()
-    raise NotKept(f"there is no past of {'/'.join(question)}")
+    raise NotKept(f"unknown history query {'/'.join(question)}")
 
 
 def _unpacked(data: bytes) -> Any:
@@ -265,7 +263,7 @@ def _explained(archive: Archive, name: str, at_wall: float) -> _Explained:
     status, then = archive.status_at(at_wall)
     view = status.loadbalancers.get(name)
     if view is None:
-        raise NotKept(f"{name} was no load balancer at {to_time(at_wall)}")
+        raise NotKept(f"load balancer {name} was not configured at {to_time(at_wall)}")
     why = why_message(status, view, then)
     if status.lease is None:
         why["term"] = archive.term_at(at_wall)

@@ -223,16 +223,16 @@ class SystemResolver:
                             if response is not None:
                                 return _followed(response, name, rtype)
                         except _Unusable as error:
-                            why = f"{server} answers {error}"
+                            why = f"{server} returned {error}"
                             servers.remove(server)
                         except (OSError, trio.BrokenResourceError, BadMessage) as error:
-                            why = f"{server} gives no answer: {str(error) or 'it broke off'}"
+                            why = f"no response from {server}: {str(error) or 'connection lost'}"
                             servers.remove(server)
                 if servers:
                     await trio.sleep(pause_s)
                     pause_s = min(2 * pause_s, PAUSE_S_MAX)
             raise LookupFailed(why)
-        raise _Silence(f"no answer in time from {', '.join(conf.servers)}")
+        raise _Silence(f"timeout waiting for {', '.join(conf.servers)}")
 
     async def _ask_server(self, server: str, request: Request, by_tcp: bool) -> Response | None:
         """Query one server, retrying over TCP if the response is truncated.
@@ -267,7 +267,7 @@ def _followed(response: Response, name: str, rtype: str) -> _Found | None:
             return None
         ttls.append(alias.ttl)
         owner = alias.rdatas[0].lower()
-    raise _Unusable("with a circle of aliases")
+    raise _Unusable("a CNAME loop")
 
 
 async def _to_texts(rdatas: list[bytes]) -> list[str]:
@@ -277,7 +277,7 @@ async def _to_texts(rdatas: list[bytes]) -> list[str]:
         await wait_turn(len(rdatas))
         for ip in map(ipaddress.ip_address, rdatas[first : first + TURN_MAX]):
             if _is_unusable(ip):
-                raise LookupFailed(f"has the address {ip}, which nobody can reach")
+                raise LookupFailed(f"resolves to the unroutable address {ip}")
             texts.append(str(ip))
     return texts
 

@@ -71,7 +71,7 @@ class PeerRefusal(BadMessage):
     """
 
     def __init__(self, code: str) -> None:
-        super().__init__(f"it refuses the signature ({code})")
+        super().__init__(f"the server rejected the TSIG signature ({code})")
         self.code = code
 
 
@@ -125,7 +125,7 @@ def name_at(
             target = (size & 0x3F) << 8 | message[at + 1]
             # Allow only backward pointers, to a limited depth, to rule out loops (RFC 1035 4.1.4).
             if target >= start or depth > _POINTERS_MAX:
-                raise BadMessage("a name points astray")
+                raise BadMessage("a name has an invalid compression pointer")
             tail = suffixes.get(target)
             if tail is None:
                 tail = suffixes[target] = name_at(message, target, suffixes, depth + 1)[0]
@@ -306,7 +306,7 @@ class Reader:
             else:
                 is_ours = is_transfer or self.rcode in _MAY_LACK_QUESTION
         if not is_ours:
-            raise BadMessage("it answers something else")
+            raise BadMessage("it does not match the request")
 
     def records(self) -> Iterator[Record]:
         """Yield the records of the answer and authority sections."""
@@ -441,7 +441,7 @@ class Signatures:
         signed_wall, fudge = int.from_bytes(times[:6], "big"), int.from_bytes(times[6:], "big")
         # Compare with the request's signing time: the local clock may have jumped since then.
         if abs(signed_wall - self._wall) > fudge:
-            raise BadMessage("the current time is not within the validity time of its TSIG")
+            raise BadMessage("its TSIG timestamp is outside the allowed clock skew")
         self._mac, self._context, self._is_first, self._unsigned = mac, None, False, 0
         return signed_wall
 
@@ -517,7 +517,7 @@ def read(wire: bytes, request: Request, *, ignore_trailing: bool = False) -> Res
             rdatas.setdefault(key, {})[message.rdata(rtype, at, end)] = None
     signed_at = Signatures(request).check(message)
     if message.end != len(wire) and not ignore_trailing:
-        raise BadMessage("bytes are left over behind it")
+        raise BadMessage("it has trailing bytes")
     sections: dict[int, list[RRs]] = {ANSWER: [], AUTHORITY: []}
     for key, found in rdatas.items():
         sections[key[0]].append(RRs(key[1], key[2], ttls[key], tuple(found)))

@@ -167,7 +167,7 @@ class HttpClient:
                     raise
             exchange = Exchange(request, bytes_max, self._shows_certificate, may_connect, on_sent)
             return await self._ask(exchange, head_s_max)
-        what = "answer" if exchange.partial is None else "whole answer"
+        what = "response" if exchange.partial is None else "complete response"
         raise exchange.failure(TooSlow, f"no {what} within {s_max:g} s")
 
     async def _ask(self, exchange: Exchange, head_s_max: float) -> HttpAnswer:
@@ -194,7 +194,7 @@ class HttpClient:
             with trio.move_on_after(head_s_max) as scope:
                 await exchange.begin(self._opened())
             if scope.cancelled_caught:
-                raise exchange.failure(TooSlow, f"no answer within {head_s_max:g} s")
+                raise exchange.failure(TooSlow, f"no response within {head_s_max:g} s")
             yield
         finally:
             with trio.move_on_after(CLOSE_S_MAX, shield=True):
@@ -227,10 +227,10 @@ class HttpClient:
                 socket_options=_KEEP_ALIVE,
             )
         except (httpx.InvalidURL, ValueError) as error:
-            sentence = "the proxy that the environment names has no valid URL"
+            sentence = "the proxy URL in the environment is invalid"
             raise HttpFailure(sentence, by_proxy=True) from error
         except ImportError as error:
-            sentence = "the environment names a SOCKS proxy, which needs the package socksio"
+            sentence = "the SOCKS proxy set in the environment requires the socksio package"
             raise HttpFailure(sentence, by_proxy=True) from error
 
 
@@ -315,7 +315,7 @@ class Exchange:
             return False
         self._rest += piece
         if len(self._rest) > self._bytes_max:
-            raise self.failure(TooLarge, f"more than {self._bytes_max} bytes at once")
+            raise self.failure(TooLarge, f"the response exceeds {self._bytes_max} bytes")
         return True
 
     async def aclose(self) -> None:
@@ -391,7 +391,7 @@ def _sentence(error: Exception, tls: bool, shows_certificate: bool) -> str:
     if not isinstance(error, httpx.TransportError):
         return _one_line(error)
     if isinstance(error, httpx.ProxyError):
-        return f"the proxy answers {_one_line(error)}"
+        return f"the proxy returned {_one_line(error)}"
     for cause in _causes(error):
         if isinstance(cause, ssl.SSLError):
             if not is_hang_up(cause):
@@ -401,13 +401,13 @@ def _sentence(error: Exception, tls: bool, shows_certificate: bool) -> str:
         elif isinstance(cause, OSError) and cause.errno not in _HANG_UPS:
             return os.strerror(cause.errno or 0).lower()
     if tls and isinstance(error, httpx.ConnectError):
-        why = "; it may have refused our certificate" if shows_certificate else ""
+        why = "; it may have rejected our certificate" if shows_certificate else ""
         return f"{handshake_sentence(error)}{why}"
     if not isinstance(error, httpx.RemoteProtocolError) or any(w in str(error) for w in _CUT_OFF):
         if tls and shows_certificate:
             return hung_up_sentence()
         why = "" if tls else "; it may expect https"
-        return f"the server hung up before its answer was whole{why}"
+        return f"the server closed the connection before completing its response{why}"
     return _one_line(error)
 
 

@@ -63,7 +63,7 @@ class Request:
         try:
             found = parse_qs(self.query, keep_blank_values=True, errors="strict", max_num_fields=64)
         except ValueError as error:
-            raise HttpError(400, "The query cannot be read.") from error
+            raise HttpError(400, "Invalid query string.") from error
         return {name: values[-1] for name, values in found.items()}
 
 
@@ -85,15 +85,15 @@ class Response:
 
     def __post_init__(self) -> None:
         if not 200 <= self.status <= 599:
-            raise ValueError(f"an answer's status is within 200 and 599, not {self.status}")
+            raise ValueError(f"a response status must be between 200 and 599, not {self.status}")
         if self.status in {204, 304} and self.body != b"":
-            raise ValueError(f"an answer of status {self.status} has no body")
+            raise ValueError(f"a response with status {self.status} must have no body")
         for name, value in (*self.headers, ("content-type", self.content_type)):
             if not _TOKEN.fullmatch(name) or not _VALUE.fullmatch(value):
                 raise ValueError(f"not a header: {name!r}: {value!r}")
         for name, _value in self.headers:
             if name.lower() in _FRAMING:
-                raise ValueError(f"{name} is the server's to set")
+                raise ValueError(f"the {name} header is set by the server")
         if self.heartbeat and self.heartbeat_s <= 0:
             raise ValueError("a heartbeat needs a period in seconds")
 
@@ -159,19 +159,19 @@ class Routes:
         self._by_path: dict[str, dict[str, Handler]] = {}
         for (method, path), handler in handlers.items():
             if not path.startswith("/"):
-                raise ValueError(f"a path begins with a slash, not like {path!r}")
+                raise ValueError(f"a path must begin with a slash: {path!r}")
             self._by_path.setdefault(path, {})[method] = handler
 
     async def __call__(self, request: Request) -> Response:
         by_method = self._find(request.path)
         if by_method is None:
-            raise HttpError(404, "There is nothing here.")
+            raise HttpError(404, "Not found.")
         method = "GET" if request.method == "HEAD" else request.method
         handler = by_method.get(method)
         if handler is None:
             allowed = {*by_method, *(["HEAD"] if "GET" in by_method else [])}
             allow = ", ".join(sorted(allowed))
-            raise HttpError(405, f"Only {allow} can be done here.", (("allow", allow),))
+            raise HttpError(405, f"Method not allowed; use {allow}.", (("allow", allow),))
         return await handler(request)
 
     def _find(self, path: str) -> dict[str, Handler] | None:

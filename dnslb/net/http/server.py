@@ -113,7 +113,7 @@ class HttpServer:
         client = ClientState(service, peer_at_first)
         refusal = self._make_room(client)
         if refusal is not None:
-            client.refused(refusal, "all places are taken, and none of them is idle")
+            client.refused(refusal, "connection limit reached, and no connection is idle")
             return await _turn_away(stream)
         self._enter(client)
         try:
@@ -122,7 +122,7 @@ class HttpServer:
                     await Connection(client, stream, received).run()
                     await _close(stream, service.limits.linger_s)
             if client.whole.cancelled_caught:
-                client.refused(Refusal.GRACE_ENDED, "cut off by the shutdown")
+                client.refused(Refusal.GRACE_ENDED, "closed by server shutdown")
         except* Exception as group:  # noqa: BLE001  # one connection's fault ends one connection
             client.failed(Refusal.STREAM_FAILED, group, "serving a connection")
         finally:
@@ -189,7 +189,7 @@ def _evict_one(clients: dict[ClientState, None]) -> bool:
         return False
     longest = min(idle, key=lambda client: client.idle_since or 0.0)
     longest.end_idle()
-    longest.refused(Refusal.EVICTED, "idle, and its place was needed")
+    longest.refused(Refusal.EVICTED, "idle connection closed to make room for a new one")
     return True
 
 

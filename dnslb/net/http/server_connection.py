@@ -349,7 +349,7 @@ class Connection:
         except Disconnected:
             return False
         if first and not asked and mono_s() >= idle.deadline:
-            self._visit.refused(Refusal.HEADER_TIMEOUT, "the client connected and said nothing")
+            self._visit.refused(Refusal.HEADER_TIMEOUT, "the client connected but sent no request")
         return asked
 
     async def _fill(self) -> None:
@@ -360,9 +360,9 @@ class Connection:
         try:
             data = await self._stream.receive_some(READ_BYTES)
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-            raise Disconnected("the connection broke") from error
+            raise Disconnected("the connection was lost") from error
         if not data:
-            raise Disconnected("the client hung up in the middle of a request")
+            raise Disconnected("the client disconnected in the middle of a request")
         self._h11.receive_data(bytes(data))
 
     async def _next_event(self) -> h11.Event:
@@ -378,9 +378,9 @@ class Connection:
         with trio.move_on_after(self._limits.header_s) as in_time:
             head = await self._next_event()
         if in_time.cancelled_caught:
-            raise Refused(Refusal.HEADER_TIMEOUT, 408, "The request's head took too long.")
+            raise Refused(Refusal.HEADER_TIMEOUT, 408, "Timed out reading the request headers.")
         if not isinstance(head, h11.Request):
-            raise Disconnected("the client left before it asked for anything")
+            raise Disconnected("the client disconnected before sending a request")
         headers = self._check_head(head)
         try:
             path, query = split_target(head.target)
@@ -408,11 +408,11 @@ class Connection:
         # h11 limits only incomplete headers, so check those that arrived in a single read.
         size = len(head.target) + sum(len(name) + len(value) + 4 for name, value in raw)
         if size > self._limits.header_bytes_max:
-            raise Refused(Refusal.HEADER_SIZE, 431, "The request's head is too large.")
+            raise Refused(Refusal.HEADER_SIZE, 431, "The request headers are too large.")
         if head.http_version not in {b"1.1", b"1.0"}:
-            raise Refused(Refusal.UNSUPPORTED, 505, "Only HTTP/1.0 and HTTP/1.1 are spoken.")
+            raise Refused(Refusal.UNSUPPORTED, 505, "Only HTTP/1.0 and HTTP/1.1 are supported.")
         if head.method == b"CONNECT":
-            raise Refused(Refusal.UNSUPPORTED, 501, "This is no proxy.")
+            raise Refused(Refusal.UNSUPPORTED, 501, "CONNECT is not supported.")
         headers: dict[str, str] = {}
         for name_bytes, value_bytes in head.headers:
             name, value = name_bytes.decode("latin-1"), value_bytes.decode("latin-1")
@@ -423,7 +423,7 @@ class Connection:
             # A proxy may have framed this request differently (request smuggling; RFC 9112 6.1).
             raise Refused(Refusal.MALFORMED, 400, "The length of the body is ambiguous.")
         if headers.get("expect", "100-continue").lower() != "100-continue":
-            raise Refused(Refusal.UNSUPPORTED, 417, "That expectation is not met here.")
+            raise Refused(Refusal.UNSUPPORTED, 417, "Unsupported Expect header.")
         wait_s = self._service.throttle(self._visit.peer) if self._service.throttle else 0.0
         if wait_s > 0:
             retry = (("retry-after", str(ceil(wait_s))),)
@@ -433,7 +433,7 @@ class Connection:
 
     def _check_size(self, body_bytes: int) -> None:
         if body_bytes > self._limits.body_bytes_max:
-            sentence = f"A body may have at most {self._limits.body_bytes_max} bytes."
+            sentence = f"The request body exceeds {self._limits.body_bytes_max} bytes."
             raise Refused(Refusal.BODY_SIZE, 413, sentence)
 
     async def _read_body(self) -> bytes:
@@ -448,11 +448,11 @@ class Connection:
                     raise Refused(
                         Refusal.BODIES_SIZE,
                         503,
-                        "Too much is being received at once; try again.",
+                        "The server is receiving too much data; try again.",
                         (("retry-after", "1"),),
                     )
         if in_time.cancelled_caught:
-            raise Refused(Refusal.BODY_TIMEOUT, 408, "The request's body took too long.")
+            raise Refused(Refusal.BODY_TIMEOUT, 408, "Timed out reading the request body.")
         return bytes(body)
 
     def _release_body(self) -> None:
@@ -463,7 +463,7 @@ class Connection:
 
     async def _handle(self, request: Request) -> Response:
         """Run the handler and return its response, or an error response on failure or timeout."""
-        doing = f"answering {request.method} {request.path}"
+        doing = f"handling {request.method} {request.path}"
         try:
             with trio.move_on_after(self._limits.handler_s):
                 return await self._service.handler(request)
@@ -471,8 +471,10 @@ class Connection:
             return Response.text(error.status, str(error), error.headers)
         except Exception as error:  # noqa: BLE001  # a handler's fault is not the daemon's end
             self._visit.failed(Refusal.HANDLER_FAILED, error, doing)
-            return Response.text(500, "Something went wrong here; the daemon's log says what.")
-        sentence = f"No answer within {self._limits.handler_s:g} s; it may or may not be done."
+            return Response.text(500, "Internal server error; see the daemon's log.")
+        sentence = (
+            f"Timed out after {self._limits.handler_s:g} s; the request may have taken effect."
+        )
         self._visit.refused(Refusal.HANDLER_TIMEOUT, f"{doing}: {sentence}")
         return Response.text(503, sentence)
 
@@ -490,7 +492,7 @@ class Connection:
         except Disconnected:
             raise
         except Exception as error:  # noqa: BLE001  # nor is a stream's; its reader sees it cut
-            self._visit.failed(Refusal.STREAM_FAILED, error, "streaming an answer")
+            self._visit.failed(Refusal.STREAM_FAILED, error, "streaming a response")
 
     async def _respond_stream(
         self, method: str, response: Response, body: AsyncIterator[bytes]
@@ -548,7 +550,9 @@ class Connection:
             try:
                 await self._stream.send_all(data)
             except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                raise Disconnected("the client hung up before its answer was sent") from error
+                raise Disconnected(
+                    "the client disconnected before the response was sent"
+                ) from error
         if in_time.cancelled_caught:
             sentence = f"the client read nothing for {self._limits.send_s:g} s"
             self._visit.refused(Refusal.SEND_TIMEOUT, sentence)
