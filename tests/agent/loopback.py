@@ -15,7 +15,7 @@ from dnslb.net.tls import TlsFiles, TlsListener, client_context, server_context
 from tests.doubles.pki import Authority
 from tests.patience import PATIENCE_S
 
-HUNG_UP = "the server hung up before answering: it may have refused our certificate"
+HUNG_UP = "the server disconnected without responding; it may have rejected our certificate"
 
 
 class Stage:

@@ -103,7 +103,7 @@ async def test_an_address_is_where_it_connects_and_nothing_else(
     other = upstream(f"https://other.example.org:{port}/")
     with pytest.raises(UpstreamError) as failed:
         await other.fetch()
-    refused = "the peer's certificate is refused: it is for another host name"
+    refused = "the peer's certificate was rejected: it is for another host name"
     assert str(failed.value) == f"{other.name}: {refused}"
     await one.aclose()
     await other.aclose()

@@ -33,7 +33,7 @@ async def test_a_server_of_another_ca_is_not_believed(
 ) -> None:
     files = authorities.authority.issue(common_name="fra-1", trusting=authorities.stranger)
     sentence, reached = await fails(authorities.upstream(healthd.url, files))
-    assert sentence == "the peer's certificate is refused: it comes from an unknown CA"
+    assert sentence == "the peer's certificate was rejected: it comes from an unknown CA"
     assert not reached
 
 
@@ -43,7 +43,7 @@ async def test_a_server_with_another_name_is_not_believed(
     healthd = GoHealthd(authorities.authority.issue("192.0.2.1", name="elsewhere"), [])
     await nursery.start(healthd.serve)
     sentence, _ = await fails(authorities.upstream(healthd.url))
-    assert sentence == "the peer's certificate is refused: it is for another address"
+    assert sentence == "the peer's certificate was rejected: it is for another address"
 
 
 def no_certificate(stage: Stage) -> TlsFiles:
@@ -63,8 +63,8 @@ def expired_certificate(stage: Stage) -> TlsFiles:
     ("files", "pattern"),
     [
         (no_certificate, "the peer requires a certificate|the peer accepted none of"),
-        (foreign_certificate, "our certificate was refused by the peer: it does not know our CA"),
-        (expired_certificate, "our certificate was refused by the peer: expired"),
+        (foreign_certificate, "the peer rejected our certificate (unknown CA)"),
+        (expired_certificate, "the peer rejected our certificate (expired)"),
     ],
 )
 async def test_a_refused_certificate_is_named(
@@ -80,7 +80,9 @@ async def test_a_refused_certificate_is_named(
     url = await serve(nursery, authorities.server_files, speak, tls)
     sentence, reached = await fails(authorities.upstream(url, files(authorities)))
     # The alert may be lost to a reset; then only the hang-up is seen.
-    assert re.fullmatch(f"{pattern}|.* hung up .* may have refused our certificate", sentence)
+    assert re.fullmatch(
+        f"{pattern}|.* (closed|disconnected) .* may have rejected our certificate", sentence
+    )
     assert not reached
 
 
@@ -111,8 +113,8 @@ def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
     ("files", "pattern"),
     [
         (no_certificate, "the peer (requires a certificate and got none|accepted none of .*)"),
-        (foreign_certificate, "our certificate was refused by the peer: it does not know our CA"),
-        (expired_certificate, "our certificate was refused by the peer: expired"),
+        (foreign_certificate, "the peer rejected our certificate (unknown CA)"),
+        (expired_certificate, "the peer rejected our certificate (expired)"),
     ],
 )
 async def test_the_reason_for_a_refused_certificate_is_told_where_the_server_gives_one(

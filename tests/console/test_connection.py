@@ -38,7 +38,7 @@ def test_asking(tmp_path: Path) -> None:
             assert len((await client.get("/endpoints")).value) == 1, "streamed, without a length"
             done = await client.post("/commands", {"kind": "sync"}, wait_s=5)
             assert done.value == {"ok": True, "sentences": ["done"]}
-            with pytest.raises(Refused, match="there is no load balancer nobody"):
+            with pytest.raises(Refused, match="unknown load balancer nobody"):
                 await client.get("/why/nobody")
             daemon.shown.answer = CommandRefused("not now")
             with pytest.raises(Refused, match=r"^not now$"):

@@ -87,7 +87,7 @@ def test_a_name_stands_for_its_endpoints_and_is_never_drained_as_a_whole(daemon:
         await hands.write("mail")
         await hands.press("enter", "g", "up", "d")
         await hands.write("move")
-        await hands.until_shown("3 endpoints of 1 name", "nothing else lives there")
+        await hands.until_shown("3 endpoints of 1 name", "it has no other healthy endpoint")
         assert hands.form.query_one("#do", Button).disabled
         await hands.press("escape", "f", "tab")
         await hands.write("move")

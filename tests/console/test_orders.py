@@ -257,7 +257,7 @@ def test_the_last_living_endpoint_is_not_drained(daemon: Daemon) -> None:
         await to_endpoint(hands, "shop", "198.51.100.12")
         await hands.press("d")
         await hands.write("because")
-        await hands.until_shown("it is the last living endpoint; not even --yes drains it")
+        await hands.until_shown("it is the last healthy endpoint; --yes cannot override this")
         assert hands.form.query_one("#do", Button).disabled
         await hands.press("enter", "enter", "enter")
 
@@ -270,7 +270,7 @@ def test_a_form_is_judged_by_the_newest_picture(daemon: Daemon) -> None:
         await hands.press("4", "x")
         assert not hands.form.query_one("#do", Button).disabled
         daemon.shown.show(replace(CROWD, changes=()))
-        await hands.until_shown("5f1c9a02 is not held any more")
+        await hands.until_shown("5f1c9a02 is no longer held")
         assert hands.form.query_one("#do", Button).disabled
 
     drive(daemon.path, hand)

@@ -90,7 +90,7 @@ def test_what_goes_wrong_is_told_as_by_the_verbs(member: Member, pki: Pki) -> No
 
 def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: Pki) -> None:
     client = Connection([RemoteClient(member.address, 10.0, alice(pki))])
-    with pytest.raises(Failed, match="there is no load balancer nobody"):
+    with pytest.raises(Failed, match="unknown load balancer nobody"):
         asyncio.run(client.get("/why/nobody"))
 
 

@@ -150,9 +150,9 @@ def test_the_mouse(daemon: Daemon) -> None:
         keys = hands.rows()[-1]
         await hands.pilot.click("#keys", offset=(keys.index("Force"), 0))
         await hands.settle()
-        await hands.until_shown("it is treated as dead")
+        await hands.until_shown("it is treated as down")
         await hands.pilot.click("#kind", offset=(25, 0))
-        await hands.until_shown("it is published whatever the agents say")
+        await hands.until_shown("it is published regardless of its health checks")
         await hands.pilot.click("#cancel")
         await hands.settle()
         assert hands.forms == 0
@@ -222,7 +222,7 @@ def test_the_palette_has_every_order(daemon: Daemon) -> None:
         await hands.write("force the")
         await hands.until_shown("dnslbctl force-up|force-down ENDPOINT")
         await hands.press("enter")
-        await hands.until(lambda: "whatever the agents say" in hands.text)
+        await hands.until(lambda: "regardless of its health checks" in hands.text)
         await hands.press("escape")
 
     drive(daemon.path, hand)

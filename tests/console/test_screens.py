@@ -57,7 +57,7 @@ def test_every_pane_small_and_all_large(daemon: Daemon, election: str) -> None:
         await resize(hands, LARGE)
         await hands.press("2", "down", "down")
         await hands.until_shown(
-            "fra-1  ✓ up", "no fresh report; its last word was up", "ttl 30  5f1c9a02"
+            "fra-1  ✓ up", "no fresh report; its last vote was up", "ttl 30  5f1c9a02"
         )
         hold(hands, f"{election}-200")
         await resize(hands, SMALL)
@@ -76,7 +76,7 @@ def test_a_lost_voter_is_seen_beside_long_ids(daemon: Daemon) -> None:
         hold(hands, "long-80-3")
         await resize(hands, LARGE)
         assert "voters 2/3" in hands.rows()[0]
-        await hands.until_shown("no fresh report; its last word was down", "ttl 30  5f1c9a02")
+        await hands.until_shown("no fresh report; its last vote was down", "ttl 30  5f1c9a02")
         hold(hands, "long-200")
 
     drive(daemon.path, hand)
@@ -170,7 +170,7 @@ def test_without_unicode_there_is_ascii_alone(daemon: Daemon) -> None:
         hands.console.clear_notifications()
         await hands.until(lambda: "told" not in hands.text)
         await resize(hands, LARGE)
-        await hands.until_shown("no fresh report; its last word was")
+        await hands.until_shown("no fresh report; its last vote was")
         hold(hands, "ascii-200")
         assert hands.text.isascii(), hands.text
 

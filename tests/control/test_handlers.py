@@ -150,19 +150,19 @@ async def test_looking() -> None:
 @pytest.mark.parametrize(
     ("target", "status", "sentence"),
     [
-        ("/", 404, "there is no / here: this API is /v1"),
+        ("/", 404, "unknown path /; API paths start with /v1"),
         ("/v2/status", 404, "there is no /v2/status here"),
         ("/v1/why", 404, "there is no /v1/why here"),
         ("/v1/why/", 400, "this is empty"),
-        ("/v1/why/a/b", 400, "/v1/why/NAME was expected"),
-        ("/v1/why/nobody.example.org", 404, "there is no load balancer nobody.example.org"),
+        ("/v1/why/a/b", 400, "expected /v1/why/NAME"),
+        ("/v1/why/nobody.example.org", 404, "unknown load balancer nobody.example.org"),
         ("/v1/why/%20", 400, "a DNS name was expected"),
-        ("/v1/why/www.example.org?at=x", 400, "no time such as"),
+        ("/v1/why/www.example.org?at=x", 400, "invalid time"),
         ("/v1/why/www.example.org?at=1d", 404, "no decision about www.example.org is kept"),
-        ("/v1/endpoints?lb=nobody", 404, "there is no load balancer nobody"),
+        ("/v1/endpoints?lb=nobody", 404, "unknown load balancer nobody"),
         ("/v1/changes?all=yes", 400, "all: 0 or 1"),
         ("/v1/events?after=-1", 400, "after: a whole number"),
-        ("/v1/events?follow=%FF", 400, "query cannot be read"),
+        ("/v1/events?follow=%FF", 400, "Invalid query string"),
     ],
 )
 async def test_wrong_questions_get_a_sentence(target: str, status: int, sentence: str) -> None:
@@ -172,7 +172,7 @@ async def test_wrong_questions_get_a_sentence(target: str, status: int, sentence
 
 async def test_a_wrong_method_gets_a_sentence() -> None:
     status, value = await ask(Shown(STATUS), "/v1/status", {})
-    assert (status, value["error"]) == (405, "Only GET, HEAD can be done here.")
+    assert (status, value["error"]) == (405, "Method not allowed; use GET, HEAD.")
     assert (await ask(Shown(STATUS), "/v1/commands"))[0] == 405
 
 

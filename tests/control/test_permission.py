@@ -64,12 +64,12 @@ def test_roles(roles: tuple[str, ...], looks: bool, steers: bool) -> None:
 
 def test_what_a_refusal_says() -> None:
     assert str(denial(SYNC, having("viewer"))) == (
-        "'alice' at 192.0.2.9:9 may look, but not steer: its certificate has role viewer, and this "
-        "takes operator (dnslb pki issue NAME -role operator)"
+        "'alice' at 192.0.2.9:9 has read-only access: its certificate has role viewer, and this "
+        "takes operator (dnslb pki issue NAME --role operator)"
     )
     assert str(denial(STATUS, having("agent"))) == (
-        "'alice' at 192.0.2.9:9 may do nothing here: its certificate has role agent, and this "
-        "takes viewer or operator (dnslb pki issue NAME -role viewer)"
+        "'alice' at 192.0.2.9:9 has no access: its certificate has role agent, and this "
+        "takes viewer or operator (dnslb pki issue NAME --role viewer)"
     )
     assert "has no role, and" in str(denial(STATUS, having()))
 
@@ -87,7 +87,7 @@ def test_without_tls_this_machine_may_look(host: str) -> None:
     for asked in (SYNC, REMOVE):
         denied = denial(asked, peer)
         assert (denied.kind, denied.more) == ("control-socket", {"socket": SOCKET})
-        assert f"commands go through the control socket {SOCKET}" in str(denied)
+        assert f"send commands through the control socket {SOCKET}" in str(denied)
 
 
 @pytest.mark.parametrize("peer", [AWAY, Peer(("fe80::1%eth0", 9)), Peer(("10.0.0.1", 9)), Peer()])
@@ -95,7 +95,7 @@ def test_without_tls_others_may_nothing(peer: Peer) -> None:
     for asked in (STATUS, LEADER, SYNC):
         denied = denial(asked, peer)
         assert (denied.kind, denied.more) == ("denied", {})
-        assert "without TLS this member answers on its own machine only" in str(denied)
+        assert "without TLS, this member accepts only local clients" in str(denied)
 
 
 def test_insecure_lets_others_look_and_nobody_steer() -> None:

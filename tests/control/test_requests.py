@@ -62,9 +62,9 @@ def test_an_end_at_a_time_of_day() -> None:
 @pytest.mark.parametrize(
     ("fields", "sentence"),
     [
-        ({}, "kind: one of drain,"),
-        ({"kind": "reboot"}, "kind: one of drain,"),
-        ({"kind": ["drain"]}, "kind: one of drain,"),
+        ({}, "kind: expected one of drain,"),
+        ({"kind": "reboot"}, "kind: expected one of drain,"),
+        ({"kind": ["drain"]}, "kind: expected one of drain,"),
         ({"kind": "sync", "expires": 1}, "unknown key 'expires'; known are delete,"),
         ({"kind": "drain"}, "subjects: drain takes one endpoint"),
         ({"kind": "drain", "subjects": ["a", "b"]}, "subjects: drain takes one endpoint"),
@@ -72,7 +72,7 @@ def test_an_end_at_a_time_of_day() -> None:
         ({"kind": "approve", "subjects": ["x"] * 101}, "subjects: at most 100"),
         ({"kind": "sync", "subjects": "zone"}, "subjects: a list of texts"),
         ({"kind": "sync", "subjects": [1]}, "subjects: a text"),
-        ({"kind": "sync", "reason": "x" * 1001}, "reason: a text of at most 1000"),
+        ({"kind": "sync", "reason": "x" * 1001}, "reason: expected a string of at most 1000"),
         ({"kind": "sync", "reason": "a\nb"}, "reason: one line without control"),
         ({"kind": "sync", "reason": "a\x1b[2Jb"}, "reason: one line without control"),
         ({"kind": "sync", "reason": "\ud800"}, "reason: one line without control"),
@@ -85,7 +85,7 @@ def test_an_end_at_a_time_of_day() -> None:
         ({"kind": "sync", "expires_at": "tomorrow"}, "RFC 3339"),
         (
             {"kind": "sync", "for_seconds": 1, "expires_at": "2026-01-01T00:00:00Z"},
-            "exclude each other",
+            "are mutually exclusive",
         ),
     ],
 )
@@ -170,7 +170,7 @@ def test_only_the_data_of_apply_log_may_be_long() -> None:
 
     assert to_cluster_command(written("apply_log", long), "kim").arguments == (long, "")
     for name, text in (("apply_log", "x" * 70_000), ("remove_server", "x" * 1001)):
-        with pytest.raises(Malformed, match="arguments: a text of at most"):
+        with pytest.raises(Malformed, match="arguments: expected a string of at most"):
             to_cluster_command(written(name, text), "kim")
 
 

@@ -183,7 +183,7 @@ def test_a_silent_agent_votes_unknown_and_the_message_says_why() -> None:
         "a1": {
             "vote": "unknown",
             "age_seconds": 100.0,
-            "message": "no fresh report; its last word was up",
+            "message": "no fresh report; its last vote was up",
         },
         "a2": {"vote": "unknown", "age_seconds": None, "message": "no report yet"},
         "a3": {"vote": "up", "age_seconds": 2.0, "message": ""},
@@ -192,7 +192,7 @@ def test_a_silent_agent_votes_unknown_and_the_message_says_why() -> None:
     assert Votes(status, NOW).letters(view) == "??u"
     blind = replace(stale, is_disregarded=True, sentence="a1 sees none of its anchors")
     votes = endpoints_of(replace(status, agents=(blind,)))[0]["votes"]
-    assert votes["a1"]["message"] == "sees none of its anchors; its last word was up"
+    assert votes["a1"]["message"] == "sees none of its anchors; its last vote was up"
 
 
 def test_votes_of_an_older_list_are_found_by_monitor() -> None:

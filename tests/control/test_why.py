@@ -98,7 +98,7 @@ def test_the_future_is_now() -> None:
 
 
 def test_before_the_oldest_decision_nothing_is_claimed() -> None:
-    with pytest.raises(NotKept, match="the oldest is of 2025-12-31T23:50:00Z"):
+    with pytest.raises(NotKept, match="the oldest is from 2025-12-31T23:50:00Z"):
         why_message_at(STATUS, VIEW, WALL - 601, NOW)
 
 
@@ -111,7 +111,9 @@ def test_times_as_people_write_them() -> None:
     assert parse_at("15m", noon) == from_time("2026-01-01T11:45:00Z")
     assert parse_at("2h", noon) == from_time("2026-01-01T10:00:00Z")
     for wrong in ("", "m", "-5m", "25:00", "yesterday", "15", "1.5h", "٣m"):
-        with pytest.raises(Malformed, match="no time such as"):
+        with pytest.raises(Malformed, match="invalid time"):
             parse_at(wrong, noon)
-    with pytest.raises(Malformed, match="is still to come: it is 2026-01-01T12:00:00Z now"):
+    with pytest.raises(
+        Malformed, match="is in the future; the current time is 2026-01-01T12:00:00Z"
+    ):
         parse_at("2026-01-01T12:01:00Z", noon)

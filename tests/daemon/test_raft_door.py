@@ -164,13 +164,13 @@ async def test_a_foreign_certificate_is_refused_and_named_once(
             with pytest.raises(trio.BrokenResourceError) as broken:
                 await stream.receive_some()
             assert handshake_sentence(broken.value) == (
-                "our certificate was refused by the peer: it does not know our CA"
+                "the peer rejected our certificate (unknown CA)"
             )
             await trio.aclose_forcefully(stream)
     assert house.counters.refused[("raft", "handshake_failed")] == 3
     told = [record.getMessage() for record in caplog.records if record.levelno >= logging.WARNING]
     assert len(told) == 1
-    assert "the peer's certificate is refused: it comes from an unknown CA" in told[0]
+    assert "the peer's certificate was rejected: it comes from an unknown CA" in told[0]
 
 
 async def test_renewed_certificates_are_shown_from_then_on(

@@ -128,10 +128,10 @@ async def test_the_one_who_dials_learns_why_it_is_refused(pki: Path, tmp_path: P
     foreign = paths(tmp_path, "fra-2")
     two = Member("fra-2", foreign)
     async with running(one, two):
-        with pytest.raises(CommandRefused, match="the peer's certificate is refused: it comes"):
+        with pytest.raises(CommandRefused, match="the peer's certificate was rejected: it comes"):
             await two.transport.probe("fra-1", one.address)
         # Trusting both sides' CA, it gets as far as being refused itself.
         assert foreign.ca is not None
         foreign.ca.write_bytes((pki / "ca.crt").read_bytes() + foreign.ca.read_bytes())
-        with pytest.raises(CommandRefused, match="it does not know our CA"):
+        with pytest.raises(CommandRefused, match="(unknown CA)"):
             await two.transport.probe("fra-1", one.address)

@@ -77,12 +77,12 @@ def test_what_may_be_missing_is_told_beside_the_answer(
     verb: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     body = b"" if verb == "events" else b"[]"
-    answer = HEAD + b"Dnslb-Missing: could not ask m2\r\n\r\n" + body
+    answer = HEAD + b"Dnslb-Missing: could not query m2\r\n\r\n" + body
     with peer(tmp_path, answer) as found:
         assert main(["--socket", found.path, "--json", verb, "--since", "1h"]) == 0
     said = capsys.readouterr()
     assert said.out.split() == [body.decode()] * bool(body)
-    assert said.err == "could not ask m2\n"
+    assert said.err == "could not query m2\n"
 
 
 def test_a_page_that_is_watched_has_it_on_top(
@@ -92,10 +92,10 @@ def test_a_page_that_is_watched_has_it_on_top(
         raise KeyboardInterrupt
 
     monkeypatch.setattr(time, "sleep", interrupt)
-    with peer(tmp_path, HEAD + b"Dnslb-Missing: could not ask m2\r\n\r\n[]") as found:
+    with peer(tmp_path, HEAD + b"Dnslb-Missing: could not query m2\r\n\r\n[]") as found:
         assert main(["--socket", found.path, "availability", "--watch"]) == 130
     said = capsys.readouterr()
-    assert said.out.splitlines()[1:3] == ["could not ask m2", ""]
+    assert said.out.splitlines()[1:3] == ["could not query m2", ""]
     assert not said.err
 
 

@@ -253,5 +253,5 @@ def test_only_a_member_on_this_machine_sends_us_to_a_socket(
     monkeypatch.setattr(socket, "create_connection", connect)
     code, err = tried.refused("--address", plain.address, "sync")
     assert code == 1
-    assert f"commands go through the control socket {plain.socket}" in err
+    assert f"send commands through the control socket {plain.socket}" in err
     assert plain.shown.commands == []

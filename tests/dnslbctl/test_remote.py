@@ -81,8 +81,8 @@ def test_the_others_do_less(
         code, err = tried.refused(*there, *words)
         assert code == 1
         assert f"'a-{role}' at 127.0.0.1:" in err
-        assert ("may look, but not steer" if looks else "may do nothing here") in err
-        assert f"its certificate has role {role}, and this takes operator" in err
+        assert ("has read-only access" if looks else "has no access") in err
+        assert f"its certificate has role {role}, but this request requires operator" in err
     assert member.shown.commands == []
     assert len(member.shown.cluster_commands) == int(looks)
 

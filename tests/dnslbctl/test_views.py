@@ -70,7 +70,7 @@ def test_an_address_has_endpoints_in_json(capsys: pytest.CaptureFixture[str]) ->
         ("why wwww.example.org", 1, "did you mean www.example.org?"),
         ("why 192.0.2.9", 1, "no endpoint matches 192.0.2.9"),
         ("why 192.0.2.1 --at 5m", 1, "192.0.2.1 serves 2 names"),
-        ("why https://ftp.example.net/", 1, "there is no load balancer ftp.example.net"),
+        ("why https://ftp.example.net/", 1, "unknown load balancer ftp.example.net"),
         (
             "drain www --reason x",
             1,

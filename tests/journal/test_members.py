@@ -86,7 +86,7 @@ def test_availability_covers_the_time_in_which_a_member_did_not_run(cluster) -> 
 
     def dead_row(*members: str) -> dict:
         told = trio.run(cluster.answers(*members).availability, 0.0, now_wall)
-        assert ("could not ask" in told.missing) == (len(members) == 1)
+        assert ("could not query" in told.missing) == (len(members) == 1)
         return next(row for row in told.value if row["address"] == DEAD)
 
     whole = dead_row("m1", "m2")
@@ -120,7 +120,7 @@ def test_a_leader_of_an_older_release_is_named(cluster) -> None:
 
     told = trio.run(PastAnswers(Past(cluster.directory / "m2"), ask).changes, cluster.began_wall)
     assert told.value
-    assert "could not ask m1 (its answer cannot be read" in told.missing
+    assert "could not query m1 (unreadable response" in told.missing
 
 
 def test_what_a_silent_leader_wrote_is_known_from_a_member_that_ran(cluster) -> None:
@@ -152,7 +152,7 @@ def test_the_term_is_known_without_the_leader_but_its_plan_is_not(cluster) -> No
     outage_wall = cluster.began_wall + 80
     told = trio.run(cluster.answers("m2").why, NAME, outage_wall)
     assert (told.value["term"], told.value["plan_id"]) == (4, None)
-    assert "could not ask m1 (it does not answer)" in told.missing
+    assert "could not query m1 (it does not answer)" in told.missing
     told = trio.run(cluster.answers("m2", "m1").why, NAME, outage_wall)
     assert (told.value["term"], told.value["plan_id"]) == (4, cluster.leader.applied[1].id)
     assert not told.missing

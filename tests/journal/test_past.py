@@ -199,7 +199,7 @@ def test_what_a_leader_wrote_is_known_where_its_journal_is_out_of_reach(tmp_path
     both = trio.run(answers(tmp_path, "m2", "m1").changes, 0.0).value
     assert [one["after"] for one in alone] == [one["after"] for one in both]
     assert {one["reason"].partition(": ")[2] for one in alone} == {
-        "m1 wrote this, and its journal has the reason"
+        "applied by m1, whose journal has the reason"
     }
     assert both[1]["reason"] == "withdraws 192.0.2.2: 2 of 3 addresses healthy"
 
@@ -334,7 +334,7 @@ def test_damage_costs_a_part(tmp_path) -> None:
     lines.insert(-2, b'{"is":"lb","na\n')
     second.write_bytes(b"".join(lines) + b'{"is":"wo')
     past = Past(tmp_path)
-    with pytest.raises(NotKept, match="the journal is damaged after"):
+    with pytest.raises(NotKept, match="the journal is corrupt after"):
         why_at(past, world.now.wall)
     assert why_at(past, world.now.wall - 5)["published"]
     assert len(past.changes(0)) >= 1

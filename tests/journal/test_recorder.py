@@ -64,7 +64,7 @@ async def test_a_directory_that_cannot_be_written_is_told_and_tried_again(
     await wait_for(lambda: board.rows)
     ((severity, sentence),) = board.rows.values()
     assert severity == "warning"
-    with pytest.raises(NotKept, match="cannot be written since"):
+    with pytest.raises(NotKept, match="writes have been failing since"):
         one.past.status_at(clock.now().wall + 1)
     assert "File exists" in sentence or "Not a directory" in sentence
     assert "Errno" not in sentence

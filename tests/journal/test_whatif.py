@@ -129,8 +129,8 @@ def test_agents_that_fall_silent_change_nothing(run) -> None:
     [
         ([], "--down is required"),
         (["--down"], "down needs a value"),
-        (["--down", "192.0.2.99"], "no endpoint is called 192.0.2.99"),
-        (["--down", "agent:a9"], "a9 is no agent; there are a1, a2, a3"),
+        (["--down", "192.0.2.99"], "unknown endpoint 192.0.2.99"),
+        (["--down", "agent:a9"], "unknown agent a9; choose from a1, a2, a3"),
         (["--down", "site:x"], "x is no site; none is configured"),
     ],
 )

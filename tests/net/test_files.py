@@ -38,7 +38,7 @@ def test_a_pipe_without_a_writer_is_given_up(tmp_path: Path) -> None:
     with pytest.raises(TimeoutError) as caught:
         read_file(tmp_path / "pipe", 5)
     assert time.monotonic() - begun < 5
-    assert "a pipe without a writer" in str(caught.value.strerror)
+    assert "pipe without a writer" in str(caught.value.strerror)
 
 
 def test_an_error_of_the_work_is_no_time_out() -> None:

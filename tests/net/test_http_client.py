@@ -216,7 +216,7 @@ async def test_a_failure_says_whether_the_request_was_sent_and_what_came_back(
     with pytest.raises(TooSlow, match=r"no whole answer within 0\.2 s") as slow:
         await ask(client, url, s_max=0.2)
     assert (slow.value.sent, slow.value.partial) == (True, partial)
-    with pytest.raises(TooLarge, match="more than 3 bytes at once") as large:
+    with pytest.raises(TooLarge, match="the response exceeds 3 bytes") as large:
         await ask(client, url, bytes_max=3)
     assert (large.value.sent, large.value.partial) == (True, partial)
     with pytest.raises(HttpFailure, match="illegal status line") as nonsense:
@@ -228,7 +228,7 @@ async def test_a_failure_says_whether_the_request_was_sent_and_what_came_back(
 async def test_a_proxy_that_refuses_has_passed_nothing_on(nursery: trio.Nursery) -> None:
     refusal = b"HTTP/1.1 407 Who are you\r\nContent-Length: 0\r\n\r\n"
     client = HttpClient(proxy=await Server(refusal).start(nursery))
-    with pytest.raises(HttpFailure, match="the proxy answers 407 Who are you") as failed:
+    with pytest.raises(HttpFailure, match="the proxy returned 407 Who are you") as failed:
         await ask(client, "https://api.example.org")
     assert (failed.value.sent, failed.value.by_proxy) == (False, True)
     await client.aclose()

@@ -70,7 +70,7 @@ def test_a_request_shows_no_secrets() -> None:
     ],
 )
 def test_headers_that_cannot_be_sent(headers: tuple[tuple[str, str], ...]) -> None:
-    with pytest.raises(ValueError, match=r"header|server's to set"):
+    with pytest.raises(ValueError, match=r"header|set by the server"):
         Response(headers=headers)
 
 

@@ -185,10 +185,10 @@ async def test_clients_without_a_good_certificate_get_only_an_end(
         assert await GoodClient(good).ask() == (200, b"fine\n")
         await good.aclose()
     assert [(kind, sentence) for kind, _peer, sentence in house.refusals] == [
-        (Refusal.HANDSHAKE_FAILED, "the peer showed no certificate"),
+        (Refusal.HANDSHAKE_FAILED, "the peer presented no certificate"),
         (
             Refusal.HANDSHAKE_FAILED,
-            "the peer's certificate is refused: it comes from an unknown CA",
+            "the peer's certificate was rejected: it comes from an unknown CA",
         ),
     ]
     assert len(house.requests) == 1

@@ -236,7 +236,7 @@ async def test_a_group_that_is_none(tmp_path: Path) -> None:
 async def test_a_living_socket_is_not_taken(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
     first = await open_unix(path)
-    with pytest.raises(ListenError, match="another process serves it") as caught:
+    with pytest.raises(ListenError, match="another process is using it") as caught:
         await open_unix(path)
     assert caught.value.in_use
     await (await trio.open_unix_socket(str(path))).aclose()
@@ -255,7 +255,7 @@ async def test_nor_is_one_whose_queue_is_full(tmp_path: Path) -> None:
             client.connect(str(path))
         except BlockingIOError:
             break
-    with pytest.raises(ListenError, match="another process serves it"):
+    with pytest.raises(ListenError, match="another process is using it"):
         await open_unix(path)
     for client in waiting:
         client.close()
@@ -318,7 +318,7 @@ async def test_waits_while_another_looks_at_the_old_socket(
 async def test_a_file_of_that_name_stays(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
     path.write_text("precious")
-    with pytest.raises(ListenError, match="a file that is no socket"):
+    with pytest.raises(ListenError, match="is not a socket"):
         await open_unix(path)
     assert path.read_text() == "precious"
 
@@ -348,7 +348,7 @@ async def test_a_path_that_is_too_long(tmp_path: Path) -> None:
 async def test_a_directory_where_everybody_may_write(tmp_path: Path) -> None:
     (tmp_path / "open").mkdir()
     (tmp_path / "open").chmod(0o777)
-    with pytest.raises(ListenError, match="can be written by everybody"):
+    with pytest.raises(ListenError, match="is world-writable"):
         await open_unix(tmp_path / "open" / "a.sock")
     (tmp_path / "open").chmod(0o1777)
     listener = await open_unix(tmp_path / "open" / "a.sock")

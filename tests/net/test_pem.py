@@ -15,9 +15,9 @@ KEY = b"-----BEGIN PRIVATE KEY-----\r\nQQ==\r\n-----END PRIVATE KEY-----\r\n"
     [
         (A + b"a comment\n" + KEY + A, None),
         (b"", None),
-        (A + A[:30], "line 4: the certificate that begins there has no end"),
-        (A[:30] + A, "line 1: the certificate that begins there has no end"),
-        (A.strip() + KEY, "line 3: the private key that begins there needs a line of its own"),
+        (A + A[:30], "line 4: the certificate that begins here has no END line"),
+        (A[:30] + A, "line 1: the certificate that begins here has no END line"),
+        (A.strip() + KEY, "line 3: the private key must begin on a new line"),
     ],
 )
 def test_the_line_is_named(content: bytes, damage: str | None) -> None:

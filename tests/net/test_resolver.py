@@ -150,7 +150,7 @@ def answer(wire: bytes, *records: str, rcode: int = 0, flags: int = 0) -> bytes:
 
 USELESS = {
     "error": (lambda wire: answer(wire, rcode=2), "answers SERVFAIL"),
-    "circle": (lambda wire: answer(wire, "CNAME web."), "answers with a circle of aliases"),
+    "circle": (lambda wire: answer(wire, "CNAME web."), "returned a CNAME loop"),
     "truncated": (
         lambda wire: answer(wire, flags=dns.flags.TC),
         "gives no answer: it closed",

@@ -106,11 +106,11 @@ async def test_a_first_byte_alone_decides(autojump_clock: MockClock) -> None:
 @pytest.mark.parametrize(
     ("sent", "sentence"),
     [
-        (b"\x16\x03\x01\x02\x00", "it speaks TLS to a port without"),
-        (b"get / HTTP/1.1\r\n", "it speaks nothing that is known here"),
-        (b"\xff", "it speaks nothing that is known here"),
-        (b"\x01", "it speaks nothing that is known here"),
-        (b"@[`", "it speaks nothing that is known here"),
+        (b"\x16\x03\x01\x02\x00", "it uses TLS on a plaintext port"),
+        (b"get / HTTP/1.1\r\n", "it uses an unknown protocol"),
+        (b"\xff", "it uses an unknown protocol"),
+        (b"\x01", "it uses an unknown protocol"),
+        (b"@[`", "it uses an unknown protocol"),
     ],
 )
 async def test_other_bytes_end_the_connection(
@@ -130,7 +130,7 @@ async def test_silence_ends_in_time(autojump_clock: MockClock) -> None:
     async with trio.open_nursery() as nursery:
         assert await read_all(port.connect(nursery)) == b""
     assert trio.current_time() == FEW.first_byte_s
-    assert port.refusals == [(Refusal.HEADER_TIMEOUT, ONE, "it connected and said nothing")]
+    assert port.refusals == [(Refusal.HEADER_TIMEOUT, ONE, "it connected but sent no data")]
 
 
 async def test_a_probe_that_says_nothing_is_no_refusal(autojump_clock: MockClock) -> None:
@@ -255,17 +255,17 @@ async def test_a_client_is_told_why_it_is_refused(
     for files, ours, theirs in (
         (
             TlsFiles(ca=trusting.ca, cert=foreign.cert, key=foreign.key),
-            "the peer's certificate is refused: it comes from an unknown CA",
-            "our certificate was refused by the peer: it does not know our CA",
+            "the peer's certificate was rejected: it comes from an unknown CA",
+            "the peer rejected our certificate (unknown CA)",
         ),
         (
             authority.issue("old", "x", not_after=PAST),
-            "the peer's certificate is refused: it has expired",
-            "our certificate was refused by the peer: expired",
+            "the peer's certificate was rejected: it has expired",
+            "the peer rejected our certificate (expired)",
         ),
         (
             TlsFiles(ca=trusting.ca),
-            "the peer showed no certificate",
+            "the peer presented no certificate",
             "the peer requires a certificate and got none",
         ),
     ):
@@ -291,7 +291,7 @@ async def test_plain_http_to_a_port_with_tls(context: ssl.SSLContext) -> None:
         await stream.send_all(GET_CLOSE)
         with contextlib.suppress(trio.BrokenResourceError):
             assert not (await read_all(stream)).startswith(b"HTTP")
-    assert port.refusals[0][2] == "the peer speaks plain HTTP to a TLS port"
+    assert port.refusals[0][2] == "the peer sent plain HTTP to a TLS port"
 
 
 async def test_a_handshake_that_never_comes_ends_in_time(

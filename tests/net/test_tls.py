@@ -77,9 +77,9 @@ async def test_refused_clients(
     )
     expired = authority.issue("old", "old.example.org", not_after=PAST)
     for client, sentence in (
-        (TlsFiles(ca=server_files.ca), "the peer showed no certificate"),
-        (foreign, "the peer's certificate is refused: it comes from an unknown CA"),
-        (expired, "the peer's certificate is refused: it has expired"),
+        (TlsFiles(ca=server_files.ca), "the peer presented no certificate"),
+        (foreign, "the peer's certificate was rejected: it comes from an unknown CA"),
+        (expired, "the peer's certificate was rejected: it has expired"),
     ):
         peer, ours, theirs = await meet(server, client_context(client))
         assert peer == Peer()
@@ -98,14 +98,14 @@ async def test_refused_servers(authority: Authority, tmp_path: Path) -> None:
         (foreign, "it comes from an unknown CA"),
     ):
         _peer, _ours, theirs = await meet(server_context(files), client)
-        assert theirs == f"the peer's certificate is refused: {sentence}"
+        assert theirs == f"the peer's certificate was rejected: {sentence}"
 
 
 async def test_an_address_that_does_not_match(authority: Authority) -> None:
     client = client_context(authority.issue("agent1", "agent1.example.org"))
     server = server_context(authority.issue("server", HOST))
     _peer, _ours, theirs = await meet(server, client, "192.0.2.1")
-    assert theirs == "the peer's certificate is refused: it is for another address"
+    assert theirs == "the peer's certificate was rejected: it is for another address"
 
 
 async def test_a_revoked_client(authority: Authority, server_files: TlsFiles) -> None:
@@ -114,7 +114,7 @@ async def test_a_revoked_client(authority: Authority, server_files: TlsFiles) ->
     server = server_context(replace(server_files, crl=authority.revoke(bad)))
     assert (await meet(server, client_context(good)))[1] == ""
     assert (await meet(server, client_context(bad)))[1] == (
-        "the peer's certificate is refused: it has been revoked"
+        "the peer's certificate was rejected: it has been revoked"
     )
 
 
@@ -126,9 +126,9 @@ async def test_no_session_is_resumed(authority: Authority, server_files: TlsFile
 @pytest.mark.parametrize(
     ("sent", "sentence"),
     [
-        (b"GET / HTTP/1.1\r\n\r\n", "the peer speaks plain HTTP to a TLS port"),
+        (b"GET / HTTP/1.1\r\n\r\n", "the peer sent plain HTTP to a TLS port"),
         (b"junkjunkjunkjunk", "the peer does not speak TLS"),
-        (b"", "the peer hung up during the handshake"),
+        (b"", "the peer closed the connection during the TLS handshake"),
     ],
 )
 async def test_clients_without_tls(server_files: TlsFiles, sent: bytes, sentence: str) -> None:
@@ -245,7 +245,7 @@ def test_certificate_and_key_in_one_file(server_files: TlsFiles) -> None:
 
 
 def test_what_a_server_needs(server_files: TlsFiles) -> None:
-    with pytest.raises(TlsError, match="CA file is needed"):
+    with pytest.raises(TlsError, match="CA file is required"):
         server_context(replace(server_files, ca=None))
     with pytest.raises(TlsError, match="needs a certificate"):
         server_context(replace(server_files, cert=None))
@@ -372,7 +372,10 @@ def test_no_names(certificate: dict[str, object] | None) -> None:
 def test_unknown_failures_are_told_in_openssls_words() -> None:
     error = ssl.SSLError(1, "[SSL] something odd")
     assert handshake_sentence(error).startswith("TLS failed: ")
-    assert handshake_sentence(ConnectionResetError()) == "the peer hung up during the handshake"
+    assert (
+        handshake_sentence(ConnectionResetError())
+        == "the peer closed the connection during the TLS handshake"
+    )
 
 
 MEMBER = CertificateNames(
@@ -404,7 +407,7 @@ def test_a_member_is_who_its_certificate_says() -> None:
         (
             CertificateNames(),
             "fra-1",
-            "the certificate of a nameless owner has no role; member was expected",
+            "the certificate of an unnamed peer has no role; member was expected",
         ),
     ],
 )

@@ -23,7 +23,7 @@ def test_other_reasons_are_as_the_system_says_them() -> None:
     unknown = socket.gaierror(socket.EAI_NONAME, "Name or service not known")
     assert unreached_sentence(unknown) == "Name or service not known"
     assert unreached_sentence(OSError("odd")) == "odd"
-    assert unreached_sentence(OSError()) == "the system does not say why"
+    assert unreached_sentence(OSError()) == "unknown error"
     several = OSError("all attempts failed")
     several.__cause__ = ExceptionGroup("", [OSError(113, "x"), OSError(111, "y"), OSError(111, "")])
     assert unreached_sentence(several) == "Connection refused; No route to host"

@@ -86,7 +86,7 @@ class House:
                 return Response(200, self._three(), "text/plain")
             case "/raises-in-stream":
                 return Response(200, self._raise_late(), "text/plain")
-        raise HttpError(404, "There is nothing here.")
+        raise HttpError(404, "Not found.")
 
     async def _flood(self) -> AsyncIterator[bytes]:
         try:

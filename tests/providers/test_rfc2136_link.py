@@ -189,10 +189,10 @@ LIES: list[Behave] = [
 async def test_what_may_be_anybodys_answer_is_dropped(peer: Peer, behave: Behave) -> None:
     peer.behave = behave
     link = peer.link()
-    with pytest.raises(ProviderTemporary, match="it answers something else"):
+    with pytest.raises(ProviderTemporary, match="it does not match the request"):
         await link.ask(ASK)
     async with link.checkout() as checkout:
-        with pytest.raises(OutcomeUnknown, match="it answers something else"):
+        with pytest.raises(OutcomeUnknown, match="it does not match the request"):
             await checkout.send(link.sign(UPDATE))
     assert (link.idle, peer.updates) == (0, 1)
 
@@ -243,7 +243,7 @@ async def test_an_answer_counts_only_with_the_keys_signature(peer: Peer) -> None
     for behave, why in (
         (unsigned, r"not signed \(rcode REFUSED"),
         (of_nsd, r"rcode NOTIMP: .* --provider file"),
-        (signed_for_another_request, "fails to verify|answers something else"),
+        (signed_for_another_request, "fails to verify|does not match the request"),
     ):
         peer.behave = behave
         with pytest.raises(ProviderTemporary, match=why):

@@ -86,7 +86,7 @@ async def test_an_answer_without_end_is_cut_off(
 ) -> None:
     monkeypatch.setattr(client, "ANSWER_BYTES_MAX", 100_000)
     endless = await serve(b"HTTP/1.1 200 OK\r\nX-Etcd-Index: 9\r\n\r\n" + b" " * 1_000_000)
-    with pytest.raises(AnswerTooLarge, match="more than 100000 bytes at once") as caught:
+    with pytest.raises(AnswerTooLarge, match="the response exceeds 100000 bytes") as caught:
         await http.call(endless.url, "GET", "/v2/keys/ams")
     assert caught.value.headers["x-etcd-index"] == "9"
     with pytest.raises(AnswerTooLarge):

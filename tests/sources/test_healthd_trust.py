@@ -154,9 +154,9 @@ def expired_certificate(stage: Stage) -> TlsFiles:
 @pytest.mark.parametrize(
     ("files", "sentence"),
     [
-        (no_certificate, "the peer showed no certificate"),
-        (foreign_certificate, "the peer's certificate is refused: it comes from an unknown CA"),
-        (expired_certificate, "the peer's certificate is refused: it has expired"),
+        (no_certificate, "the peer presented no certificate"),
+        (foreign_certificate, "the peer's certificate was rejected: it comes from an unknown CA"),
+        (expired_certificate, "the peer's certificate was rejected: it has expired"),
     ],
 )
 async def test_without_a_good_certificate_there_is_no_request(

@@ -39,7 +39,7 @@ async def difference(tmp_path: Path, theirs: str) -> str:
 
 async def refuse(peer: str, path: str) -> bytes:
     await trio.lowlevel.checkpoint()
-    raise CommandRefused("there is no load balancer of that name")
+    raise CommandRefused("unknown load balancer of that name")
 
 
 @pytest.mark.parametrize(
