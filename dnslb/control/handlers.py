@@ -374,7 +374,7 @@ class Handlers:
         command, timeout_s = to_command(request.body, by, self._clock.now().wall)
         dry = self._operations.status.value.dry_run
         if self._cluster.view().leader is None and not dry:
-            sentence = "there is no leader to run the command; nothing was changed"
+            sentence = "no leader is known, so the command cannot run; nothing was changed"
             return self._without_leader(NoLeader(sentence))
         try:
             reply = await self._operations.perform(command, timeout_s)

@@ -234,7 +234,7 @@ async def test_what_is_no_http_is_not_reached(
     ("answer", "sentence"),
     [
         (b"", "no answer within"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[", "no whole answer within"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[", "no complete response within"),
     ],
 )
 async def test_who_answers_too_slowly_is_given_up_and_then_gets_more_time(

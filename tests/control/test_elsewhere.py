@@ -70,7 +70,7 @@ async def test_another_instance_gets_our_own_answer() -> None:
     assert len(every) > len(recent) > 0
     why = json.loads(await handlers.read("/v1/why/www.example%2Eorg", {}))
     assert why["name"] == "www.example.org"
-    with pytest.raises(CommandRefused, match="no load balancer nowhere"):
+    with pytest.raises(CommandRefused, match="unknown load balancer nowhere"):
         await handlers.read("/v1/why/nowhere.example", {})
     with pytest.raises(CommandRefused, match="0 or 1"):
         await handlers.read("/v1/changes", {"all": "x"})

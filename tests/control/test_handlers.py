@@ -151,17 +151,17 @@ async def test_looking() -> None:
     ("target", "status", "sentence"),
     [
         ("/", 404, "unknown path /; API paths start with /v1"),
-        ("/v2/status", 404, "there is no /v2/status here"),
-        ("/v1/why", 404, "there is no /v1/why here"),
+        ("/v2/status", 404, "unknown path /v2/status"),
+        ("/v1/why", 404, "unknown path /v1/why"),
         ("/v1/why/", 400, "this is empty"),
         ("/v1/why/a/b", 400, "expected /v1/why/NAME"),
         ("/v1/why/nobody.example.org", 404, "unknown load balancer nobody.example.org"),
         ("/v1/why/%20", 400, "a DNS name was expected"),
         ("/v1/why/www.example.org?at=x", 400, "invalid time"),
-        ("/v1/why/www.example.org?at=1d", 404, "no decision about www.example.org is kept"),
+        ("/v1/why/www.example.org?at=1d", 404, "no decision about www.example.org is available"),
         ("/v1/endpoints?lb=nobody", 404, "unknown load balancer nobody"),
-        ("/v1/changes?all=yes", 400, "all: 0 or 1"),
-        ("/v1/events?after=-1", 400, "after: a whole number"),
+        ("/v1/changes?all=yes", 400, "all: expected 0 or 1"),
+        ("/v1/events?after=-1", 400, "after: expected a whole number"),
         ("/v1/events?follow=%FF", 400, "Invalid query string"),
     ],
 )
@@ -303,7 +303,7 @@ async def test_not_everybody_can_watch_at_once() -> None:
         await anext(aiter(response.body))
     refused = await answering(Request("GET", "/v1/watch"))
     assert refused.status == 503
-    assert b"watching already" in await body_of(refused)
+    assert b"too many consoles" in await body_of(refused)
     await open_streams.pop().aclose()  # type: ignore[attr-defined]
     assert (await answering(Request("GET", "/v1/watch"))).status == 200
     for stream in open_streams:

@@ -65,23 +65,23 @@ def test_an_end_at_a_time_of_day() -> None:
         ({}, "kind: expected one of drain,"),
         ({"kind": "reboot"}, "kind: expected one of drain,"),
         ({"kind": ["drain"]}, "kind: expected one of drain,"),
-        ({"kind": "sync", "expires": 1}, "unknown key 'expires'; known are delete,"),
+        ({"kind": "sync", "expires": 1}, "unknown key 'expires'; valid keys: delete,"),
         ({"kind": "drain"}, "subjects: drain takes one endpoint"),
         ({"kind": "drain", "subjects": ["a", "b"]}, "subjects: drain takes one endpoint"),
         ({"kind": "approve", "subjects": []}, "subjects: approve takes the ids of held changes"),
-        ({"kind": "approve", "subjects": ["x"] * 101}, "subjects: at most 100"),
-        ({"kind": "sync", "subjects": "zone"}, "subjects: a list of texts"),
-        ({"kind": "sync", "subjects": [1]}, "subjects: a text"),
+        ({"kind": "approve", "subjects": ["x"] * 101}, "subjects: expected at most 100"),
+        ({"kind": "sync", "subjects": "zone"}, "subjects: expected a list of strings"),
+        ({"kind": "sync", "subjects": [1]}, "subjects: expected a string"),
         ({"kind": "sync", "reason": "x" * 1001}, "reason: expected a string of at most 1000"),
-        ({"kind": "sync", "reason": "a\nb"}, "reason: one line without control"),
-        ({"kind": "sync", "reason": "a\x1b[2Jb"}, "reason: one line without control"),
-        ({"kind": "sync", "reason": "\ud800"}, "reason: one line without control"),
-        ({"kind": "sync", "reason": "a\u202eb"}, "reason: one line without control"),
-        ({"kind": "sync", "insist": 1}, "insist: true or false"),
-        ({"kind": "sync", "timeout": 0}, "timeout: a number of seconds above 0"),
-        ({"kind": "sync", "timeout": True}, "timeout: a number of seconds"),
-        ({"kind": "sync", "for_seconds": -1}, "for_seconds: a number of seconds above 0"),
-        ({"kind": "sync", "for_seconds": "1h"}, "for_seconds: a number of seconds"),
+        ({"kind": "sync", "reason": "a\nb"}, "reason: expected one line without control"),
+        ({"kind": "sync", "reason": "a\x1b[2Jb"}, "reason: expected one line without control"),
+        ({"kind": "sync", "reason": "\ud800"}, "reason: expected one line without control"),
+        ({"kind": "sync", "reason": "a\u202eb"}, "reason: expected one line without control"),
+        ({"kind": "sync", "insist": 1}, "insist: expected true or false"),
+        ({"kind": "sync", "timeout": 0}, "timeout: expected a number of seconds above 0"),
+        ({"kind": "sync", "timeout": True}, "timeout: expected a number of seconds"),
+        ({"kind": "sync", "for_seconds": -1}, "for_seconds: expected a number of seconds above 0"),
+        ({"kind": "sync", "for_seconds": "1h"}, "for_seconds: expected a number of seconds"),
         ({"kind": "sync", "expires_at": "tomorrow"}, "RFC 3339"),
         (
             {"kind": "sync", "for_seconds": 1, "expires_at": "2026-01-01T00:00:00Z"},
@@ -180,8 +180,8 @@ def test_fields_of_a_query() -> None:
     assert to_count({"after": "17"}, "after") == 17
     assert to_count({}, "after") == 0
     for wrong in ("yes", "", "2"):
-        with pytest.raises(Malformed, match="all: 0 or 1"):
+        with pytest.raises(Malformed, match="all: expected 0 or 1"):
             to_flag({"all": wrong}, "all")
     for wrong in ("-1", "x", "", "9" * 30, "٣"):
-        with pytest.raises(Malformed, match="after: a whole number"):
+        with pytest.raises(Malformed, match="after: expected a whole number"):
             to_count({"after": wrong}, "after")

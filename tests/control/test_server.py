@@ -84,7 +84,7 @@ async def test_curl_works(tmp_path: Path) -> None:
         assert len(json.loads(done.stdout)) == 2
         command = [curl, "-sS", "-i", "--unix-socket", str(house.path), "http://x/v1/nothing"]
         done = await trio.run_process(command, capture_stdout=True, capture_stderr=True)
-        assert b'{"error":"there is no /v1/nothing here' in done.stdout
+        assert b'{"error":"unknown path /v1/nothing' in done.stdout
 
 
 async def test_the_kernel_says_who_commands(tmp_path: Path) -> None:

@@ -131,7 +131,7 @@ def test_agents_that_fall_silent_change_nothing(run) -> None:
         (["--down"], "down needs a value"),
         (["--down", "192.0.2.99"], "unknown endpoint 192.0.2.99"),
         (["--down", "agent:a9"], "unknown agent a9; choose from a1, a2, a3"),
-        (["--down", "site:x"], "x is no site; none is configured"),
+        (["--down", "site:x"], "unknown site x; none is configured"),
     ],
 )
 def test_wrong_words_get_one_sentence(run, words, sentence) -> None:

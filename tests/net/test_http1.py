@@ -155,7 +155,7 @@ async def test_a_handler_that_raises_costs_one_answer(
     await assert_prompt(client)
     (error,) = house.errors
     assert str(error) == "boom in a handler"
-    assert error.__notes__ == ["while answering GET /raises for an unnamed peer"]
+    assert error.__notes__ == ["while handling GET /raises for an unnamed peer"]
     assert house.server.stats.refused[Refusal.HANDLER_FAILED] == 1
 
 
@@ -165,7 +165,7 @@ async def test_a_handler_that_takes_too_long_is_given_up(
     client = GoodClient(connect(house, nursery))
     status, text = await client.ask("/stuck")
     assert (status, trio.current_time()) == (503, house.limits.handler_s)
-    assert b"may or may not" in text
+    assert b"may have taken effect" in text
     assert house.kinds == [Refusal.HANDLER_TIMEOUT]
     await assert_prompt(client)
 

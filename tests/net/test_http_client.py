@@ -199,7 +199,7 @@ async def test_a_request_that_met_a_closing_connection_is_repeated_only_if_it_ma
     if may_repeat:
         assert (await ask(client, url, may_repeat=True)).body == b"hi"
     else:
-        with pytest.raises(HttpFailure, match="hung up") as failed:
+        with pytest.raises(HttpFailure, match="closed the connection") as failed:
             await ask(client, url)
         assert failed.value.sent
     assert len(server.requests) == 2 + may_repeat
@@ -213,7 +213,7 @@ async def test_a_failure_says_whether_the_request_was_sent_and_what_came_back(
     url = await Server(head + b"half", head + b"half", b"SSH-2.0-x\r\n\r\n").start(nursery)
     client = HttpClient()
     partial = HttpAnswer(200, {"content-length": "9"}, b"half")
-    with pytest.raises(TooSlow, match=r"no whole answer within 0\.2 s") as slow:
+    with pytest.raises(TooSlow, match=r"no complete response within 0\.2 s") as slow:
         await ask(client, url, s_max=0.2)
     assert (slow.value.sent, slow.value.partial) == (True, partial)
     with pytest.raises(TooLarge, match="the response exceeds 3 bytes") as large:

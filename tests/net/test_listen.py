@@ -227,7 +227,7 @@ async def test_a_group_that_is_named_later_may_enter_the_directory(tmp_path: Pat
 
 
 async def test_a_group_that_is_none(tmp_path: Path) -> None:
-    with pytest.raises(ListenError, match="no group 'no-such-group'"):
+    with pytest.raises(ListenError, match="unknown group 'no-such-group'"):
         await open_unix(tmp_path / "a.sock", group="no-such-group")
     listener = await open_unix(tmp_path / "a.sock", group=str(os.getgid()))
     await listener.aclose()

@@ -87,7 +87,7 @@ async def test_messages_are_read_and_addresses_converted_in_turns(
 
 async def test_an_address_that_nobody_can_reach_is_found_among_many(nursery: trio.Nursery) -> None:
     resolver = await resolver_of(nursery, *MANY, "0.0.0.0")
-    with pytest.raises(LookupFailed, match=r"0\.0\.0\.0, which"):
+    with pytest.raises(LookupFailed, match=r"unroutable address 0\.0\.0\.0"):
         await resolver.find_addresses("many.test.")
 
 

@@ -46,7 +46,10 @@ async def test_records_are_found_and_an_error_is_no_empty_answer(named: StartNam
         (Service("alias.example.org", 8082, 2), Service("lb.example.org", 8081, 1)), 60
     )
     assert await resolver.find_services("_ftp._tcp.example.org") == Answer((), 60)
-    for name, why in (("blocked.example.org", "0.0.0.0, which"), ("other.example", "REFUSED")):
+    for name, why in (
+        ("blocked.example.org", "unroutable address 0.0.0.0"),
+        ("other.example", "REFUSED"),
+    ):
         with pytest.raises(LookupFailed, match=why):
             await resolver.find_addresses(name)
     server.change("example.org", lambda update: update.replace("lb", 60, "A", "192.0.2.3"))
@@ -149,17 +152,17 @@ def answer(wire: bytes, *records: str, rcode: int = 0, flags: int = 0) -> bytes:
 
 
 USELESS = {
-    "error": (lambda wire: answer(wire, rcode=2), "answers SERVFAIL"),
+    "error": (lambda wire: answer(wire, rcode=2), "returned SERVFAIL"),
     "circle": (lambda wire: answer(wire, "CNAME web."), "returned a CNAME loop"),
     "truncated": (
         lambda wire: answer(wire, flags=dns.flags.TC),
-        "gives no answer: it closed",
+        "no response from .*: it closed",
     ),
     "other id": (
         lambda wire: answer(bytes([wire[0] ^ 1]) + wire[1:], f"A {A}"),
-        "no answer in time",
+        "timeout waiting for",
     ),
-    "damaged": (lambda wire: answer(wire, f"A {A}")[:-1], "no answer in time"),
+    "damaged": (lambda wire: answer(wire, f"A {A}")[:-1], "timeout waiting for"),
 }
 
 

@@ -108,7 +108,7 @@ async def test_lines_come_one_by_one_and_half_a_line_is_none(http: EtcdHttp, ser
     ("answer", "told"),
     [
         (b"", "no answer within 5 s"),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", "no whole answer within 10 s"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", "no complete response within 10 s"),
     ],
 )
 async def test_whoever_says_nothing_is_waited_for_not_forever(
