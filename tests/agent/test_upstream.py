@@ -233,7 +233,7 @@ async def test_what_is_no_http_is_not_reached(
 @pytest.mark.parametrize(
     ("answer", "sentence"),
     [
-        (b"", "no answer within"),
+        (b"", "no response within"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[", "no complete response within"),
     ],
 )

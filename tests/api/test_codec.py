@@ -103,5 +103,5 @@ def test_what_is_no_json_is_malformed(data: bytes) -> None:
 
 def test_nothing_beyond_the_limit_is_decoded() -> None:
     assert decode(b"[1,2]", 5) == [1, 2]
-    with pytest.raises(Malformed, match="more than the 4 allowed"):
+    with pytest.raises(Malformed, match=r"too large: \d+ bytes \(limit 4\)"):
         decode(b"[1,2]", 4)

@@ -263,7 +263,7 @@ def test_over_the_network_the_next_member_is_watched(tmp_path: Path, cluster: Cl
         await in_thread(lambda: cluster.stop("m1", signal.SIGKILL))
         await hands.until(lambda: hands.console.picture.status["instance_id"] != "m1")
         await hands.until(lambda: leader(hands) in ("m2", "m3"))
-        await hands.until_shown("living 3 → 2")
+        await hands.until_shown("healthy 3 → 2")
         await obey(hands, "drained")
         assert hands.console.picture.orders[0]["by"] == "eve"
 
@@ -315,7 +315,7 @@ def test_a_night_in_tmux(tmux: Tmux, cluster: Cluster) -> None:
     tmux.keys("g")
     tmux.until(lambda screen: ">   192.0.2.1 http" in screen)
     tmux.keys("d")
-    tmux.until_shown("Drain", "living 3 → 2", "say why")
+    tmux.until_shown("Drain", "healthy 3 → 2", "say why")
     tmux.write("disk swap")
     tmux.until_shown("--reason 'disk swap' --for 2h")
     tmux.keys("Down", "Down", "Down", "Enter")
@@ -345,7 +345,7 @@ def come_back(tmux: Tmux, cluster: Cluster) -> None:
     tmux.until(lambda screen: "NO CONNECTION" not in screen and "STALE" not in screen)
     tmux.until_shown("UNVERIFIED")
     tmux.keys("d")
-    tmux.until_shown("put it back", "the agents decide again")
+    tmux.until_shown("put it back", "health checks apply again")
     tmux.keys("Enter", "Enter")
     tmux.until_shown("Close")
     cluster.wait(lambda: answer(cluster) == {"1", "2", "3"})

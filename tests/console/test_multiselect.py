@@ -43,8 +43,8 @@ def test_what_fails_for_one_is_told_and_the_rest_is_done(daemon: Daemon) -> None
         await hands.write("disk swap")
         await hands.until_shown(
             "2 endpoints of 2 names",
-            "www.example.org  living 3 → 2",
-            "mail.example.org  living 3 → 2",
+            "www.example.org  healthy 3 → 2",
+            "mail.example.org  healthy 3 → 2",
             WWW,
             MAIL,
         )
@@ -91,7 +91,7 @@ def test_a_name_stands_for_its_endpoints_and_is_never_drained_as_a_whole(daemon:
         assert hands.form.query_one("#do", Button).disabled
         await hands.press("escape", "f", "tab")
         await hands.write("move")
-        await hands.until_shown("mail.example.org  living 3 → 0", "type all 3 to confirm it")
+        await hands.until_shown("mail.example.org  healthy 3 → 0", "type all 3 to confirm it")
 
     drive(daemon.path, hand, size=(100, 40))
     assert daemon.shown.commands == []

@@ -109,7 +109,7 @@ def test_of_several_members_the_next_is_watched_when_one_goes_away(tmp_path: Pat
             await drain(hands)
             await asyncio.to_thread(stack.close)
             await hands.until(lambda: client.path == second.address and not hands.console.offline)
-            await hands.until_shown("living 3 → 2")
+            await hands.until_shown("healthy 3 → 2")
             assert "disk swap" in hands.text, "the form is still there, with what was typed"
             await order(hands)
             await hands.until_shown("done", "Close")

@@ -64,14 +64,14 @@ def test_roles(roles: tuple[str, ...], looks: bool, steers: bool) -> None:
 
 def test_what_a_refusal_says() -> None:
     assert str(denial(SYNC, having("viewer"))) == (
-        "'alice' at 192.0.2.9:9 has read-only access: its certificate has role viewer, and this "
-        "takes operator (dnslb pki issue NAME --role operator)"
+        "'alice' at 192.0.2.9:9 has read-only access: its certificate has role viewer, but this "
+        "request requires operator (dnslb pki issue NAME --role operator)"
     )
     assert str(denial(STATUS, having("agent"))) == (
-        "'alice' at 192.0.2.9:9 has no access: its certificate has role agent, and this "
-        "takes viewer or operator (dnslb pki issue NAME --role viewer)"
+        "'alice' at 192.0.2.9:9 has no access: its certificate has role agent, but this "
+        "request requires viewer or operator (dnslb pki issue NAME --role viewer)"
     )
-    assert "has no role, and" in str(denial(STATUS, having()))
+    assert "has no role, but" in str(denial(STATUS, having()))
 
 
 def test_a_certificate_is_worth_no_more_on_the_machine_itself() -> None:

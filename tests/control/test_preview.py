@@ -112,7 +112,7 @@ def test_what_orders_would_do() -> None:
 def test_an_address_lives_when_all_of_its_monitors_say_so() -> None:
     status = picture(lb("web", at("", 1), ep("tcp://192.0.2.1:81", "down"), at("", 2)))
     told = preview(status, *on("drain", "web 2"))
-    assert told["effects"][0]["text"].startswith("living 1 → 0")
+    assert told["effects"][0]["text"].startswith("healthy 1 → 0")
     assert told["forbids"]
 
 

@@ -145,7 +145,7 @@ def test_no_object_raises_anything_else(fields: dict[str, object], kind: str) ->
 
 def test_too_much_is_not_decoded() -> None:
     body = b'{"kind":"sync","reason":"' + b"x" * REQUEST_BYTES_MAX + b'"}'
-    with pytest.raises(Malformed, match="more than the"):
+    with pytest.raises(Malformed, match="too large"):
         to_command(body, "kim", 0.0)
 
 

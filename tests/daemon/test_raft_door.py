@@ -267,7 +267,7 @@ async def test_a_certificate_that_others_would_refuse_is_found_at_the_start(
 
 async def test_a_certificate_of_another_ca_is_found_at_the_start(pki: Path, tmp_path: Path) -> None:
     make_authority(tmp_path, 30, wall_s())
-    with pytest.raises(TlsError, match="has not signed it"):
+    with pytest.raises(TlsError, match="it is not signed by"):
         await door_of(config(paths(tmp_path, "fra-1", ca=pki / "ca.crt"))).open()
 
 

@@ -156,5 +156,5 @@ def test_without_a_configuration_the_flag_for_it_is_named(command, monkeypatch) 
 
 
 def test_a_time_that_is_none_is_refused(run) -> None:
-    with pytest.raises(DnslbError, match="--since: 'soon' is no time"):
+    with pytest.raises(DnslbError, match="--since: invalid time 'soon'"):
         run(replay, "--since", "soon")

@@ -326,7 +326,7 @@ def test_files_that_hang_cost_the_event_loop_a_moment_once(
     for _ in range(3):
         assert reloading.context() is first
     assert len(problems) == 1
-    assert str(problems[0]).startswith(f"{server_files.cert} cannot be read: no answer in time")
+    assert str(problems[0]).startswith(f"{server_files.cert} cannot be read: file access timed out")
     assert reloading.problem is problems[0]
 
     answers.set()

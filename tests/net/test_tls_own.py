@@ -41,7 +41,7 @@ def test_what_peers_would_refuse(authority: Authority, tmp_path: Path) -> None:
     for files, host, why in (
         (good, "fra-9.example.org", "it is for another host name"),
         (good, "192.0.2.1", "it is for another address"),
-        (replace(foreign, ca=good.ca), HOST, "has not signed it"),
+        (replace(foreign, ca=good.ca), HOST, "it is not signed by"),
         (replace(good, cert=tmp_path / "none"), HOST, "none cannot be read"),
     ):
         with pytest.raises(TlsError, match=why) as refused:

@@ -107,7 +107,7 @@ async def test_lines_come_one_by_one_and_half_a_line_is_none(http: EtcdHttp, ser
 @pytest.mark.parametrize(
     ("answer", "told"),
     [
-        (b"", "no answer within 5 s"),
+        (b"", "no response within 5 s"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", "no complete response within 10 s"),
     ],
 )

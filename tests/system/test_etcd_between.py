@@ -202,7 +202,7 @@ async def test_a_paused_etcd_is_shown_and_comes_back(
     async with bench(server.url) as b:
         await b.wait_live()
         server.pause(True)
-        await b.wait(lambda: "no answer within" in b.rows.get("etcd", ""))
+        await b.wait(lambda: "no response within" in b.rows.get("etcd", ""))
         server.pause(False)
         store.report("ams", {A: True, B: True})
         await b.wait_votes("ams", "up up")

@@ -293,9 +293,7 @@ async def test_mutual_tls(etcd: StartEtcd, tmp_path: Path, api: str) -> None:
         await b.wait_votes("ams", "up up")
     strangers = {
         "it comes from an unknown CA": other.issue("dnslb.test", name="stranger"),
-        "our certificate was refused by the peer": other.issue(
-            "dnslb.test", name="unknown", trusting=ca
-        ),
+        "the peer rejected our certificate": other.issue("dnslb.test", name="unknown", trusting=ca),
     }
     for sentence, files in strangers.items():
         async with bench(server.url, files=files) as b:
