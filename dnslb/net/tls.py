@@ -580,7 +580,7 @@ def read_own(files: TlsFiles, host: str) -> OwnCertificate:
         if error.verify_code in _NOT_OF_OUR_CA:
             why = f"it is not signed by {files.ca}"
         raise RefusedByPeers(
-            f"peers connecting to {host} would reject {files.cert}: {why}"
+            f"{files.cert} would be rejected by peers connecting to {host}: {why}"
         ) from error
     except ssl.SSLError as error:
         raise TlsError(f"{files.cert} is unusable: {handshake_sentence(error)}") from error
