@@ -15,7 +15,7 @@ from dnslb.net import file_access
 from tests.config.loading import Loader
 
 BIND = 'provider = "bind"\nowner-id = "o"\nbind-server = "127.0.0.1"\n'
-HUNG = "no answer in time"
+HUNG = "file access timed out"
 
 
 @pytest.fixture(autouse=True)
