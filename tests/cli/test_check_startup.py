@@ -49,7 +49,7 @@ def test_a_state_directory_that_cannot_be_made(
 @pytest.mark.parametrize(
     ("argv", "told"),
     [
-        (["-control-group", "nosuchgroup"], "--control-group: there is no group 'nosuchgroup'"),
+        (["-control-group", "nosuchgroup"], "--control-group: unknown group 'nosuchgroup'"),
         (["-listen", "192.0.2.1"], "--listen: cannot listen on 192.0.2.1:0: this machine does not"),
         (["-provider=file", "-file-dir=.", "-file-reload-command='"], "--file-reload-command: "),
     ],

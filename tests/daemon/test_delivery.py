@@ -202,7 +202,10 @@ async def test_a_refusal_says_why_and_shows_no_secret(
         (b"\xff\xfe\r\n\r\n", "gave no valid answer: illegal status line"),
         (b"HTTP/1.1 200 OK\r\nContent-Length: x\r\n\r\n", "gave no valid answer: bad Content-"),
         (b"HTTP/1.1 500 x\r\nContent-Length: 9\r\n\r\nno", "answered 500 no"),
-        (b"", "gave no valid answer: the server hung up before its answer was whole"),
+        (
+            b"",
+            "gave no valid answer: the server closed the connection before completing its response",
+        ),
     ],
 )
 async def test_a_webhook_that_answers_nonsense(answer: bytes, sentence: str) -> None:
