@@ -60,11 +60,11 @@ def expired_certificate(stage: Stage) -> TlsFiles:
 
 @pytest.mark.parametrize("tls", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 @pytest.mark.parametrize(
-    ("files", "expected"),
+    ("files", "pattern"),
     [
         (no_certificate, "the peer requires a certificate|the peer accepted none of"),
-        (foreign_certificate, "the peer rejected our certificate (unknown CA)"),
-        (expired_certificate, "the peer rejected our certificate (expired)"),
+        (foreign_certificate, r"the peer rejected our certificate \(unknown CA\)"),
+        (expired_certificate, r"the peer rejected our certificate \(expired\)"),
     ],
 )
 async def test_a_refused_certificate_is_named(
@@ -72,7 +72,7 @@ async def test_a_refused_certificate_is_named(
     nursery: trio.Nursery,
     tls: ssl.TLSVersion,
     files: Callable[[Stage], TlsFiles],
-    expected: str,
+    pattern: str,
 ) -> None:
     async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
         raise AssertionError("the handshake cannot succeed")
@@ -80,9 +80,7 @@ async def test_a_refused_certificate_is_named(
     url = await serve(nursery, authorities.server_files, speak, tls)
     sentence, reached = await fails(authorities.upstream(url, files(authorities)))
     # The alert may be lost to a reset; then only the hang-up is seen.
-    assert re.fullmatch(
-        f"{re.escape(expected)}|.* (closed|disconnected) .* rejected our certificate", sentence
-    )
+    assert re.fullmatch(f"{pattern}|.* (closed|disconnected) .* rejected our certificate", sentence)
     assert not reached
 
 
@@ -110,11 +108,11 @@ def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
 
 @pytest.mark.parametrize("tls", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
 @pytest.mark.parametrize(
-    ("files", "expected"),
+    ("files", "pattern"),
     [
         (no_certificate, "the peer (requires a certificate and got none|accepted none of .*)"),
-        (foreign_certificate, "the peer rejected our certificate (unknown CA)"),
-        (expired_certificate, "the peer rejected our certificate (expired)"),
+        (foreign_certificate, r"the peer rejected our certificate \(unknown CA\)"),
+        (expired_certificate, r"the peer rejected our certificate \(expired\)"),
     ],
 )
 async def test_the_reason_for_a_refused_certificate_is_told_where_the_server_gives_one(
@@ -122,7 +120,7 @@ async def test_the_reason_for_a_refused_certificate_is_told_where_the_server_giv
     nursery: trio.Nursery,
     tls: ssl.TLSVersion,
     files: Callable[[Stage], TlsFiles],
-    expected: str,
+    pattern: str,
 ) -> None:
     context = server_context(authorities.server_files)
     context.maximum_version = tls
@@ -134,5 +132,5 @@ async def test_the_reason_for_a_refused_certificate_is_told_where_the_server_giv
             )
             sentence, reached = await fails(upstream)
             await upstream.aclose()
-    assert sentence == expected
+    assert re.fullmatch(pattern, sentence)
     assert not reached

@@ -124,7 +124,7 @@ def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
         await hands.until(lambda: hands.console.cursor() == ("site-degraded", "fra"))
         await hands.press("d")
         await hands.write("power")
-        await hands.until_shown("site fra", "1 endpoint of 1 name leave DNS")
+        await hands.until_shown("site fra", "withdraws 1 endpoint of 1 name")
         await hands.press("tab", "tab")
         await hands.write("fra")
         await order(hands)

@@ -287,7 +287,7 @@ def test_a_form_is_about_what_it_was_opened_for(daemon: Daemon) -> None:
         daemon.shown.show(replace(CROWD, loadbalancers={**lbs, dead.name: dead}))
         await hands.until_shown("www.example.org, now down, not in DNS")
         daemon.shown.show(replace(CROWD, loadbalancers=lbs))
-        await hands.until_shown(f"{WWW} is no endpoint of")
+        await hands.until_shown(f"{WWW} is not an endpoint of")
         assert hands.form.query_one("#do", Button).disabled
 
     drive(daemon.path, hand)
