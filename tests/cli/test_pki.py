@@ -159,7 +159,7 @@ async def test_a_host_that_was_not_named_is_refused(pki: Path) -> None:
     issue("fra-1", *MEMBER)
     files = tls_files(pki, "fra-1")
     _, _, theirs = await meet(server_context(files), client_context(files), "localhost")
-    assert theirs == "the peer's certificate is refused: it is for another host name"
+    assert theirs == "the peer's certificate was rejected: it is for another host name"
 
 
 # --------------------------------------------------------------------------------------- files
