@@ -133,5 +133,5 @@ async def test_the_one_who_dials_learns_why_it_is_refused(pki: Path, tmp_path: P
         # Trusting both sides' CA, it gets as far as being refused itself.
         assert foreign.ca is not None
         foreign.ca.write_bytes((pki / "ca.crt").read_bytes() + foreign.ca.read_bytes())
-        with pytest.raises(CommandRefused, match="(unknown CA)"):
+        with pytest.raises(CommandRefused, match=r"rejected our certificate \(unknown CA\)"):
             await two.transport.probe("fra-1", one.address)
