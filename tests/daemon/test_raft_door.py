@@ -307,8 +307,8 @@ async def test_a_certificate_that_ends_is_told_in_time(pki: Path, tmp_path: Path
         for days, severity, told in (
             (0, "", ""),
             (169, "", ""),
-            (171, "warning", "is valid until 20"),
-            (199.9, "warning", "is valid until 20"),
+            (171, "warning", "expires at 20"),
+            (199.9, "warning", "expires at 20"),
             (200.1, "critical", "expired at 20"),
             (-1, "critical", "is not valid before 20"),
             (10, "", ""),
