@@ -70,7 +70,7 @@ async def test_many_differences_are_counted(tmp_path: Path) -> None:
     assert (await difference(tmp_path, OURS + names)).endswith("; and 6 more differences")
 
 
-async def test_a_member_that_refuses_or_answers_something_else_is_no_trouble() -> None:
+async def test_refused_or_malformed_peer_response_raises_no_alert() -> None:
     async def answer(peer: str, path: str) -> bytes:
         await trio.lowlevel.checkpoint()
         return b"<html>"
@@ -81,7 +81,7 @@ async def test_a_member_that_refuses_or_answers_something_else_is_no_trouble() -
         assert (a.alerts, a.difference("b", "other", "ours")) == ({}, "")
 
 
-async def test_all_members_show_what_one_finds_wrong_with_its_own_files(
+async def test_certificate_alert_of_one_member_is_shown_by_all_members(
     autojump_clock: trio.testing.MockClock, tmp_path: Path
 ) -> None:
     async with raft_cluster(tmp_path, "b", "c") as (made, a):
