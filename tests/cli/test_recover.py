@@ -184,7 +184,7 @@ def test_where_nothing_fences_the_others_are_to_be_switched_off(verb: Verb) -> N
 
 
 def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Captured) -> None:
-    guide = (ROOT / "docs" / "guides/high-availability.md").read_text()
+    guide = (ROOT / "docs" / "operations/disaster-recovery.md").read_text()
     [block] = re.findall(r"-dry-run\n +```\n +```\n(.+?)\n +```\n", guide, re.DOTALL)
     shown = textwrap.dedent(block).replace("/var/lib/dnslb", str(tmp_path))
     (tmp_path / "fra-1").mkdir()

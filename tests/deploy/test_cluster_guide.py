@@ -79,7 +79,7 @@ def test_a_cluster_from_one_file_for_each_host(
     wait(lambda: ground.values(f"www.{ZONE}") == set(WEB))
     [alone] = ground.markers()
 
-    [commands] = section(PAGE, "Set it up")
+    [commands] = section(PAGE, "Set up three nodes")
     said = admin.shell.run(commands)
     assert f"the cluster can now claim {ZONE}" in said
     assert "fra-3 is the leader" in said or "fra-3 has joined the cluster" in said

@@ -26,6 +26,7 @@ __all__ = ["named"]
 
 GUIDE = ROOT / "docs/deploy/systemd/by-hand.md"
 UPGRADE = "docs/operations/upgrading.md"
+RECOVERY = "docs/operations/disaster-recovery.md"
 MEMBERS = {"fra-1": "10.0.0.1", "fra-2": "10.0.0.2", "fra-3": "10.0.0.3"}
 NAME_SERVER, WEB = "10.0.0.53", ("10.0.0.81", "10.0.0.82")
 BESIDE = {"mon": "fra-3", "ams-1": "fra-3"}
@@ -139,7 +140,7 @@ def test_three_members_from_the_first_command_to_the_last(
 def restore_a_snapshot(host: Host, members: list[Host]) -> None:
     """As after the loss of all members, on the only machine that is there again."""
     (save,) = (script for script in section(UPGRADE, "Back up") if "snapshot" in script)
-    (restore,) = (script for script in section(UPGRADE, "Restore") if "snapshot" in script)
+    (restore,) = section(RECOVERY, "All members are lost")
     wait(partial(succeeds, host, "dnslbctl drain 10.0.0.81 --reason disk"))
     host.run(save)
     for one in members:

@@ -121,7 +121,7 @@ class Newcomer:
 
 
 def test_the_example_of_the_readme_and_the_page_on_endpoints(tmp_path: Path) -> None:
-    script, (_, *steps) = README, blocks("docs/guides/discovery.md", "sh")
+    script, steps = README, blocks("docs/guides/discovery.md", "sh")
     for port in ("8001", "8002", "8003", "8004"):
         assert port in "".join((script, *steps))
         free = str(free_port())
@@ -129,9 +129,7 @@ def test_the_example_of_the_readme_and_the_page_on_endpoints(tmp_path: Path) -> 
     newcomer = Newcomer(tmp_path, script)
     try:
         newcomer.wait_for(1, 2)
-        for step, published in zip(
-            steps, [(1, 2, 3), (1, 2, 3), (1, 2, 3), (1, 3, 4)], strict=True
-        ):
+        for step, published in zip(steps, [(1, 2, 3), (1, 3, 4)], strict=True):
             newcomer.type(step)
             newcomer.wait_for(*published)
     finally:
