@@ -213,7 +213,7 @@ while [ -e restarting ]; do sleep 0.05; done
 
 
 def test_a_deployment_ends_at_a_server_that_does_not_return(tmp_path: Path) -> None:
-    script = blocks("docs/guides/deployments.md", "sh")[0].replace("--timeout 60", "--timeout 1")
+    script = blocks("docs/guides/rolling-deploys.md", "sh")[0].replace("--timeout 60", "--timeout 1")
     stage = Stage(tmp_path, endpoints=3, ttl=1)
     restarting = tmp_path / "restarting"
     ctl = f"#!/bin/sh\nexec {CLI[0]} -m dnslbctl --socket '{stage.socket}' \"$@\"\n"
@@ -250,7 +250,7 @@ def test_a_deployment_ends_at_a_server_that_does_not_return(tmp_path: Path) -> N
 
 
 def test_a_pod_leaves_dns_before_its_grace_period_is_over_and_returns() -> None:
-    pod = yaml.safe_load(blocks("docs/guides/deployments.md", "yaml")[2])["spec"]
+    pod = yaml.safe_load(blocks("docs/guides/rolling-deploys.md", "yaml")[2])["spec"]
     (web,) = pod["containers"]
     variables = {one["name"]: one.get("value", "192.0.2.1") for one in web["env"]}
     calls = {}

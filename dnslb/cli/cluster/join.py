@@ -170,7 +170,7 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, state: Neighbour |
     if not is_ours:
         raise DnslbError(
             f"{etc / SETTINGS} uses certificate files that dnslb cluster does not manage: "
-            "renew them by hand (docs/operations/tls.md). Nothing was changed."
+            "renew them by hand (docs/operations/security.md). Nothing was changed."
         )
     return True
 

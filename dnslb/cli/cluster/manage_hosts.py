@@ -169,7 +169,7 @@ def remove(names: Sequence[str], directory: Path) -> None:
             print(f"  here: delete {_path(name)}")
     print(
         "Certificates stay valid until they expire. If a key may have leaked, see "
-        "docs/operations/tls.md."
+        "docs/operations/security.md."
     )
     if hosts.members != before.members:
         _tell_agents(hosts)
