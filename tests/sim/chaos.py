@@ -351,7 +351,7 @@ class Chaos:
     def _restore(self, one: str, copy: MemoryStore, tries: int) -> None:
         """Runs it in the member's place, as soon as all others know a later run. Before that, and
         where the copy is the only voter that it knows, nobody can tell
-        (`docs/guides/high-availability.md`).
+        (`docs/operations/disaster-recovery.md`).
         """
         rng, cluster = self.copy_luck, self.cluster
         voters = Journal(copy.reopened()).configuration.voters

@@ -213,7 +213,8 @@ while [ -e restarting ]; do sleep 0.05; done
 
 
 def test_a_deployment_ends_at_a_server_that_does_not_return(tmp_path: Path) -> None:
-    script = blocks("docs/guides/rolling-deploys.md", "sh")[0].replace("--timeout 60", "--timeout 1")
+    (script,) = blocks("docs/guides/rolling-deploys.md", "sh")
+    script = script.replace("--timeout 60", "--timeout 1")
     stage = Stage(tmp_path, endpoints=3, ttl=1)
     restarting = tmp_path / "restarting"
     ctl = f"#!/bin/sh\nexec {CLI[0]} -m dnslbctl --socket '{stage.socket}' \"$@\"\n"

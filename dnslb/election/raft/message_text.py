@@ -49,7 +49,8 @@ def valid_certificates(member_id: str) -> str:
     """Return the next step after a failed TLS handshake."""
     return (
         f"check that {member_id} and this member have valid certificates from the same CA "
-        "(raft-ca, raft-crt, raft-key), and that their clocks are correct (docs/operations/security.md)"
+        "(raft-ca, raft-crt, raft-key), and that their clocks are correct "
+        "(docs/operations/security.md)"
     )
 
 

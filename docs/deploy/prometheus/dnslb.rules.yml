@@ -45,8 +45,9 @@ groups:
           description: DNS stays as it is, and endpoints that die now stay published.
           runbook: >-
             dnslbctl status says why. With raft: dnslbctl members shows who is missing; start those,
-            or repair the network between them; if they are lost for good, docs/guides/high-availability.md says how
-            to go on without them. With a Lease in Kubernetes: look at the API server and at the
+            or repair the network between them; if they are lost for good,
+            docs/operations/disaster-recovery.md says how to go on without them.
+            With a Lease in Kubernetes: look at the API server and at the
             Role; docs/install/kubernetes.md says what each row means.
 
       - alert: DnslbWriterNotScraped
