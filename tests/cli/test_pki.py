@@ -148,11 +148,11 @@ async def test_a_wrong_ca_and_a_wrong_time_are_refused(tmp_path: Path) -> None:
         (made_at(ours, "c", now + 2 * DAY_S), "it is not valid yet (is a clock wrong?)"),
     ):
         _, told, theirs = await meet(server_context(server), client_context(client))
-        assert told == f"the peer's certificate is refused: {why}"
+        assert told == f"the peer's certificate was rejected: {why}"
         _, _, theirs = await meet(
             server_context(replace(client, ca=ours / "ca.crt")), client_context(good)
         )
-        assert theirs == f"the peer's certificate is refused: {why}"
+        assert theirs == f"the peer's certificate was rejected: {why}"
 
 
 async def test_a_host_that_was_not_named_is_refused(pki: Path) -> None:
