@@ -165,3 +165,8 @@ def test_plain_address_counts_once_at_its_site(tmp_path: Path, capsys: Captured)
     flags = ["-election", "singleton", "-state-dir", str(tmp_path)]
     run(["-cfg", str(tmp_path / "sites.toml"), *flags], {})
     assert "ams (1 endpoint), fra (1 endpoint)" in capsys.readouterr().out
+
+
+def test_json_locates_an_error_in_a_flag_with_one_dash(capsys: Captured) -> None:
+    assert run(["--json", "--election", "singleton", "--port", "x"], {}) == 1
+    assert [error["place"] for error in json.loads(capsys.readouterr().out)["errors"]] == ["-port"]

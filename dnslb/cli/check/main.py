@@ -284,7 +284,7 @@ def _to_object(
 ) -> dict[str, Any]:
     return {
         "ok": not problems.problems,
-        "errors": [problem._asdict() for problem in problems.problems],
+        "errors": [_error_object(problem) for problem in problems.problems],
         "warnings": list(problems.warnings),
         "summary": None if config is None else _summary_object(config),
         "endpoints": trial
@@ -294,6 +294,12 @@ def _to_object(
             "failed": [one._asdict() for one in trial.failed],
         },
     }
+
+
+def _error_object(problem: Problem) -> dict[str, str]:
+    # Scripts match `place`, where a flag has one dash in every release.
+    is_flag = problem.place.startswith("--")
+    return {"place": problem.place[1:] if is_flag else problem.place, "sentence": problem.sentence}
 
 
 def _summary_object(config: Config) -> dict[str, Any]:
