@@ -171,7 +171,7 @@ class Upstream:
         said = bounded_message(answer.body[:1000].decode("utf-8", "replace")).rstrip(".")
         what = {
             403: f"refuses agent {self._agent!r} (403)",
-            429: "is asked too often (429)",
-        }.get(answer.status, f"answers {answer.status}")
+            429: "rate limit exceeded (429)",
+        }.get(answer.status, f"returned HTTP {answer.status}")
         sentence = f"{self.name}: {what}" + (f": {said}" if said else "")
         raise UpstreamError(sentence, reached=True)

@@ -296,13 +296,13 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
 @pytest.mark.parametrize(
     ("item", "told"),
     [
-        ('""', "'' is no endpoint: expected protocol://address:port"),
-        ('"192.0.2.1:80"', "'192.0.2.1:80' is no endpoint: expected"),
+        ('""', "'' is not an endpoint: expected protocol://address:port"),
+        ('"192.0.2.1:80"', "'192.0.2.1:80' is not an endpoint: expected"),
         (
             '"gopher://192.0.2.1:70"',
             "'gopher://192.0.2.1:70': 'gopher' is none of tcp, http, https, exec, none",
         ),
-        ('"http://example.300:80"', "'example.300' is no IPv4 or IPv6 address"),
+        ('"http://example.300:80"', "'example.300' is not an IPv4 or IPv6 address"),
         ('"http://a..example:80"', "'a..example' is no DNS name: '' is no valid label"),
         ('"http://192.0.2.1:0"', "port 0 is not between 1 and 65535"),
         ('"tcp://192.0.2.1:80/x"', "tcp checks take no path"),
@@ -313,7 +313,7 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
         ("{}", 'expected monitor = "protocol://address:port", found none'),
         ("{ monitor = 5 }", 'expected monitor = "protocol://address:port", found 5'),
         ('{ monitor = "tcp://192.0.2.1:1", address = 5 }', "expected address to be an IP address"),
-        ('{ monitor = "tcp://192.0.2.1:1", address = "x" }', "'x' is no IPv4 or IPv6 address"),
+        ('{ monitor = "tcp://192.0.2.1:1", address = "x" }', "'x' is not an IPv4 or IPv6 address"),
         ('{ monitor = "tcp://192.0.2.1:1", priority = -1 }', "priority -1 is not between 0 and"),
         ('{ monitor = "tcp://192.0.2.1:1", priority = true }', "expected priority to be a whole"),
         ('{ monitor = "tcp://192.0.2.1:1", site = 1 }', "expected site to be a site name"),

@@ -67,11 +67,11 @@ def test_targets(text: str, listed: list[ListedTarget]) -> None:
             "- targets:\n  - 10.1.0.2",
             "f:2: '10.1.0.2' has no port|f:2: 'tcp://10.1.0.2' has no port",
         ),
-        ("- targets:\n  - 10.1.0.300:80", "f:2: '10.1.0.300' is no IPv4 or IPv6 address"),
+        ("- targets:\n  - 10.1.0.300:80", "f:2: '10.1.0.300' is not an IPv4 or IPv6 address"),
         ("- targets:\n  - exec:///bin/true", "f:2: "),
         ("- targets:\n  - none://10.1.0.2:80", "f:2: the protocol of a target must be one of tcp"),
         ("- targets: ['10.1.0.2:80']\n  labels:\n    priority: high", "f:3: expected priority"),
-        ("- targets: ['10.1.0.2:80']\n  labels:\n    address: web", "f:3: 'web' is no IPv4"),
+        ("- targets: ['10.1.0.2:80']\n  labels:\n    address: web", "f:3: 'web' is not an IPv4"),
         ('[{"targets": [null]}]', "f:1: expected a target such as 10.1.0.2:80"),
         ("- targets: ['10.1.0.2:80']\n  labels:\n    site: [fra]", "f:3: expected the label site"),
         (

@@ -90,7 +90,7 @@ def test_servers_are_visited_by_the_name_that_visitors_use(loader: Loader, table
             ),
         ),
         ("{}", "expected per-provider addresses (inside, outside), found none"),
-        ('{ inside = "10.0.0" }', "[0]: '10.0.0' is no IPv4 or IPv6 address"),
+        ('{ inside = "10.0.0" }', "[0]: '10.0.0' is not an IPv4 or IPv6 address"),
     ],
 )
 def test_a_wrong_address_is_told_once(loader: Loader, tables: str, address: str, told: str) -> None:

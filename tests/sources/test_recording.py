@@ -85,7 +85,7 @@ def test_votes_take_the_positions_of_a_list() -> None:
         (line(votes=[]), '"votes" is not an object with a text for each monitor'),
         (line(votes={WEB.url: 1}), "in \"votes\", what stands for 'http://192.0.2.1:80' is not"),
         (line(votes={WEB.url: "UP"}), f"the vote for {WEB.url} is none of unknown, up, down"),
-        (line(votes={"www": "up"}), "'www' is no endpoint: expected protocol://address:port"),
+        (line(votes={"www": "up"}), "'www' is not an endpoint: expected protocol://address:port"),
         (
             line(votes={"tcp://[2001:db8::1]:25": "up", "tcp://[2001:DB8::1]:25": "up"}),
             f'"votes" names {MAIL.url} twice',

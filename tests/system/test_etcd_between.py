@@ -140,7 +140,7 @@ async def test_lies_are_neither_votes_nor_an_empty_list(
         await proxy.set("lie")
         before = proxy.connections
         await b.wait(lambda: proxy.connections > before + len(LIES))
-        assert "etcd gives no reports" in b.rows["etcd"]
+        assert "cannot read reports from etcd" in b.rows["etcd"]
         assert len(b.reports) == told
         differs = False
         with trio.move_on_after(0.2):

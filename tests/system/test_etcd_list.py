@@ -63,7 +63,7 @@ async def test_nothing_is_overwritten_that_was_not_seen(etcd: StartEtcd, api: st
             prepared = await b.source.prepare(LIST)
             assert prepared is not None
             store.put("monitors", '["tcp://203.0.113.2:22"]')
-            with pytest.raises(SourceError, match="something else stands there by now"):
+            with pytest.raises(SourceError, match="the key was changed concurrently"):
                 await prepared.send()
             assert store.get("monitors") == '["tcp://203.0.113.2:22"]'
 
@@ -110,8 +110,8 @@ async def test_v2_goes_before_v3_and_keys_in_both_are_shown(etcd: StartEtcd) -> 
         await b.wait_live()
         assert b.source.api == "v2"
         await b.wait(lambda: "etcd-both" in b.rows)
-        assert "in etcd's v3 store stand statuses of ams, fra as well" in b.rows["etcd-both"]
-        assert "only those in its v2 store count" in b.rows["etcd-both"]
+        assert "etcd's v3 store also has statuses from ams, fra" in b.rows["etcd-both"]
+        assert "only those in its v2 store are used" in b.rows["etcd-both"]
         assert b.votes("ams") == "up up"
         assert b.votes("fra") == "-"
         await b.put_list()
@@ -131,7 +131,7 @@ async def test_the_api_can_be_chosen_and_v2_keys_beside_are_shown(etcd: StartEtc
         await b.wait_votes("ams", "down down")
         await b.wait(lambda: "etcd-both" in b.rows)
         # The statuses of ams in both are no news to whoever has chosen.
-        assert "in etcd's v2 store stand statuses of fra as well" in b.rows["etcd-both"]
+        assert "etcd's v2 store also has statuses from fra" in b.rows["etcd-both"]
 
 
 async def test_v2_without_a_gateway_is_enough(etcd: StartEtcd) -> None:
