@@ -44,7 +44,7 @@ async def ask(elsewhere: Elsewhere, target: str) -> tuple[object, str | None]:
 
 
 @pytest.mark.parametrize("target", ["/v1/changes?all=1", "/v1/why/www.example.org"])
-async def test_the_one_who_may_write_is_asked(target: str) -> None:
+async def test_leader_only_reads_are_forwarded_or_marked_stale(target: str) -> None:
     ASKED.clear()
     assert await ask(leader, target) == (["the leader's"], None)
     path, _, query = target.partition("?")
@@ -55,14 +55,14 @@ async def test_the_one_who_may_write_is_asked(target: str) -> None:
     assert await ask(nobody, target) == (ours, "no leader is known to here")
 
 
-async def test_what_is_ours_to_know_is_not_asked_elsewhere() -> None:
+async def test_local_reads_are_not_forwarded_to_leader() -> None:
     ASKED.clear()
     for target in ("/v1/status", "/v1/endpoints", "/v1/overrides", "/v1/members"):
         await ask(leader, target)
     assert ASKED == []
 
 
-async def test_another_instance_gets_our_own_answer() -> None:
+async def test_read_forwarded_by_another_instance_is_answered_locally() -> None:
     shown = Shown(STATUS)
     handlers = Handlers(shown, shown, INFO, StillClock(), leader)
     every = json.loads(await handlers.read("/v1/changes", {"all": "1"}))

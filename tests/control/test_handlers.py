@@ -74,7 +74,7 @@ def timed(round_trip_s: RoundTrip, clock: Clock) -> Handlers:
     return Handlers(shown, shown, info, clock, round_trip_s=round_trip_s)
 
 
-async def test_a_reload_tells_every_mistake_or_what_is_in_force() -> None:
+async def test_reload_returns_all_errors_or_success_message() -> None:
     one = handlers(Shown(STATUS))
     request = Request("POST", "/v1/reload", "", body=b"{}", peer=ME)
     assert (await one(request)).status == 409
@@ -93,7 +93,7 @@ async def test_a_reload_tells_every_mistake_or_what_is_in_force() -> None:
     assert done == {"ok": True, "sentences": ["reloaded"]}
 
 
-async def test_only_the_own_agent_s_vote_has_a_round_trip() -> None:
+async def test_only_local_agent_vote_includes_round_trip_time() -> None:
     def round_trip_s(monitor: Monitor) -> float | None:
         return 0.0123456789 if monitor.host == "192.0.2.1" else None
 
@@ -109,7 +109,7 @@ async def test_only_the_own_agent_s_vote_has_a_round_trip() -> None:
         assert all("round_trip_seconds" not in vote for vote in others)
 
 
-async def test_round_trips_never_reach_who_watches(autojump_clock: trio.abc.Clock) -> None:
+async def test_watch_stream_omits_round_trip_times(autojump_clock: trio.abc.Clock) -> None:
     asked: list[Monitor] = []
 
     def round_trip_s(monitor: Monitor) -> float:
@@ -129,7 +129,7 @@ async def test_round_trips_never_reach_who_watches(autojump_clock: trio.abc.Cloc
     assert asked == []
 
 
-async def test_looking() -> None:
+async def test_read_routes_return_status_members_endpoints_and_explanations() -> None:
     shown = Shown(STATUS)
     status, value = await ask(shown, "/v1/status")
     assert (status, value["instance_id"], value["role"]) == (200, "here", "leader")
@@ -165,12 +165,14 @@ async def test_looking() -> None:
         ("/v1/events?follow=%FF", 400, "Invalid query string"),
     ],
 )
-async def test_wrong_questions_get_a_sentence(target: str, status: int, sentence: str) -> None:
+async def test_invalid_request_returns_error_message(
+    target: str, status: int, sentence: str
+) -> None:
     found, value = await ask(Shown(STATUS), target)
     assert (found, sentence in value["error"]) == (status, True), value
 
 
-async def test_a_wrong_method_gets_a_sentence() -> None:
+async def test_wrong_method_returns_405_with_allowed_methods() -> None:
     status, value = await ask(Shown(STATUS), "/v1/status", {})
     assert (status, value["error"]) == (405, "Method not allowed; use GET, HEAD.")
     assert (await ask(Shown(STATUS), "/v1/commands"))[0] == 405
@@ -179,7 +181,7 @@ async def test_a_wrong_method_gets_a_sentence() -> None:
 # ------------------------------------------------------------------------------------ commands
 
 
-async def test_a_command_is_carried_out_in_the_name_of_the_user() -> None:
+async def test_command_is_attributed_to_calling_user() -> None:
     shown = Shown(STATUS, answer=CommandReply(True, ("one", "two")))
     request = {"kind": "drain", "subjects": ["192.0.2.1"], "reason": "r", "timeout": 3}
     assert await ask(shown, "/v1/commands", request) == (
@@ -190,7 +192,7 @@ async def test_a_command_is_carried_out_in_the_name_of_the_user() -> None:
     assert shown.commands == [(Command("drain", ("192.0.2.1",), me, "r"), 3.0)]
 
 
-async def test_nobody_says_who_they_are() -> None:
+async def test_client_supplied_by_field_is_rejected() -> None:
     shown = Shown(STATUS)
     status, value = await ask(shown, "/v1/commands", {"kind": "sync", "by": "root"})
     assert (status, shown.commands) == (400, [])
@@ -205,13 +207,13 @@ async def test_nobody_says_who_they_are() -> None:
         (Peer(certificate=CertificateNames("ops-1", ())), "ops-1"),
     ],
 )
-async def test_others_are_named_as_far_as_they_are_known(peer: Peer, by: str) -> None:
+async def test_command_author_is_derived_from_available_peer_identity(peer: Peer, by: str) -> None:
     shown = Shown(STATUS)
     await ask(shown, "/v1/commands", {"kind": "sync"}, peer=peer)
     assert shown.commands[0][0].by == by
 
 
-async def test_a_directory_of_users_that_hangs_delays_no_command_for_long(
+async def test_hung_user_lookup_falls_back_to_uid(
     monkeypatch: pytest.MonkeyPatch, autojump_clock: trio.abc.Clock
 ) -> None:
     async def hang(*arguments: object, **options: object) -> str:
@@ -225,7 +227,7 @@ async def test_a_directory_of_users_that_hangs_delays_no_command_for_long(
     assert shown.commands[0][0].by == f"uid {os.getuid()}"
 
 
-async def test_a_refusal_is_a_conflict_with_its_sentence() -> None:
+async def test_refused_command_returns_409_with_message() -> None:
     shown = Shown(STATUS, answer=CommandRefused("that is the last living endpoint"))
     assert await ask(shown, "/v1/commands", {"kind": "sync"}) == (
         409,
@@ -235,13 +237,13 @@ async def test_a_refusal_is_a_conflict_with_its_sentence() -> None:
     assert (await ask(shown, "/v1/commands", {"kind": "sync"}))[0] == 409
 
 
-async def test_without_a_leader_nothing_is_asked_of_anybody() -> None:
+async def test_command_without_leader_returns_503() -> None:
     shown = Shown(STATUS, members=ClusterView("candidate", 3, None, ()))
     status, value = await ask(shown, "/v1/commands", {"kind": "sync"})
     assert (status, value["kind"], shown.commands) == (503, "no-leader", [])
 
 
-async def test_raft_commands_are_the_cluster_s_to_answer() -> None:
+async def test_raft_commands_are_delegated_to_cluster() -> None:
     shown = Shown(STATUS)
     status, value = await ask(shown, "/v1/raft", {"command": "leader"})
     assert (status, value["error"]) == (
@@ -261,7 +263,7 @@ async def lines_of(shown: Shown, target: str) -> list[dict[str, Any]]:
     return [json.loads(line) for line in (await body_of(response)).splitlines()]
 
 
-async def test_events_are_numbered_over_all_that_were_ever_written() -> None:
+async def test_event_sequence_numbers_survive_buffer_truncation() -> None:
     shown = Shown(STATUS)
     for number in range(1, 501):
         shown.say(entry(f"event {number}"), kept_max=300)
@@ -293,7 +295,7 @@ async def test_followed_events_come_as_they_happen(autojump_clock: trio.abc.Cloc
 # --------------------------------------------------------------------------------------- watch
 
 
-async def test_not_everybody_can_watch_at_once() -> None:
+async def test_watcher_beyond_limit_gets_503() -> None:
     answering = handlers(Shown(STATUS))
     open_streams = []
     for _ in range(WATCHERS_MAX):
@@ -310,7 +312,7 @@ async def test_not_everybody_can_watch_at_once() -> None:
         await stream.aclose()  # type: ignore[attr-defined]
 
 
-async def test_the_loop_turns_while_endpoints_are_looked_through() -> None:
+async def test_endpoint_search_yields_to_event_loop() -> None:
     many = picture(*(lb(f"n{i}.example.org", ep(f"tcp://10.0.0.{i}:80")) for i in range(1, 200)))
     turns = 0
 

@@ -13,7 +13,7 @@ def test_doubles_up_to_the_maximum() -> None:
     assert [backoff.delay_s(n, 0.3) for n in range(1, 7)] == [1, 2, 4, 8, 10, 10]
 
 
-def test_luck_spreads_the_wait_by_the_jitter() -> None:
+def test_random_value_spreads_delay_within_jitter() -> None:
     backoff = Backoff(first_s=8, max_s=60, jitter=0.25)
     assert backoff.delay_s(1, 0.0) == 6
     assert backoff.delay_s(1, 0.5) == 7
@@ -36,12 +36,12 @@ def test_never_leaves_its_bounds(attempt: int, luck: float) -> None:
         {"jitter": 1.1},
     ],
 )
-def test_refuses_bounds_without_sense(bad: dict[str, float]) -> None:
+def test_invalid_bounds_are_rejected(bad: dict[str, float]) -> None:
     with pytest.raises(ValueError, match="must be"):
         Backoff(**bad)
 
 
 @pytest.mark.parametrize(("attempt", "luck"), [(0, 0.5), (1, -0.1), (1, 1.5)])
-def test_refuses_arguments_without_sense(attempt: int, luck: float) -> None:
+def test_invalid_attempt_or_random_value_is_rejected(attempt: int, luck: float) -> None:
     with pytest.raises(ValueError, match=r"counted from 1|within 0 and 1"):
         Backoff().delay_s(attempt, luck)

@@ -14,33 +14,33 @@ from dnslb.net.clock import Clock, FakeClock, StallWatch, boot_s, mono_s, wall_j
 from tests.patience import PATIENCE_S
 
 
-async def test_mono_follows_trio(autojump_clock: MockClock) -> None:
+async def test_monotonic_time_follows_trio_clock(autojump_clock: MockClock) -> None:
     clock = Clock()
     began = clock.now()
     await trio.sleep(1000)
     assert clock.now().mono == began.mono + 1000 == mono_s()
 
 
-async def test_boot_and_wall_are_the_machines() -> None:
+async def test_boot_and_wall_time_come_from_system_clocks() -> None:
     before, now, after = (boot_s(), time.time()), Clock().now(), (boot_s(), time.time())
     assert before[0] <= now.boot <= after[0]
     assert before[1] <= now.wall <= after[1]
 
 
-def test_rule_1_1_boot_time_goes_on_while_the_machine_sleeps(
+def test_rule_1_1_boot_time_includes_system_suspend(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(time, "clock_gettime", float)
     assert boot_s() == time.CLOCK_BOOTTIME
 
 
-def test_boot_time_falls_back(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_boot_time_falls_back_to_monotonic_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delattr(time, "CLOCK_BOOTTIME", raising=False)
     before = time.monotonic()
     assert before <= boot_s() <= time.monotonic()
 
 
-async def test_the_fake_clock_moves_as_told(autojump_clock: MockClock) -> None:
+async def test_fake_clock_simulates_sleep_wall_jump_and_suspend(autojump_clock: MockClock) -> None:
     clock = FakeClock(boot_at=100, wall_at=5000)
     assert clock.now() == Now(mono=0, boot=100, wall=5000)
     await trio.sleep(2)
@@ -51,7 +51,7 @@ async def test_the_fake_clock_moves_as_told(autojump_clock: MockClock) -> None:
         clock.suspend(-1)
 
 
-async def test_a_jump_is_told_from_a_suspend(autojump_clock: MockClock) -> None:
+async def test_wall_clock_jump_is_distinguished_from_suspend(autojump_clock: MockClock) -> None:
     clock = FakeClock()
     before = clock.now()
     await trio.sleep(10)
@@ -83,7 +83,7 @@ async def watched(*waits: tuple[float, float, float]) -> list[float]:
     return stalls
 
 
-async def test_a_stall_is_noticed(autojump_clock: MockClock) -> None:
+async def test_each_event_loop_stall_is_reported_once(autojump_clock: MockClock) -> None:
     assert await watched((0.0, 0.025, 0.025), (0.085, 0.01, 0.155), (0.2, math.inf, 99.0)) == []
     # A task that took too long; a wait that ended late.
     assert await watched((0.0, 1.0, 0.5), (0.75, 0.0, 0.75)) == [pytest.approx(0.25)]
@@ -93,7 +93,7 @@ async def test_a_stall_is_noticed(autojump_clock: MockClock) -> None:
     assert await watched(*late) == [pytest.approx(0.2), pytest.approx(0.2)]
 
 
-async def test_a_loop_that_stands_still_is_noticed() -> None:
+async def test_blocked_event_loop_is_reported_as_stall() -> None:
     stalls: list[float] = []
 
     def stalled(late_s: float) -> None:
@@ -108,7 +108,7 @@ async def test_a_loop_that_stands_still_is_noticed() -> None:
     assert stalls[0] > 0.045
 
 
-def test_a_stall_watch_needs_time() -> None:
+def test_stall_watch_rejects_zero_limit() -> None:
     with pytest.raises(ValueError, match="above 0"):
         StallWatch(print, limit_s=0)
 
@@ -127,7 +127,7 @@ class Noting(trio.abc.Instrument):
         self.turns += "StallWatch" in task.name
 
 
-async def test_a_watch_wakes_the_loop_where_nothing_else_does() -> None:
+async def test_stall_watch_wakes_idle_event_loop_periodically() -> None:
     noting = Noting()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(StallWatch(print, period_s=0.01).run)
@@ -139,7 +139,7 @@ async def test_a_watch_wakes_the_loop_where_nothing_else_does() -> None:
     assert 0 < noting.longest_s <= 0.01
 
 
-async def test_a_watch_needs_no_turn_while_the_loop_wakes_anyway(
+async def test_stall_watch_task_is_not_scheduled_while_loop_is_active(
     autojump_clock: MockClock,
 ) -> None:
     noting = Noting()
@@ -154,7 +154,7 @@ async def test_a_watch_needs_no_turn_while_the_loop_wakes_anyway(
     assert noting.turns == 0
 
 
-async def test_a_watch_lets_a_mock_clock_go_on(autojump_clock: MockClock) -> None:
+async def test_stall_watch_does_not_block_mock_clock_autojump(autojump_clock: MockClock) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(StallWatch(print).run)
         began = trio.current_time()

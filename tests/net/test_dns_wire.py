@@ -93,7 +93,7 @@ def by_dnspython(wire: bytes, request: Request, key: TsigKey | None = None) -> R
 
 
 @pytest.mark.parametrize("key", [None, KEY, ADMIN], ids=["plain", "sha256", "sha512"])
-async def test_what_bind_answers_is_read_as_dnspython_reads_it(
+async def test_bind_responses_parse_the_same_as_with_dnspython(
     named: StartNamed, key: TsigKey | None
 ) -> None:
     server = named(NamedZone(ZONE, RECORDS))
@@ -124,7 +124,7 @@ ALIAS = dns.rrset.from_text(f"{WWW}.", 60, "IN", "CNAME", f"a.{ZONE}.")
 PLAIN = Request(query(WWW, "A", 7))
 
 
-def test_no_changed_byte_of_a_signed_answer_passes() -> None:
+def test_tampering_with_any_byte_of_signed_response_is_detected() -> None:
     now = time.time()
     request = sign(query(WWW, "A", 7), KEY.signer, now)
     wire = response(request, ADDRESSES, TEXT, key=KEY)
@@ -145,7 +145,7 @@ def test_no_changed_byte_of_a_signed_answer_passes() -> None:
             read(wire[:end], request)
 
 
-def test_a_signature_counts_for_its_request_its_key_and_its_time() -> None:
+def test_signature_is_valid_only_for_its_request_key_and_time() -> None:
     now = time.time()
     request = sign(query(WWW, "A", 7), KEY.signer, now)
     wire = response(request, ADDRESSES, key=KEY)
@@ -166,7 +166,7 @@ def test_a_signature_counts_for_its_request_its_key_and_its_time() -> None:
         read(response(PLAIN, ADDRESSES), request)
 
 
-def test_a_server_may_send_an_update_back_with_its_answer() -> None:
+def test_response_that_echoes_the_update_is_accepted() -> None:
     update = Update(ZONE)
     update.require(Prerequisite(WWW, "A"))
     update.replace(WWW, "A", 60, [b"\x01\x02\x03\x04"])
@@ -215,7 +215,7 @@ LONG = b"".join(b"\x3f" + bytes([97 + i]) * 63 for i in range(4)) + b"\0"
         *("record of another class", "short address", "long record"),
     ],
 )
-def test_what_is_damaged_or_answers_something_else_is_no_answer(
+def test_corrupt_or_mismatched_response_is_rejected(
     damage: Callable[[bytes], bytes],
 ) -> None:
     wire = response(PLAIN, ADDRESSES)
@@ -224,7 +224,7 @@ def test_what_is_damaged_or_answers_something_else_is_no_answer(
         read(damage(wire), PLAIN)
 
 
-def test_pointers_cannot_lead_on_for_ever() -> None:
+def test_long_compression_pointer_chain_is_rejected() -> None:
     """Each name is a pointer to the one before it."""
     pointers = b"".join((0xC000 | at).to_bytes(2, "big") for at in range(20, 1020, 2))
     head = PLAIN.wire[:2] + b"\x84\0\0\0\0\2\0\0\0\0"
@@ -238,7 +238,7 @@ KNOWN = {1, 2, 5, 6, 15, 16, 28, 33, 39}
 """Types whose data is looked at. dnspython also judges that of the others."""
 
 
-def test_of_damaged_answers_only_those_are_read_that_dnspython_reads_alike() -> None:
+def test_fuzzed_response_is_rejected_or_parsed_the_same_as_with_dnspython() -> None:
     luck = random.Random(1)
     wire, alike = response(PLAIN, ADDRESSES, TEXT, ALIAS), 0
     for _ in range(5_000):

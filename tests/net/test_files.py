@@ -26,13 +26,13 @@ def test_a_file_is_read_to_one_byte_beyond_its_limit(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("prepare", [lambda path: None, os.mkdir])
-def test_what_reading_raises_is_raised(tmp_path: Path, prepare: Callable[[Path], None]) -> None:
+def test_read_error_is_propagated(tmp_path: Path, prepare: Callable[[Path], None]) -> None:
     prepare(tmp_path / "x")
     with pytest.raises(OSError, match=r"x'$"):
         read_file(tmp_path / "x", 5)
 
 
-def test_a_pipe_without_a_writer_is_given_up(tmp_path: Path) -> None:
+def test_reading_pipe_without_writer_times_out(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     begun = time.monotonic()
     with pytest.raises(TimeoutError) as caught:
@@ -41,7 +41,7 @@ def test_a_pipe_without_a_writer_is_given_up(tmp_path: Path) -> None:
     assert "pipe without a writer" in str(caught.value.strerror)
 
 
-def test_an_error_of_the_work_is_no_time_out() -> None:
+def test_function_error_is_propagated_and_not_reported_as_timeout() -> None:
     def fail() -> None:
         raise KeyError("x")
 

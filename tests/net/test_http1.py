@@ -26,7 +26,7 @@ def house() -> House:
     return House()
 
 
-async def test_an_answer_has_a_length_and_keeps_the_connection(
+async def test_response_has_content_length_and_keeps_connection_alive(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(house, nursery)
@@ -39,7 +39,7 @@ async def test_an_answer_has_a_length_and_keeps_the_connection(
     assert house.server.stats.requests == 2
 
 
-async def test_the_handler_sees_the_request(
+async def test_handler_receives_method_path_parameters_headers_body_and_peer(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     peer = Peer(address=("192.0.2.1", 5))
@@ -83,7 +83,7 @@ async def test_a_stream_to_http_1_0_is_not_chunked(
     assert b"chunked" not in answer
 
 
-async def test_a_stream_is_chunked_and_ends(
+async def test_streamed_response_is_chunked_and_terminated(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     answer = await ask(house, nursery, b"GET /three HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -104,7 +104,7 @@ async def test_head_has_no_body(
         assert b"content-length: 5" in answer
 
 
-async def test_expect_100_continue(
+async def test_expect_100_continue_gets_interim_response(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(house, nursery)
@@ -117,7 +117,7 @@ async def test_expect_100_continue(
     assert (await read_all(stream)).endswith(b"\r\n\r\nhi")
 
 
-async def test_expect_100_continue_is_not_answered_when_too_much_is_announced(
+async def test_expect_100_continue_with_oversized_body_returns_413(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(house, nursery)
@@ -127,7 +127,7 @@ async def test_expect_100_continue_is_not_answered_when_too_much_is_announced(
     assert (await stream.receive_some()).startswith(b"HTTP/1.1 413 ")
 
 
-async def test_bytes_read_before_are_part_of_the_request(
+async def test_previously_received_bytes_are_part_of_the_request(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(house, nursery, received=GET_CLOSE[:7])
@@ -137,7 +137,7 @@ async def test_bytes_read_before_are_part_of_the_request(
     assert (await read_all(whole)).endswith(b"fine\n")
 
 
-async def test_a_handlers_refusal_keeps_the_connection(
+async def test_handler_error_response_keeps_connection_alive(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     client = GoodClient(connect(house, nursery))
@@ -145,7 +145,7 @@ async def test_a_handlers_refusal_keeps_the_connection(
     await assert_prompt(client)
 
 
-async def test_a_handler_that_raises_costs_one_answer(
+async def test_handler_exception_returns_500_and_keeps_connection_alive(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     client = GoodClient(connect(house, nursery))
@@ -159,7 +159,7 @@ async def test_a_handler_that_raises_costs_one_answer(
     assert house.server.stats.refused[Refusal.HANDLER_FAILED] == 1
 
 
-async def test_a_handler_that_takes_too_long_is_given_up(
+async def test_handler_timeout_returns_503(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     client = GoodClient(connect(house, nursery))
@@ -170,7 +170,7 @@ async def test_a_handler_that_takes_too_long_is_given_up(
     await assert_prompt(client)
 
 
-async def test_a_stream_that_raises_is_cut_and_nothing_else(
+async def test_exception_in_stream_aborts_only_that_connection(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     other = GoodClient(connect(house, nursery))
@@ -182,7 +182,7 @@ async def test_a_stream_that_raises_is_cut_and_nothing_else(
     await assert_prompt(other)
 
 
-async def test_a_quiet_stream_has_heartbeats(
+async def test_idle_stream_sends_heartbeats(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(house, nursery)
@@ -196,7 +196,7 @@ async def test_a_quiet_stream_has_heartbeats(
     await stream.aclose()
 
 
-async def test_a_streams_reader_that_leaves_frees_it_at_once(
+async def test_client_disconnect_releases_stream_immediately(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(house, nursery)
@@ -210,7 +210,7 @@ async def test_a_streams_reader_that_leaves_frees_it_at_once(
     assert (trio.current_time(), house.errors, house.kinds) == (0, [], [])
 
 
-async def test_an_idle_connection_ends_without_a_word(
+async def test_idle_connection_is_closed_silently_after_timeout(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(house, nursery)
@@ -221,7 +221,7 @@ async def test_an_idle_connection_ends_without_a_word(
     assert house.kinds == []
 
 
-async def test_a_client_may_close_its_half_before_the_answer(
+async def test_half_closed_client_still_receives_response(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(house, nursery)
@@ -230,7 +230,7 @@ async def test_a_client_may_close_its_half_before_the_answer(
     assert (await read_all(stream)).endswith(b"slow\n")
 
 
-async def test_bodies_are_counted_while_they_are_held(
+async def test_buffered_body_bytes_are_counted_until_released(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     stream = connect(house, nursery)
@@ -246,7 +246,7 @@ async def test_bodies_are_counted_while_they_are_held(
     assert house.server.stats.bodies_bytes == 0
 
 
-async def test_all_bodies_together_have_a_limit(
+async def test_exceeding_total_body_size_limit_returns_503(
     house: House, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     head = b"POST /stuck HTTP/1.1\r\nHost: x\r\nContent-Length: 10000\r\n\r\n"

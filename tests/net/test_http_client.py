@@ -64,7 +64,7 @@ async def test_a_connection_is_closed_when_its_tls_handshake_is_cancelled(
 
 @pytest.mark.parametrize("call", [call_autodns, call_webhook])
 @pytest.mark.parametrize("answer", [b"", b"HTTP/1.1 200 OK\r\n\r\n"])
-async def test_a_connection_by_a_proxy_is_closed_when_it_hangs(
+async def test_stalled_proxy_connection_is_closed_on_cancellation(
     nursery: trio.Nursery,
     monkeypatch: pytest.MonkeyPatch,
     call: Callable[[str], Awaitable[None]],
@@ -89,14 +89,16 @@ async def test_a_connection_by_a_proxy_is_closed_when_it_hangs(
             assert await proxy.receive_some() == b""
 
 
-async def test_a_proxy_that_is_none_makes_autodns_wait(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_invalid_proxy_url_is_a_temporary_autodns_error(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("HTTPS_PROXY", "socks4://a")
     with pytest.raises(ProviderTemporary, match="HTTPS_PROXY: expected a URL"):
         await call_autodns("https://api.example.org")
 
 
 @pytest.mark.parametrize("call", [call_etcd, call_autodns, call_upstream])
-async def test_a_host_name_that_cannot_be_encoded_is_an_error_of_the_call(
+async def test_unencodable_host_name_raises_source_or_provider_error(
     call: Callable[[str], Awaitable[None]],
 ) -> None:
     with pytest.raises((SourceError, ProviderTemporary), match="label"):
@@ -148,7 +150,9 @@ async def ask(
     )
 
 
-async def test_one_connection_serves_and_nothing_unfolds(nursery: trio.Nursery) -> None:
+async def test_client_reuses_connection_without_redirects_or_compression(
+    nursery: trio.Nursery,
+) -> None:
     moved = b"HTTP/1.1 302 Found\r\nLocation: /b\r\nContent-Length: 0\r\n\r\n"
     server = Server(OK, moved)
     url, client = await server.start(nursery), HttpClient()
@@ -160,7 +164,7 @@ async def test_one_connection_serves_and_nothing_unfolds(nursery: trio.Nursery) 
     assert len(server.requests) == 2
 
 
-async def test_an_answer_does_not_wait_for_the_garbage_collector(nursery: trio.Nursery) -> None:
+async def test_response_is_freed_without_garbage_collection(nursery: trio.Nursery) -> None:
     """It is set to run rarely in the daemon, and answers can have megabytes."""
     url, client = await Server(OK).start(nursery), HttpClient()
     gc.disable()
@@ -176,7 +180,7 @@ async def test_an_answer_does_not_wait_for_the_garbage_collector(nursery: trio.N
     await client.aclose()
 
 
-async def test_a_connection_that_is_gone_is_replaced_only_if_that_is_allowed(
+async def test_closed_connection_is_reopened_only_if_allowed(
     nursery: trio.Nursery,
 ) -> None:
     url, client = await Server(OK, OK).start(nursery), HttpClient()
@@ -190,7 +194,7 @@ async def test_a_connection_that_is_gone_is_replaced_only_if_that_is_allowed(
 
 
 @pytest.mark.parametrize("may_repeat", [False, True])
-async def test_a_request_that_met_a_closing_connection_is_repeated_only_if_it_may_be(
+async def test_request_on_closing_connection_is_retried_only_if_allowed(
     nursery: trio.Nursery, may_repeat: bool
 ) -> None:
     server, client = Server(OK, b"", OK), HttpClient()
@@ -206,7 +210,7 @@ async def test_a_request_that_met_a_closing_connection_is_repeated_only_if_it_ma
     await client.aclose()
 
 
-async def test_a_failure_says_whether_the_request_was_sent_and_what_came_back(
+async def test_failure_reports_whether_request_was_sent_and_partial_response(
     nursery: trio.Nursery,
 ) -> None:
     head = b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n"
@@ -225,7 +229,7 @@ async def test_a_failure_says_whether_the_request_was_sent_and_what_came_back(
     await client.aclose()
 
 
-async def test_a_proxy_that_refuses_has_passed_nothing_on(nursery: trio.Nursery) -> None:
+async def test_proxy_refusal_marks_request_as_not_sent(nursery: trio.Nursery) -> None:
     refusal = b"HTTP/1.1 407 Who are you\r\nContent-Length: 0\r\n\r\n"
     client = HttpClient(proxy=await Server(refusal).start(nursery))
     with pytest.raises(HttpFailure, match="the proxy returned 407 Who are you") as failed:
@@ -234,7 +238,7 @@ async def test_a_proxy_that_refuses_has_passed_nothing_on(nursery: trio.Nursery)
     await client.aclose()
 
 
-async def test_a_server_that_accepts_no_connection_did_not_hang_up() -> None:
+async def test_connect_timeout_is_not_reported_as_disconnect() -> None:
     with socket.socket() as full:
         full.bind(("127.0.0.1", 0))
         full.listen(0)

@@ -255,7 +255,7 @@ ATTACKS = [
 
 
 @pytest.mark.parametrize("attack", ATTACKS, ids=lambda attack: attack.name)
-async def test_an_attack_gets_its_answer_and_disturbs_nobody(
+async def test_malicious_request_is_rejected_without_affecting_other_clients(
     attack: Attack, autojump_clock: MockClock
 ) -> None:
     house = House()
@@ -303,7 +303,7 @@ async def test_an_attack_gets_its_answer_and_disturbs_nobody(
 
 
 @pytest.mark.parametrize("path", ["/flood", "/events"])
-async def test_a_stalled_reader_ends_at_the_write_limit_or_with_the_grace(
+async def test_stalled_reader_is_disconnected_after_send_timeout(
     path: str, autojump_clock: MockClock
 ) -> None:
     house = House()

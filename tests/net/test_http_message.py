@@ -28,21 +28,21 @@ from dnslb.net.http.messages import (
         (b"HTTPS://host", "/", ""),
     ],
 )
-def test_targets(target: bytes, path: str, query: str) -> None:
+def test_target_is_split_into_path_and_query(target: bytes, path: str, query: str) -> None:
     assert split_target(target) == (path, query)
 
 
 @pytest.mark.parametrize("target", [b"", b"a", b"host:443", b"/%ff", b"/\xff", b"http://[x/"])
-def test_targets_that_are_none(target: bytes) -> None:
+def test_invalid_target_is_rejected(target: bytes) -> None:
     with pytest.raises(ValueError, match=r"path|ASCII|Invalid"):
         split_target(target)
 
 
-def test_segments_are_decoded_each() -> None:
+def test_path_segments_are_decoded_individually() -> None:
     assert Request("GET", "/v1/why/a%2Fb/%C3%A4").segments == ("v1", "why", "a/b", "ä")
 
 
-def test_parameters_are_few_and_readable() -> None:
+def test_too_many_or_undecodable_parameters_return_400() -> None:
     assert Request("GET", "/", "a=1&a=2&b").parameters == {"a": "2", "b": ""}
     for query in ("a=%ff", "&".join("a=1" for _ in range(65))):
         with pytest.raises(HttpError) as caught:
@@ -50,7 +50,7 @@ def test_parameters_are_few_and_readable() -> None:
         assert caught.value.status == 400
 
 
-def test_a_request_shows_no_secrets() -> None:
+def test_request_repr_hides_secrets() -> None:
     request = Request("POST", "/", headers={"authorization": "secret"}, body=b"secret")
     assert "secret" not in repr(request)
 
@@ -69,7 +69,9 @@ def test_a_request_shows_no_secrets() -> None:
         (("connection", "close"),),
     ],
 )
-def test_headers_that_cannot_be_sent(headers: tuple[tuple[str, str], ...]) -> None:
+def test_invalid_or_reserved_response_header_is_rejected(
+    headers: tuple[tuple[str, str], ...],
+) -> None:
     with pytest.raises(ValueError, match=r"header|set by the server"):
         Response(headers=headers)
 
@@ -78,12 +80,12 @@ def test_headers_that_cannot_be_sent(headers: tuple[tuple[str, str], ...]) -> No
     "wrong",
     [{"status": 100}, {"status": 600}, {"status": 204, "body": b"x"}, {"heartbeat": b":"}],
 )
-def test_answers_that_cannot_be_sent(wrong: dict[str, object]) -> None:
+def test_invalid_response_status_or_heartbeat_is_rejected(wrong: dict[str, object]) -> None:
     with pytest.raises(ValueError, match=r"status|heartbeat"):
         Response(**wrong)  # type: ignore[arg-type]
 
 
-def test_a_content_type_cannot_carry_a_header() -> None:
+def test_header_injection_in_content_type_is_rejected() -> None:
     with pytest.raises(ValueError, match="content-type"):
         Response(content_type="a\r\nb: c")
 
@@ -92,11 +94,11 @@ def test_an_empty_header_is_fine() -> None:
     assert Response(headers=(("x", ""), ("y", "a b"))).status == 200
 
 
-def test_unregistered_statuses_have_no_words() -> None:
+def test_unregistered_status_has_empty_reason_phrase() -> None:
     assert (reason_phrase(404), reason_phrase(599)) == ("Not Found", "")
 
 
-def test_an_error_without_a_sentence_says_the_status_in_words() -> None:
+def test_error_without_message_uses_reason_phrase() -> None:
     assert str(HttpError(404)) == "Not Found"
 
 
@@ -154,18 +156,20 @@ def routes() -> Routes:
         ("GET", "/why/not/x", "deeper"),
     ],
 )
-async def test_finds_the_handler(routes: Routes, method: str, path: str, name: str) -> None:
+async def test_request_is_routed_to_matching_handler(
+    routes: Routes, method: str, path: str, name: str
+) -> None:
     assert (await routes(Request(method, path))).body == f"{name}\n".encode()
 
 
 @pytest.mark.parametrize("path", ["/b", "/why", "/a/", "*", "//"])
-async def test_what_is_not_there(routes: Routes, path: str) -> None:
+async def test_unknown_path_returns_404(routes: Routes, path: str) -> None:
     with pytest.raises(HttpError) as caught:
         await routes(Request("GET", path))
     assert caught.value.status == 404
 
 
-async def test_what_cannot_be_done(routes: Routes) -> None:
+async def test_unsupported_method_returns_405_with_allow_header(routes: Routes) -> None:
     with pytest.raises(HttpError) as caught:
         await routes(Request("DELETE", "/a"))
     assert caught.value.status == 405

@@ -23,7 +23,9 @@ def at(host: str) -> Peer:
 # ---------------------------------------------------------------------------------- the places
 
 
-async def test_a_crowd_of_one_peer_takes_no_place_from_another(autojump_clock: MockClock) -> None:
+async def test_connection_flood_from_one_peer_does_not_evict_another(
+    autojump_clock: MockClock,
+) -> None:
     house = House()
     async with trio.open_nursery() as nursery:
         other = GoodClient(connect(house, nursery, at("192.0.2.7")))
@@ -39,7 +41,7 @@ async def test_a_crowd_of_one_peer_takes_no_place_from_another(autojump_clock: M
         house.server.shutdown()
 
 
-async def test_when_all_is_full_whoever_holds_most_has_to_give(
+async def test_full_server_evicts_from_peer_with_most_connections(
     autojump_clock: MockClock,
 ) -> None:
     house = House()
@@ -76,7 +78,7 @@ async def test_requests_under_way_are_never_evicted(autojump_clock: MockClock) -
         nursery.cancel_scope.cancel()
 
 
-async def test_users_of_this_machine_are_counted_each(autojump_clock: MockClock) -> None:
+async def test_unix_connection_limit_applies_per_user(autojump_clock: MockClock) -> None:
     house = House()
     async with trio.open_nursery() as nursery:
         for pid in range(SMALL.connections_per_peer_max + 3):
@@ -89,7 +91,7 @@ async def test_users_of_this_machine_are_counted_each(autojump_clock: MockClock)
         house.server.shutdown()
 
 
-async def test_a_throttled_peer_is_told_when_to_come_back(autojump_clock: MockClock) -> None:
+async def test_throttled_peer_gets_429_with_retry_after(autojump_clock: MockClock) -> None:
     asked: list[Peer] = []
 
     def throttle(peer: Peer) -> float:
@@ -119,7 +121,7 @@ async def test_a_throttled_peer_is_told_when_to_come_back(autojump_clock: MockCl
 # ------------------------------------------------------------------------------------- the end
 
 
-async def test_at_shutdown_the_idle_go_at_once(autojump_clock: MockClock) -> None:
+async def test_shutdown_closes_idle_connections_immediately(autojump_clock: MockClock) -> None:
     house = House()
     async with trio.open_nursery() as nursery:
         silent, kept = connect(house, nursery), connect(house, nursery)
@@ -146,7 +148,7 @@ async def test_at_shutdown_a_request_under_way_is_answered(autojump_clock: MockC
     assert trio.current_time() == 3
 
 
-async def test_at_shutdown_what_takes_longer_than_the_grace_is_cut(
+async def test_shutdown_aborts_requests_that_exceed_grace_period(
     autojump_clock: MockClock,
 ) -> None:
     house = House()
@@ -164,7 +166,7 @@ async def test_at_shutdown_what_takes_longer_than_the_grace_is_cut(
     assert house.kinds == [Refusal.GRACE_ENDED] * 2
 
 
-async def test_at_shutdown_streams_see_closing(autojump_clock: MockClock) -> None:
+async def test_shutdown_signals_streams_to_finish(autojump_clock: MockClock) -> None:
     house = House()
     async with trio.open_nursery() as nursery:
         stream = connect(house, nursery)
@@ -175,7 +177,7 @@ async def test_at_shutdown_streams_see_closing(autojump_clock: MockClock) -> Non
     assert trio.current_time() == 0
 
 
-async def test_who_comes_after_the_shutdown_is_let_go(autojump_clock: MockClock) -> None:
+async def test_connection_after_shutdown_is_closed(autojump_clock: MockClock) -> None:
     house = House()
     house.server.shutdown()
     async with trio.open_nursery() as nursery:
@@ -217,7 +219,7 @@ async def test_serves_its_listeners_until_the_shutdown(autojump_clock: MockClock
     assert trio.current_time() == 3
 
 
-async def test_cancelled_from_outside_it_ends_at_once(autojump_clock: MockClock) -> None:
+async def test_cancellation_stops_server_immediately(autojump_clock: MockClock) -> None:
     house = House()
     async with trio.open_nursery() as nursery:
         listener = _Listener()
@@ -269,7 +271,7 @@ async def _exchange_until(house: House, cut: int, then: str) -> None:
 
 
 @pytest.mark.parametrize("then", ["closes", "half-closes", "resets", "shutdown", "cancelled"])
-async def test_interrupted_after_any_byte_nothing_stays_behind(
+async def test_interruption_after_any_request_byte_leaks_nothing(
     then: str, autojump_clock: MockClock
 ) -> None:
     for cut in range(len(EXCHANGE) + 1):
@@ -283,7 +285,9 @@ async def test_interrupted_after_any_byte_nothing_stays_behind(
         assert trio.current_time() - began_at <= SMALL.grace_s
 
 
-async def test_interrupted_at_any_moment_of_an_answer(autojump_clock: MockClock) -> None:
+async def test_interruption_at_any_point_of_response_leaks_nothing(
+    autojump_clock: MockClock,
+) -> None:
     # The reader takes a piece at a time from a pair that buffers nothing, then leaves.
     for path in (b"/echo", b"/three", b"/flood", b"/events"):
         for pieces in range(4):
@@ -301,7 +305,7 @@ async def test_interrupted_at_any_moment_of_an_answer(autojump_clock: MockClock)
             assert house.errors == []
 
 
-async def test_a_fault_in_a_handlers_nursery_while_it_is_cut_off_is_counted(
+async def test_error_in_handler_nursery_during_cancellation_is_reported(
     autojump_clock: MockClock,
 ) -> None:
     async def fail_late() -> None:
@@ -328,14 +332,14 @@ async def test_a_fault_in_a_handlers_nursery_while_it_is_cut_off_is_counted(
 
 
 @pytest.mark.parametrize("name", ["idle_s", "header_bytes_max", "connections_max", "grace_s"])
-def test_limits_have_to_be_limits(name: str) -> None:
+def test_zero_or_negative_limits_are_rejected(name: str) -> None:
     with pytest.raises(ValueError, match=name):
         Limits(**{name: 0})
     with pytest.raises(ValueError, match=name):
         Limits(**{name: -1})
 
 
-async def test_no_body_at_all_may_be_the_limit(autojump_clock: MockClock) -> None:
+async def test_zero_body_limit_allows_only_requests_without_body(autojump_clock: MockClock) -> None:
     house = House(Limits(body_bytes_max=0))
     async with trio.open_nursery() as nursery:
         client = GoodClient(connect(house, nursery))

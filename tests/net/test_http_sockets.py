@@ -89,7 +89,7 @@ async def read_to_end(stream: trio.abc.ReceiveStream) -> bytes:
     return bytes(found)
 
 
-async def test_unix(tmp_path: Path) -> None:
+async def test_unix_socket_request_carries_peer_credentials(tmp_path: Path) -> None:
     house, path = House(PATIENT), tmp_path / "a.sock"
     async with serving(house, [await open_unix(path)]):
         stream = await trio.open_unix_socket(str(path))
@@ -101,7 +101,7 @@ async def test_unix(tmp_path: Path) -> None:
     assert not path.exists()
 
 
-async def test_a_refusal_arrives_although_the_client_is_still_sending(tmp_path: Path) -> None:
+async def test_413_is_delivered_while_client_is_still_sending(tmp_path: Path) -> None:
     # Closing with unread bytes would reset the connection, on TCP and unix sockets alike.
     house = House(PATIENT)
     unix = await open_unix(tmp_path / "a.sock")
@@ -120,7 +120,7 @@ async def test_a_refusal_arrives_although_the_client_is_still_sending(tmp_path: 
     assert house.kinds == [Refusal.BODY_SIZE] * 2
 
 
-async def test_tls_shows_the_clients_names(
+async def test_tls_request_carries_client_certificate_names(
     server_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
     house = House(PATIENT)
@@ -138,7 +138,7 @@ async def test_tls_shows_the_clients_names(
     assert peer.address[0] == "127.0.0.1"
 
 
-async def test_tls_is_closed_so_that_the_client_knows_nothing_was_cut(
+async def test_tls_connection_ends_with_close_notify(
     server_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
     house = House(PATIENT)
@@ -150,7 +150,7 @@ async def test_tls_is_closed_so_that_the_client_knows_nothing_was_cut(
 
 
 @pytest.mark.parametrize("first", [b"junkjunkjunkjunk", b"GET / HTTP/1.1\r\n\r\n", b"\x16\x03\x01"])
-async def test_junk_in_place_of_a_handshake(
+async def test_garbage_instead_of_tls_handshake_closes_connection(
     server_files: TlsFiles, agent_context: ssl.SSLContext, first: bytes
 ) -> None:
     house = House(PATIENT)
@@ -169,7 +169,7 @@ async def test_junk_in_place_of_a_handshake(
     assert house.errors == []
 
 
-async def test_clients_without_a_good_certificate_get_only_an_end(
+async def test_client_without_valid_certificate_is_disconnected(
     server_files: TlsFiles, agent_context: ssl.SSLContext, tmp_path: Path
 ) -> None:
     house = House(PATIENT)
@@ -194,7 +194,7 @@ async def test_clients_without_a_good_certificate_get_only_an_end(
     assert len(house.requests) == 1
 
 
-async def test_many_silent_connections_leave_room(
+async def test_many_idle_connections_do_not_block_valid_client(
     server_files: TlsFiles, agent_context: ssl.SSLContext
 ) -> None:
     house = House(PATIENT)
@@ -209,7 +209,7 @@ async def test_many_silent_connections_leave_room(
     assert house.kinds.count(Refusal.EVICTED) >= 90
 
 
-async def test_a_silent_tls_client_is_given_up(
+async def test_tls_client_that_sends_nothing_times_out(
     server_files: TlsFiles, autojump_clock: MockClock
 ) -> None:
     house = House()
@@ -225,7 +225,7 @@ async def test_a_silent_tls_client_is_given_up(
     assert house.kinds == [Refusal.HANDSHAKE_TIMEOUT]
 
 
-async def test_a_handshake_under_way_ends_with_the_shutdown(
+async def test_shutdown_aborts_handshake_in_progress(
     server_files: TlsFiles, autojump_clock: MockClock
 ) -> None:
     house = House()
@@ -239,7 +239,7 @@ async def test_a_handshake_under_way_ends_with_the_shutdown(
     assert (trio.current_time(), house.kinds) == (0, [])
 
 
-async def test_a_client_that_is_gone_before_it_is_looked_at() -> None:
+async def test_client_disconnect_before_serving_causes_no_error() -> None:
     house = House(PATIENT)
     (listener,) = await open_tcp(0)
     client = await trio.open_tcp_stream("127.0.0.1", bound_port(listener))

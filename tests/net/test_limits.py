@@ -17,7 +17,9 @@ print(*resource.getrlimit(resource.RLIMIT_NOFILE))
 
 
 @pytest.mark.parametrize(("soft", "hard", "raised"), [(256, 1000, 1000), (900, 900, 900)])
-def test_what_the_hard_limit_allows_is_used(soft: int, hard: int, raised: int) -> None:
+def test_open_file_limit_is_raised_as_far_as_hard_limit_allows(
+    soft: int, hard: int, raised: int
+) -> None:
     command = [sys.executable, "-c", SHOW, str(soft), str(hard)]
     shown = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     assert shown.split() == [str(raised), str(hard)]

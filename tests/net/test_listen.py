@@ -35,19 +35,19 @@ from dnslb.net.listeners import (
         ("0.0.0.0:0", ("0.0.0.0", 0)),
     ],
 )
-def test_addresses(text: str, address: tuple[str, int]) -> None:
+def test_address_split_and_join_round_trip(text: str, address: tuple[str, int]) -> None:
     assert split_address(text) == address
     assert split_address(join_address(*address)) == address
 
 
-def test_a_host_name_beyond_ascii_is_the_one_that_dns_has() -> None:
+def test_non_ascii_host_name_is_idna_encoded() -> None:
     assert split_address("straße.example:80") == ("xn--strae-oqa.example", 80)
 
 
 @pytest.mark.parametrize(
     "text", ["", "a", "a:", "a:b", "a:65536", "a:-1", "::1:80", "[::1]", "[::1:80", "a:٣"]
 )
-def test_addresses_that_are_none(text: str) -> None:
+def test_address_without_valid_port_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="port"):
         split_address(text)
 
@@ -55,7 +55,7 @@ def test_addresses_that_are_none(text: str) -> None:
 # ------------------------------------------------------------------------------------------ TCP
 
 
-async def test_all_addresses() -> None:
+async def test_empty_host_listens_on_all_addresses() -> None:
     opened = await open_tcp(0, "")
     assert "0.0.0.0" in {listener.socket.getsockname()[0] for listener in opened}
     for listener in opened:
@@ -75,7 +75,7 @@ async def test_loopback_is_the_default() -> None:
             assert read_peer(accepted).account == "127.0.0.1"
 
 
-async def test_a_taken_port_is_named() -> None:
+async def test_port_in_use_error_names_the_address() -> None:
     (listener,) = await open_tcp(0)
     async with listener:
         port = bound_port(listener)
@@ -93,7 +93,7 @@ async def test_a_taken_port_is_named() -> None:
         ("x" * 300, "the host name is unknown"),
     ],
 )
-async def test_addresses_that_are_not_ours(host: str, sentence: str) -> None:
+async def test_non_local_or_unresolvable_address_is_rejected(host: str, sentence: str) -> None:
     trio.socket.set_custom_hostname_resolver(_Resolver())
     with pytest.raises(ListenError, match=sentence) as caught:
         await open_tcp(0, host)
@@ -123,7 +123,7 @@ class _Resolver(trio.abc.HostnameResolver):
         raise AssertionError("not asked for")
 
 
-async def test_a_name_with_two_addresses_has_one_port() -> None:
+async def test_host_with_two_addresses_listens_on_same_port() -> None:
     trio.socket.set_custom_hostname_resolver(_Resolver("127.0.0.1", "127.0.0.2"))
     listeners = await open_tcp(0, "both.example")
     assert len({bound_port(listener) for listener in listeners}) == 1
@@ -139,7 +139,7 @@ async def test_an_address_that_this_machine_lacks_is_left_out() -> None:
     await listener.aclose()
 
 
-async def test_of_two_addresses_none_is_left_open_when_the_other_is_taken() -> None:
+async def test_bind_failure_on_one_address_closes_the_other_listener() -> None:
     (taken,) = await open_tcp(0, "127.0.0.2")
     port = bound_port(taken)
     trio.socket.set_custom_hostname_resolver(_Resolver("127.0.0.1", "127.0.0.2"))
@@ -150,7 +150,7 @@ async def test_of_two_addresses_none_is_left_open_when_the_other_is_taken() -> N
     await taken.aclose()
 
 
-def test_errors_without_a_sentence_of_ours_keep_the_systems() -> None:
+def test_unrecognized_listen_error_uses_system_message() -> None:
     error = listeners._tcp_error("x:1", OSError(errno.ENOBUFS, "No buffer space available"))
     assert str(error) == "cannot listen on x:1: No buffer space available"
     assert "CAP_NET_BIND_SERVICE" in str(listeners._tcp_error("x:1", OSError(errno.EACCES, "")))
@@ -179,7 +179,7 @@ async def test_a_unix_socket_is_private(tmp_path: Path) -> None:
     assert list(path.parent.iterdir()) == []
 
 
-async def test_a_unix_socket_was_never_less_private(
+async def test_unix_socket_is_private_from_creation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     modes = []
@@ -197,7 +197,9 @@ async def test_a_unix_socket_was_never_less_private(
 
 
 @pytest.mark.parametrize("named", [True, False])
-async def test_a_group_may_be_let_in(tmp_path: Path, named: bool) -> None:
+async def test_group_option_grants_access_to_socket_and_directory(
+    tmp_path: Path, named: bool
+) -> None:
     import grp
 
     gid = os.getgid()
@@ -209,7 +211,7 @@ async def test_a_group_may_be_let_in(tmp_path: Path, named: bool) -> None:
     await listener.aclose()
 
 
-async def test_a_group_that_is_named_later_may_enter_the_directory(tmp_path: Path) -> None:
+async def test_group_configured_later_gets_access_to_existing_directory(tmp_path: Path) -> None:
     def mode_of(path: Path) -> int:
         return stat.S_IMODE(path.stat().st_mode)
 
@@ -226,14 +228,14 @@ async def test_a_group_that_is_named_later_may_enter_the_directory(tmp_path: Pat
     assert mode_of(home) == 0o700, "it is not ours alone"
 
 
-async def test_a_group_that_is_none(tmp_path: Path) -> None:
+async def test_unknown_group_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ListenError, match="unknown group 'no-such-group'"):
         await open_unix(tmp_path / "a.sock", group="no-such-group")
     listener = await open_unix(tmp_path / "a.sock", group=str(os.getgid()))
     await listener.aclose()
 
 
-async def test_a_living_socket_is_not_taken(tmp_path: Path) -> None:
+async def test_socket_in_use_is_not_replaced(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
     first = await open_unix(path)
     with pytest.raises(ListenError, match="another process is using it") as caught:
@@ -243,7 +245,7 @@ async def test_a_living_socket_is_not_taken(tmp_path: Path) -> None:
     await first.aclose()
 
 
-async def test_nor_is_one_whose_queue_is_full(tmp_path: Path) -> None:
+async def test_socket_with_full_backlog_is_not_replaced(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
     first = await open_unix(path, backlog=1)
     waiting = []
@@ -262,7 +264,7 @@ async def test_nor_is_one_whose_queue_is_full(tmp_path: Path) -> None:
     await first.aclose()
 
 
-async def test_a_dead_socket_is_taken_over(tmp_path: Path) -> None:
+async def test_stale_socket_is_replaced(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
@@ -273,7 +275,7 @@ async def test_a_dead_socket_is_taken_over(tmp_path: Path) -> None:
     assert not path.exists()
 
 
-async def test_of_many_that_start_at_once_over_a_dead_socket_one_wins(tmp_path: Path) -> None:
+async def test_only_one_concurrent_listener_replaces_stale_socket(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
     with socket.socket(socket.AF_UNIX) as dead:
         dead.bind(str(path))
@@ -293,7 +295,7 @@ async def test_of_many_that_start_at_once_over_a_dead_socket_one_wins(tmp_path: 
     await winners[0].aclose()
 
 
-async def test_waits_while_another_looks_at_the_old_socket(
+async def test_waits_for_directory_lock_held_by_another_process(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     other = os.open(tmp_path, os.O_RDONLY)
@@ -315,7 +317,7 @@ async def test_waits_while_another_looks_at_the_old_socket(
         os.close(other)
 
 
-async def test_a_file_of_that_name_stays(tmp_path: Path) -> None:
+async def test_regular_file_at_socket_path_is_not_replaced(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
     path.write_text("precious")
     with pytest.raises(ListenError, match="is not a socket"):
@@ -323,7 +325,7 @@ async def test_a_file_of_that_name_stays(tmp_path: Path) -> None:
     assert path.read_text() == "precious"
 
 
-async def test_a_socket_put_in_our_place_is_left_alone(tmp_path: Path) -> None:
+async def test_close_does_not_unlink_file_that_replaced_the_socket(tmp_path: Path) -> None:
     path = tmp_path / "a.sock"
     listener = await open_unix(path)
     path.rename(tmp_path / "moved.sock")
@@ -340,12 +342,12 @@ async def test_closing_while_cancelled_unlinks(tmp_path: Path) -> None:
     assert os.listdir(tmp_path) == []
 
 
-async def test_a_path_that_is_too_long(tmp_path: Path) -> None:
+async def test_overlong_socket_path_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(ListenError, match="longer than 107 bytes"):
         await open_unix(tmp_path / ("x" * 108))
 
 
-async def test_a_directory_where_everybody_may_write(tmp_path: Path) -> None:
+async def test_world_writable_directory_without_sticky_bit_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "open").mkdir()
     (tmp_path / "open").chmod(0o777)
     with pytest.raises(ListenError, match="is world-writable"):
@@ -355,7 +357,7 @@ async def test_a_directory_where_everybody_may_write(tmp_path: Path) -> None:
     await listener.aclose()
 
 
-async def test_a_directory_of_somebody_else(
+async def test_directory_owned_by_another_user_is_rejected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     owner = os.stat(tmp_path).st_uid
@@ -367,7 +369,7 @@ async def test_a_directory_of_somebody_else(
         await open_unix(tmp_path / "a.sock")
 
 
-async def test_a_directory_that_is_a_file(tmp_path: Path) -> None:
+async def test_socket_path_below_regular_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(ListenError, match="is not a directory"):
         await open_unix(tmp_path / "file" / "a.sock")

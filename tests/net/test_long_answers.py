@@ -57,7 +57,7 @@ async def resolver_of(nursery: trio.Nursery, *addresses: str) -> SystemResolver:
     return SystemResolver(conf, server.port)
 
 
-async def test_messages_are_read_and_addresses_converted_in_turns(
+async def test_large_responses_are_processed_across_event_loop_iterations(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     resolver, read, converted = await resolver_of(nursery, *MANY), Turns(), Turns()
@@ -85,14 +85,14 @@ async def test_messages_are_read_and_addresses_converted_in_turns(
     assert max(converted.noted.values()) <= resolver_module.TURN_MAX
 
 
-async def test_an_address_that_nobody_can_reach_is_found_among_many(nursery: trio.Nursery) -> None:
+async def test_unroutable_address_in_large_response_fails_lookup(nursery: trio.Nursery) -> None:
     resolver = await resolver_of(nursery, *MANY, "0.0.0.0")
     with pytest.raises(LookupFailed, match=r"unroutable address 0\.0\.0\.0"):
         await resolver.find_addresses("many.test.")
 
 
 @pytest.mark.parametrize(("records", "turns_taken"), [(MANY, AT_ONCE), (MANY[:10], 1)])
-async def test_only_long_answers_wait_for_each_other(
+async def test_only_large_responses_are_processed_sequentially(
     records: tuple[str, ...], turns_taken: int
 ) -> None:
     turns = Turns()

@@ -46,7 +46,7 @@ class Name:
 
 @pytest.mark.parametrize(("size", "count"), [(3, 10), (1, 2), (8, 9), (8, 20), (8, 100)])
 @pytest.mark.parametrize("is_new", [True, False])
-async def test_no_record_leaves_while_answers_hold_a_part(
+async def test_records_are_retained_while_responses_return_random_subsets(
     mock_clock: MockClock, size: int, count: int, is_new: bool
 ) -> None:
     """Consul gives 3 of 10 by UDP, and Route 53 at most 8."""
@@ -62,7 +62,7 @@ async def test_no_record_leaves_while_answers_hold_a_part(
 
 
 @pytest.mark.parametrize(("before", "answers"), [(1, 13), (10, 6), (100, 3), (5000, 3)])
-async def test_a_record_that_was_always_there_leaves_soon(
+async def test_previously_stable_record_is_dropped_soon_after_it_disappears(
     mock_clock: MockClock, before: int, answers: int
 ) -> None:
     name = Name(mock_clock)
@@ -71,7 +71,7 @@ async def test_a_record_that_was_always_there_leaves_soon(
     assert await name.after(A, B) == {A, B}
 
 
-async def test_a_long_absence_of_one_record_says_little_of_the_others(
+async def test_long_absence_of_one_record_does_not_delay_dropping_others(
     mock_clock: MockClock,
 ) -> None:
     """One server after the other is taken out of a registry for maintenance."""
@@ -82,14 +82,16 @@ async def test_a_long_absence_of_one_record_says_little_of_the_others(
     assert await name.after(A, C, times=10) == {A, C}
 
 
-async def test_a_dead_record_leaves_after_three_answers(mock_clock: MockClock) -> None:
+async def test_unhealthy_record_is_dropped_after_three_responses_without_it(
+    mock_clock: MockClock,
+) -> None:
     name = Name(mock_clock, A, B)
     name.dead.update((A, B))
     assert await name.after(B, times=2) == {A, B}
     assert await name.after(B) == {B}
 
 
-async def test_only_answers_count(mock_clock: MockClock) -> None:
+async def test_empty_or_failed_lookups_do_not_drop_records(mock_clock: MockClock) -> None:
     name = Name(mock_clock, A, "2001:db8::1")
     await name.after(times=100)
     assert name.lookup.problem == "has no records"
@@ -99,7 +101,7 @@ async def test_only_answers_count(mock_clock: MockClock) -> None:
     assert not name.lookup.problem
 
 
-async def test_what_this_machine_lists_counts_while_nothing_else_is_known(
+async def test_hosts_file_entries_are_used_only_until_dns_responds(
     mock_clock: MockClock,
 ) -> None:
     name = Name(mock_clock)
@@ -111,7 +113,7 @@ async def test_what_this_machine_lists_counts_while_nothing_else_is_known(
     assert name.lookup.problem
 
 
-async def test_no_more_records_are_kept_than_a_name_may_have(mock_clock: MockClock) -> None:
+async def test_retained_records_are_capped_at_per_name_limit(mock_clock: MockClock) -> None:
     luck, name = random.Random(7), Name(mock_clock)
     many = [f"198.51.100.{i}" for i in range(3 * RECORDS_MAX)]
     for _ in range(500):

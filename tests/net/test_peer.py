@@ -19,16 +19,16 @@ from dnslb.net.tls import CertificateNames
         ("::1", "::/64"),
     ],
 )
-def test_one_host_has_one_account_whatever_addresses_it_takes(host: str, account: str) -> None:
+def test_all_addresses_of_one_host_share_one_account(host: str, account: str) -> None:
     assert Peer(address=(host, 5)).account == account
 
 
-def test_users_of_this_machine_are_told_apart() -> None:
+def test_local_users_have_separate_accounts() -> None:
     assert Peer(credentials=UnixCredentials(7, 1000, 100)).account == 1000
     assert Peer().account == ""
 
 
-def test_a_certificate_names_the_owner_wherever_they_come_from() -> None:
+def test_certificate_determines_owner_regardless_of_source_address() -> None:
     alice = CertificateNames("alice")
     one, two = (Peer((host, 1), certificate=alice) for host in ("192.0.2.1", "192.0.2.2"))
     assert one.owner == two.owner != one.account

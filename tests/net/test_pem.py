@@ -20,10 +20,10 @@ KEY = b"-----BEGIN PRIVATE KEY-----\r\nQQ==\r\n-----END PRIVATE KEY-----\r\n"
         (A.strip() + KEY, "line 3: the private key must begin on a new line"),
     ],
 )
-def test_the_line_is_named(content: bytes, damage: str | None) -> None:
+def test_corrupt_pem_error_names_the_line(content: bytes, damage: str | None) -> None:
     assert find_damage(content) == damage
 
 
-def test_who_reads_block_by_block_needs_no_lines() -> None:
+def test_missing_newline_between_blocks_is_accepted_if_allowed() -> None:
     assert find_damage(A.strip() + A, one_line_is_enough=True) is None
     assert find_damage(A.strip() + A[:30], one_line_is_enough=True) is not None

@@ -27,7 +27,7 @@ class Guests:
         self.gone.append(name)
 
 
-async def test_a_flood_costs_its_own_sender() -> None:
+async def test_connection_flood_evicts_only_its_own_sender() -> None:
     async with trio.open_nursery() as nursery:
         places = ConnectionSlots(10, 3)
         guests = Guests(nursery, places)
@@ -37,7 +37,7 @@ async def test_a_flood_costs_its_own_sender() -> None:
         places.clear()
 
 
-async def test_where_all_places_are_taken_who_holds_most_loses_the_oldest() -> None:
+async def test_full_pool_evicts_oldest_slot_of_peer_with_most_slots() -> None:
     async with trio.open_nursery() as nursery:
         places = ConnectionSlots(4, 3)
         guests = Guests(nursery, places)
@@ -50,7 +50,7 @@ async def test_where_all_places_are_taken_who_holds_most_loses_the_oldest() -> N
         assert len(places) == 0
 
 
-async def test_who_leaves_gives_its_place_back() -> None:
+async def test_slot_is_released_on_exit() -> None:
     places = ConnectionSlots(1, 1)
     for _ in range(3):
         with places.held("m") as scope:

@@ -51,7 +51,7 @@ def environment(monkeypatch: pytest.MonkeyPatch) -> None:
         ("", "[::1]", True),
     ],
 )
-def test_no_proxy_names_hosts_and_networks(
+def test_no_proxy_matches_hosts_and_networks(
     monkeypatch: pytest.MonkeyPatch, no_proxy: str, host: str, is_direct: bool
 ) -> None:
     monkeypatch.setenv("HTTPS_PROXY", PROXY)
@@ -69,7 +69,7 @@ def test_no_proxy_names_hosts_and_networks(
         ({"HTTPS_PROXY": " "}, None),
     ],
 )
-def test_the_variable_of_the_scheme_counts(
+def test_proxy_variable_is_selected_by_url_scheme(
     monkeypatch: pytest.MonkeyPatch, variables: dict[str, str], expected: str | None
 ) -> None:
     for name, value in variables.items():
@@ -90,9 +90,7 @@ def test_the_variable_of_the_scheme_counts(
         "a" * 64,
     ],
 )
-def test_what_is_no_proxy_is_named_without_its_password(
-    monkeypatch: pytest.MonkeyPatch, value: str
-) -> None:
+def test_invalid_proxy_error_omits_password(monkeypatch: pytest.MonkeyPatch, value: str) -> None:
     monkeypatch.setenv("ALL_PROXY", value)
     with pytest.raises(ConfigError, match="ALL_PROXY: expected a URL") as caught:
         proxy_for("https://a.example.org")

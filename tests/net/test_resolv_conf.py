@@ -47,11 +47,11 @@ options use-vc unknown:7
         ),
     ],
 )
-def test_resolv_conf(text: str, conf: ResolvConf) -> None:
+def test_resolv_conf_directives_are_parsed(text: str, conf: ResolvConf) -> None:
     assert parse_resolv_conf(text, "host.example.org") == conf
 
 
-def test_without_the_file_the_server_of_this_machine_is_asked(tmp_path: Path) -> None:
+def test_missing_resolv_conf_defaults_to_localhost(tmp_path: Path) -> None:
     assert read_resolv_conf(str(tmp_path / "none")).servers == ("127.0.0.1",)
 
 
@@ -65,11 +65,13 @@ def test_without_the_file_the_server_of_this_machine_is_asked(tmp_path: Path) ->
         ("x." * 124 + "org", 1, ("x." * 124 + "org",)),
     ],
 )
-def test_the_names_that_one_may_stand_for(name: str, ndots: int, names: tuple[str, ...]) -> None:
+def test_candidate_names_follow_search_list_and_ndots(
+    name: str, ndots: int, names: tuple[str, ...]
+) -> None:
     assert ResolvConf(search=("a.example", ""), ndots=ndots).candidates(name) == names
 
 
-def test_hosts(tmp_path: Path) -> None:
+def test_hosts_file_lookup_ignores_case_comments_and_invalid_lines(tmp_path: Path) -> None:
     path = tmp_path / "hosts"
     path.write_text(
         "127.0.0.1 localhost\n192.0.2.1\tweb.example Web # db\n2001:DB8::1 web\nweb 192.0.2.2\n\n#"

@@ -35,7 +35,7 @@ A, B, C = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 C4 = "192.0.2.9"
 
 
-async def test_records_are_found_and_an_error_is_no_empty_answer(named: StartNamed) -> None:
+async def test_records_are_resolved_and_errors_are_not_treated_as_empty(named: StartNamed) -> None:
     server = named(NamedZone("example.org", RECORDS))
     conf = ResolvConf((server.address[0],), timeout_s=PATIENCE_S)
     resolver = SystemResolver(conf, server.port)
@@ -56,7 +56,7 @@ async def test_records_are_found_and_an_error_is_no_empty_answer(named: StartNam
     assert await resolver.find_addresses("lb.example.org") == Answer(("192.0.2.3", C), 60)
 
 
-async def test_the_zone_of_a_name_is_not_that_of_its_cname(named: StartNamed) -> None:
+async def test_zone_lookup_does_not_follow_cname(named: StartNamed) -> None:
     zones = (NamedZone("example.org", "www CNAME example.net.\n"), NamedZone("example.net"))
     server = named(*zones)
     conf = ResolvConf((server.address[0],), timeout_s=PATIENCE_S)
@@ -96,7 +96,7 @@ class Scripted:
         return SystemResolver(conf, server.port)
 
 
-async def test_a_name_is_searched_for_as_the_c_library_does(nursery: trio.Nursery) -> None:
+async def test_search_domains_are_tried_in_libc_order(nursery: trio.Nursery) -> None:
     server = Scripted(web_shop=C4, web_shop_svc_local=A, db_shop=B)
     pod = await server.resolver(nursery, "other.svc.local", "svc.local", ndots=5)
     assert (await pod.find_addresses("web.shop")).records == (A,)
@@ -109,7 +109,9 @@ async def test_a_name_is_searched_for_as_the_c_library_does(nursery: trio.Nurser
     assert (await pod.find_addresses("db.shop")).records == (B,), "that domain does not work"
 
 
-async def test_another_name_is_no_answer_while_the_right_one_fails(nursery: trio.Nursery) -> None:
+async def test_servfail_does_not_fall_through_to_another_search_candidate(
+    nursery: trio.Nursery,
+) -> None:
     server = Scripted(web_shop=C4, web_shop_svc_local=A)
     resolver = await server.resolver(nursery, "svc.local", ndots=5)
     assert (await resolver.find_addresses("web.shop")).records == (A,)
@@ -118,7 +120,7 @@ async def test_another_name_is_no_answer_while_the_right_one_fails(nursery: trio
         await resolver.find_addresses("web.shop")
 
 
-async def test_a_server_that_gives_all_records_by_edns_is_asked_so(nursery: trio.Nursery) -> None:
+async def test_query_uses_edns_and_falls_back_if_refused(nursery: trio.Nursery) -> None:
     """As Consul does; others refuse EDNS (RFC 6891, 7)."""
     some = Scripted(web=f"{A} {B} {C4}")
     refuses = False
@@ -167,7 +169,7 @@ USELESS = {
 
 
 @pytest.mark.parametrize(("reply", "why"), USELESS.values(), ids=USELESS)
-async def test_an_answer_of_no_use_is_not_taken_for_no_records(
+async def test_unusable_response_is_not_treated_as_no_records(
     nursery: trio.Nursery, reply: Callable[[bytes], bytes], why: str
 ) -> None:
     server = await Hostile(lambda wire: [reply(wire)], lambda wire: []).start(nursery)
@@ -176,7 +178,9 @@ async def test_an_answer_of_no_use_is_not_taken_for_no_records(
         await resolver.find_addresses("web.")
 
 
-async def test_the_next_server_is_asked_and_long_answers_come_by_tcp(nursery: trio.Nursery) -> None:
+async def test_resolver_tries_next_server_and_retries_truncated_response_over_tcp(
+    nursery: trio.Nursery,
+) -> None:
     asked: list[int] = []
 
     def reply(wire: bytes) -> list[bytes]:
@@ -190,7 +194,7 @@ async def test_the_next_server_is_asked_and_long_answers_come_by_tcp(nursery: tr
     assert len(asked) == 2
 
 
-async def test_what_dns_does_not_have_is_found_in_etc_hosts(
+async def test_name_missing_from_dns_falls_back_to_etc_hosts(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     hosts = {"web": (A, "127.0.1.1"), "both": (A,), "here": ("127.0.0.1",)}

@@ -41,7 +41,7 @@ def supervisor(tmp_path: Path) -> Iterator[socket.socket]:
         yield sock
 
 
-def test_tells_the_states(supervisor: socket.socket) -> None:
+def test_sends_ready_watchdog_and_stopping(supervisor: socket.socket) -> None:
     notifier = Notifier.from_environment({"NOTIFY_SOCKET": supervisor.getsockname()})
     assert notifier.ready("serving\ntwo zones")
     assert supervisor.recv(100) == b"READY=1\nSTATUS=serving two zones"
@@ -51,7 +51,7 @@ def test_tells_the_states(supervisor: socket.socket) -> None:
     assert supervisor.recv(100) == b"STOPPING=1"
 
 
-def test_a_reload(supervisor: socket.socket) -> None:
+def test_reloading_includes_monotonic_timestamp(supervisor: socket.socket) -> None:
     notifier = Notifier(supervisor.getsockname())
     before = time.monotonic_ns() // 1000
     assert notifier.reloading()
@@ -60,7 +60,7 @@ def test_a_reload(supervisor: socket.socket) -> None:
     assert before <= int(usec) <= time.monotonic_ns() // 1000
 
 
-def test_a_status_stays_below_what_systemd_takes(supervisor: socket.socket) -> None:
+def test_long_status_is_truncated(supervisor: socket.socket) -> None:
     assert Notifier(supervisor.getsockname()).status("ü" * 5000)
     told = supervisor.recv(10_000).decode()
     assert told == f"STATUS={'ü' * (STATUS_CHARACTERS_MAX - 3)}..."
@@ -75,7 +75,7 @@ def everything(supervisor: socket.socket) -> list[str]:
             return told
 
 
-async def test_the_watchdog_is_fed_and_a_status_told_when_it_changed(
+async def test_watchdog_is_pinged_and_status_is_sent_only_on_change(
     supervisor: socket.socket, autojump_clock: MockClock
 ) -> None:
     sentence = "starting"
@@ -100,7 +100,7 @@ async def test_a_short_watchdog_is_fed_in_time(
     assert everything(supervisor) == ["WATCHDOG=1"] * 10
 
 
-async def test_nothing_runs_where_nobody_asked() -> None:
+async def test_run_returns_immediately_without_notify_socket() -> None:
     with trio.fail_after(5):
         await Notifier(None).run(str)
         assert not await Notifier(None).insist_ready()
@@ -110,7 +110,7 @@ async def test_nothing_runs_where_nobody_asked() -> None:
     ("insist", "message"),
     [(Notifier.insist_ready, b"READY=1"), (Notifier.insist_reloading, b"RELOADING=1")],
 )
-async def test_it_is_told_again_while_systemd_takes_nothing(
+async def test_notification_is_retried_until_systemd_accepts_it(
     insist: Callable[[Notifier], Awaitable[bool]],
     message: bytes,
     tmp_path: Path,
@@ -129,7 +129,7 @@ async def test_it_is_told_again_while_systemd_takes_nothing(
         assert not await insist(Notifier(str(tmp_path / "nobody")))
 
 
-def test_a_loop_that_hangs_feeds_no_watchdog(supervisor: socket.socket) -> None:
+def test_blocked_event_loop_stops_watchdog_pings(supervisor: socket.socket) -> None:
     environ = {"NOTIFY_SOCKET": supervisor.getsockname(), "WATCHDOG_USEC": "30000"}
     process = subprocess.Popen([sys.executable, "-c", HANGS], env={**os.environ, **environ})
     try:
@@ -144,7 +144,7 @@ def test_a_loop_that_hangs_feeds_no_watchdog(supervisor: socket.socket) -> None:
         process.wait()
 
 
-def test_an_abstract_address() -> None:
+def test_abstract_socket_address_is_supported() -> None:
     name = f"dnslb-test-{os.getpid()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sock:
         sock.bind(f"\0{name}")
@@ -153,13 +153,13 @@ def test_an_abstract_address() -> None:
         assert sock.recv(100) == b"READY=1"
 
 
-def test_silent_when_nobody_asked() -> None:
+def test_notifier_is_disabled_without_notify_socket() -> None:
     notifier = Notifier.from_environment({})
     assert not notifier.ready()
     assert notifier.watchdog_s is None
 
 
-def test_a_supervisor_that_is_gone_is_no_failure(tmp_path: Path) -> None:
+def test_missing_notify_socket_does_not_raise(tmp_path: Path) -> None:
     assert not Notifier(str(tmp_path / "nobody")).ready()
 
 
@@ -173,7 +173,9 @@ def test_a_supervisor_that_is_gone_is_no_failure(tmp_path: Path) -> None:
         ("soon", None, None),
     ],
 )
-def test_the_watchdogs_period(usec: str, pid: str | None, watchdog_s: float | None) -> None:
+def test_watchdog_period_is_read_from_environment(
+    usec: str, pid: str | None, watchdog_s: float | None
+) -> None:
     environ = {"NOTIFY_SOCKET": "/run/notify", "WATCHDOG_USEC": usec}
     if pid is not None:
         environ["WATCHDOG_PID"] = str(os.getpid()) if pid == "our own" else pid

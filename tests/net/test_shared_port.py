@@ -71,7 +71,7 @@ class Port:
         return [kind for kind, _peer, _sentence in self.refusals]
 
 
-async def test_the_first_byte_decides_and_is_not_lost(autojump_clock: MockClock) -> None:
+async def test_first_byte_selects_protocol_and_is_passed_on(autojump_clock: MockClock) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
         stream = port.connect(nursery)
@@ -86,7 +86,7 @@ async def test_the_first_byte_decides_and_is_not_lost(autojump_clock: MockClock)
     assert port.shared.undecided == 0
 
 
-async def test_a_first_byte_alone_decides(autojump_clock: MockClock) -> None:
+async def test_single_byte_is_enough_to_select_protocol(autojump_clock: MockClock) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
         http, frames = port.connect(nursery), port.connect(nursery)
@@ -113,7 +113,7 @@ async def test_a_first_byte_alone_decides(autojump_clock: MockClock) -> None:
         (b"@[`", "it uses an unknown protocol"),
     ],
 )
-async def test_other_bytes_end_the_connection(
+async def test_unknown_first_byte_closes_connection(
     sent: bytes, sentence: str, autojump_clock: MockClock
 ) -> None:
     port = Port()
@@ -125,7 +125,7 @@ async def test_other_bytes_end_the_connection(
     assert trio.current_time() == 0
 
 
-async def test_silence_ends_in_time(autojump_clock: MockClock) -> None:
+async def test_connection_without_data_times_out(autojump_clock: MockClock) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
         assert await read_all(port.connect(nursery)) == b""
@@ -133,7 +133,7 @@ async def test_silence_ends_in_time(autojump_clock: MockClock) -> None:
     assert port.refusals == [(Refusal.HEADER_TIMEOUT, ONE, "it connected but sent no data")]
 
 
-async def test_a_probe_that_says_nothing_is_no_refusal(autojump_clock: MockClock) -> None:
+async def test_connect_and_close_is_not_reported_as_refusal(autojump_clock: MockClock) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
         await port.connect(nursery).send_eof()
@@ -141,7 +141,7 @@ async def test_a_probe_that_says_nothing_is_no_refusal(autojump_clock: MockClock
     assert trio.current_time() == 0
 
 
-async def test_nobody_crowds_out_another(autojump_clock: MockClock) -> None:
+async def test_flood_from_one_peer_does_not_evict_another(autojump_clock: MockClock) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
         first = [port.connect(nursery, TWO)]
@@ -164,7 +164,7 @@ async def test_nobody_crowds_out_another(autojump_clock: MockClock) -> None:
     assert port.shared.undecided == 0
 
 
-async def test_those_who_were_handed_on_hold_no_place(autojump_clock: MockClock) -> None:
+async def test_dispatched_connections_release_their_slots(autojump_clock: MockClock) -> None:
     port = Port()
     async with trio.open_nursery() as nursery:
         decided = []
@@ -189,7 +189,7 @@ async def test_a_fault_of_the_other_protocol_is_not_swallowed(autojump_clock: Mo
 
 
 @pytest.mark.parametrize("first", [b"", b"\0G", b"\0\x16"])
-def test_the_other_protocol_must_begin_differently(first: bytes) -> None:
+def test_other_protocol_first_byte_must_differ_from_http(first: bytes) -> None:
     house = House()
     with pytest.raises(ValueError, match="others_first"):
         SharedPort(
@@ -229,7 +229,9 @@ async def tls_stream(number: int, context: ssl.SSLContext) -> trio.SSLStream[tri
     return trio.SSLStream(stream, context, server_hostname=HOST)
 
 
-async def test_after_tls_it_is_the_same(authority: Authority, context: ssl.SSLContext) -> None:
+async def test_protocol_is_selected_after_tls_handshake(
+    authority: Authority, context: ssl.SSLContext
+) -> None:
     port = Port(PATIENT, context)
     client = client_context(authority.issue("fra-1", "fra-1.example.org"))
     async with serving(port) as number:
@@ -247,7 +249,7 @@ async def test_after_tls_it_is_the_same(authority: Authority, context: ssl.SSLCo
     assert port.refusals == []
 
 
-async def test_a_client_is_told_why_it_is_refused(
+async def test_rejected_tls_client_receives_the_reason(
     authority: Authority, context: ssl.SSLContext, tmp_path: Path
 ) -> None:
     foreign = Authority.make(tmp_path / "foreign").issue("fra-1", "x")
@@ -285,7 +287,7 @@ async def test_a_client_is_told_why_it_is_refused(
         assert port.house.requests == []
 
 
-async def test_plain_http_to_a_port_with_tls(context: ssl.SSLContext) -> None:
+async def test_plain_http_on_tls_port_is_rejected(context: ssl.SSLContext) -> None:
     port = Port(PATIENT, context)
     async with serving(port) as number, await trio.open_tcp_stream("127.0.0.1", number) as stream:
         await stream.send_all(GET_CLOSE)
@@ -294,7 +296,7 @@ async def test_plain_http_to_a_port_with_tls(context: ssl.SSLContext) -> None:
     assert port.refusals[0][2] == "the peer sent plain HTTP to a TLS port"
 
 
-async def test_a_handshake_that_never_comes_ends_in_time(
+async def test_incomplete_tls_handshake_times_out(
     context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
     port = Port(FEW, context)
@@ -307,7 +309,7 @@ async def test_a_handshake_that_never_comes_ends_in_time(
     assert port.kinds == [Refusal.HANDSHAKE_TIMEOUT] * 2
 
 
-async def test_handshakes_begin_one_after_the_other(
+async def test_handshakes_are_rate_limited_newest_first(
     context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
     """A hundred at once would hold everything else up for a tenth of a second. The newest goes
@@ -331,7 +333,7 @@ async def test_handshakes_begin_one_after_the_other(
     assert ends == [(number / 2, peer) for number, peer in enumerate([first, *reversed(waiting)])]
 
 
-async def test_who_is_silent_after_the_handshake_goes_too(
+async def test_client_that_sends_nothing_after_handshake_times_out(
     authority: Authority, context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
     port = Port(FEW, context)
@@ -345,7 +347,7 @@ async def test_who_is_silent_after_the_handshake_goes_too(
     assert port.kinds == [Refusal.HEADER_TIMEOUT]
 
 
-async def test_what_a_refused_client_still_sends_is_read_and_dropped(
+async def test_further_data_from_rejected_client_is_discarded(
     context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
     port = Port(FEW, context)
@@ -360,7 +362,7 @@ async def test_what_a_refused_client_still_sends_is_read_and_dropped(
     assert trio.current_time() == 0
 
 
-async def test_who_does_not_take_the_alert_holds_nobody_up(
+async def test_client_that_ignores_tls_alert_is_closed_promptly(
     context: ssl.SSLContext, autojump_clock: MockClock
 ) -> None:
     port = Port(FEW, context)
@@ -372,7 +374,7 @@ async def test_who_does_not_take_the_alert_holds_nobody_up(
     assert port.kinds == [Refusal.HANDSHAKE_FAILED]
 
 
-async def test_a_shutdown_closes_the_undecided_and_leaves_the_others(
+async def test_shutdown_closes_only_undispatched_connections(
     autojump_clock: MockClock,
 ) -> None:
     port = Port()

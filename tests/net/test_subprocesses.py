@@ -11,18 +11,18 @@ import trio
 from dnslb.net.subprocesses import run_command, without_secrets
 
 
-async def test_a_command_gets_its_input_and_tells_its_last_words() -> None:
+async def test_command_gets_stdin_but_no_secrets_and_returns_output_tail() -> None:
     script = "read line; echo first; echo $line $TOKEN >&2; exit 3"
     environment = without_secrets({"PATH": "/usr/bin:/bin", "TOKEN": "s3cret"})
     end = await run_command(["sh", "-c", script], 60.0, environment=environment, stdin=b"given\n")
     assert end == (3, "first given")
 
 
-async def test_a_command_that_reads_nothing_hinders_nobody() -> None:
+async def test_command_that_ignores_stdin_does_not_block() -> None:
     assert await run_command(["true"], 60.0, stdin=bytes(1_000_000)) == (0, "")
 
 
-async def test_its_time_ends_with_its_children() -> None:
+async def test_timeout_kills_command_and_its_children() -> None:
     end = await run_command(["sh", "-c", "echo begun; sleep 1000 & wait"], 0.5)
     assert end.code is None
 

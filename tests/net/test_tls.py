@@ -42,7 +42,9 @@ def server_files(authority: Authority) -> TlsFiles:
     return authority.issue("server", HOST)
 
 
-async def test_both_sides_prove_who_they_are(authority: Authority, server_files: TlsFiles) -> None:
+async def test_mutual_tls_handshake_yields_client_names_and_roles(
+    authority: Authority, server_files: TlsFiles
+) -> None:
     client = authority.issue_with_uris("agent1", "agent1.example.org", "urn:dnslb:role:agent")
     peer, *sentences = await meet(server_context(server_files), client_context(client))
     assert sentences == ["", ""]
@@ -67,7 +69,7 @@ async def test_an_intermediate_ca_is_trusted_without_its_root(
         assert sentences == ["", ""]
 
 
-async def test_refused_clients(
+async def test_invalid_client_certificate_is_rejected_with_reason(
     authority: Authority, server_files: TlsFiles, tmp_path: Path
 ) -> None:
     server = server_context(server_files)
@@ -89,7 +91,9 @@ async def test_refused_clients(
         assert "handshake" in theirs or "refused" in theirs
 
 
-async def test_refused_servers(authority: Authority, tmp_path: Path) -> None:
+async def test_invalid_server_certificate_is_rejected_with_reason(
+    authority: Authority, tmp_path: Path
+) -> None:
     client = client_context(authority.issue("agent1", "agent1.example.org"))
     foreign = Authority.make(tmp_path / "foreign").issue("server", HOST)
     for files, sentence in (
@@ -101,14 +105,16 @@ async def test_refused_servers(authority: Authority, tmp_path: Path) -> None:
         assert theirs == f"the peer's certificate was rejected: {sentence}"
 
 
-async def test_an_address_that_does_not_match(authority: Authority) -> None:
+async def test_certificate_for_another_ip_address_is_rejected(authority: Authority) -> None:
     client = client_context(authority.issue("agent1", "agent1.example.org"))
     server = server_context(authority.issue("server", HOST))
     _peer, _ours, theirs = await meet(server, client, "192.0.2.1")
     assert theirs == "the peer's certificate was rejected: it is for another address"
 
 
-async def test_a_revoked_client(authority: Authority, server_files: TlsFiles) -> None:
+async def test_revoked_client_certificate_is_rejected(
+    authority: Authority, server_files: TlsFiles
+) -> None:
     good = authority.issue("good", "good.example.org")
     bad = authority.issue("bad", "bad.example.org")
     server = server_context(replace(server_files, crl=authority.revoke(bad)))
@@ -131,7 +137,9 @@ async def test_no_session_is_resumed(authority: Authority, server_files: TlsFile
         (b"", "the peer closed the connection during the TLS handshake"),
     ],
 )
-async def test_clients_without_tls(server_files: TlsFiles, sent: bytes, sentence: str) -> None:
+async def test_non_tls_client_gets_specific_handshake_error(
+    server_files: TlsFiles, sent: bytes, sentence: str
+) -> None:
     ours, theirs = trio.testing.memory_stream_pair()
     await ours.send_all(sent)
     await ours.aclose()
@@ -141,7 +149,7 @@ async def test_clients_without_tls(server_files: TlsFiles, sent: bytes, sentence
     assert handshake_sentence(caught.value) == sentence
 
 
-def test_a_client_may_go_without_files() -> None:
+def test_client_context_without_files_still_verifies_server() -> None:
     context = client_context(TlsFiles())
     assert context.verify_mode is ssl.CERT_REQUIRED
     assert context.check_hostname
@@ -151,7 +159,7 @@ def trusted() -> int:
     return client_context(TlsFiles()).cert_store_stats()["x509_ca"]
 
 
-def test_whom_curl_trusts(
+def test_default_trust_store_honours_curl_environment_variables(
     server_files: TlsFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(server_files.ca))
@@ -164,7 +172,7 @@ def test_whom_curl_trusts(
     assert trusted() == 1
 
 
-def test_a_python_that_looks_elsewhere_finds_the_systems_certificates(
+def test_empty_default_trust_store_falls_back_to_system_bundle(
     server_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("SSL_CERT_FILE", "SSL_CERT_DIR", "CURL_CA_BUNDLE"):
@@ -179,7 +187,7 @@ def test_a_python_that_looks_elsewhere_finds_the_systems_certificates(
 # ------------------------------------------------------------------------------ files at fault
 
 
-def test_files_that_are_missing_are_named(server_files: TlsFiles, tmp_path: Path) -> None:
+def test_missing_file_error_names_the_file(server_files: TlsFiles, tmp_path: Path) -> None:
     for field in ("ca", "cert", "key", "crl"):
         files = replace(server_files, **{field: tmp_path / "none"})
         with pytest.raises(TlsError, match=r"none cannot be read: No such file"):
@@ -187,7 +195,7 @@ def test_files_that_are_missing_are_named(server_files: TlsFiles, tmp_path: Path
 
 
 @pytest.mark.parametrize("field", ["ca", "cert", "key", "crl"])
-def test_files_that_are_no_pem_are_named(
+def test_non_pem_file_error_names_the_file(
     server_files: TlsFiles, tmp_path: Path, field: str
 ) -> None:
     bad = tmp_path / "bad"
@@ -198,7 +206,7 @@ def test_files_that_are_no_pem_are_named(
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("field", ["ca", "cert", "key"])
-def test_pem_with_a_byte_order_mark_is_named(
+def test_byte_order_mark_error_names_the_file(
     server_files: TlsFiles, tmp_path: Path, field: str, encoding: str
 ) -> None:
     bad = tmp_path / "bad"
@@ -208,7 +216,9 @@ def test_pem_with_a_byte_order_mark_is_named(
 
 
 @pytest.mark.parametrize("field", ["ca", "cert", "key", "crl"])
-def test_pem_of_another_kind_is_named(server_files: TlsFiles, tmp_path: Path, field: str) -> None:
+def test_wrong_pem_type_error_names_the_file(
+    server_files: TlsFiles, tmp_path: Path, field: str
+) -> None:
     bad = tmp_path / "bad"
     bad.write_bytes(b"-----BEGIN DH PARAMETERS-----\nAAAA\n-----END DH PARAMETERS-----\n")
     with pytest.raises(TlsError, match=r"bad: contains no (certificate|private key|x509 crl)"):
@@ -216,7 +226,7 @@ def test_pem_of_another_kind_is_named(server_files: TlsFiles, tmp_path: Path, fi
 
 
 @pytest.mark.parametrize("field", ["ca", "cert", "key"])
-def test_damaged_files_are_named(server_files: TlsFiles, field: str) -> None:
+def test_corrupt_pem_error_names_the_file(server_files: TlsFiles, field: str) -> None:
     path = getattr(server_files, field)
     lines = path.read_text().splitlines()
     path.write_text("\n".join([lines[0], *lines[2:]]))
@@ -224,27 +234,29 @@ def test_damaged_files_are_named(server_files: TlsFiles, field: str) -> None:
         server_context(server_files)
 
 
-def test_a_key_of_another_certificate(authority: Authority, server_files: TlsFiles) -> None:
+def test_key_that_does_not_match_certificate_is_rejected(
+    authority: Authority, server_files: TlsFiles
+) -> None:
     other = authority.issue("other", "other.example.org")
     with pytest.raises(TlsError, match=r"other\.key: the key does not belong to .*server\.pem"):
         server_context(replace(server_files, key=other.key))
 
 
-def test_an_encrypted_key_is_not_asked_for(server_files: TlsFiles) -> None:
+def test_encrypted_key_is_rejected_without_prompting(server_files: TlsFiles) -> None:
     assert server_files.key is not None
     encrypt_key(server_files.key)
     with pytest.raises(TlsError, match=r"server\.key: the key is encrypted"):
         server_context(server_files)
 
 
-def test_certificate_and_key_in_one_file(server_files: TlsFiles) -> None:
+def test_certificate_and_key_may_share_one_file(server_files: TlsFiles) -> None:
     assert server_files.cert is not None
     assert server_files.key is not None
     server_files.cert.write_bytes(server_files.key.read_bytes() + server_files.cert.read_bytes())
     server_context(replace(server_files, key=None))
 
 
-def test_what_a_server_needs(server_files: TlsFiles) -> None:
+def test_missing_ca_or_certificate_is_rejected(server_files: TlsFiles) -> None:
     with pytest.raises(TlsError, match="CA file is required"):
         server_context(replace(server_files, ca=None))
     with pytest.raises(TlsError, match="needs a certificate"):
@@ -276,7 +288,9 @@ async def test_renewed_files_are_picked_up(authority: Authority, server_files: T
     assert problems == []
 
 
-def test_bad_new_files_leave_the_old_in_force(authority: Authority, server_files: TlsFiles) -> None:
+def test_invalid_renewed_files_keep_previous_context(
+    authority: Authority, server_files: TlsFiles
+) -> None:
     problems: list[TlsError] = []
     assert server_files.cert is not None
     reloading = ReloadingContext(server_files, server_context, on_problem=problems.append)
@@ -299,7 +313,7 @@ def test_bad_new_files_leave_the_old_in_force(authority: Authority, server_files
     assert len(problems) == 2
 
 
-def test_files_that_hang_cost_the_event_loop_a_moment_once(
+def test_hung_file_read_blocks_event_loop_only_briefly_and_once(
     server_files: TlsFiles, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As on a mount whose server is gone, and comes back."""
@@ -336,7 +350,7 @@ def test_files_that_hang_cost_the_event_loop_a_moment_once(
     assert not reloading.is_looking
 
 
-def test_the_first_files_have_to_be_good(server_files: TlsFiles) -> None:
+def test_invalid_initial_files_raise_error(server_files: TlsFiles) -> None:
     with pytest.raises(TlsError):
         ReloadingContext(replace(server_files, ca=None), server_context, on_problem=print)
 
@@ -344,7 +358,7 @@ def test_the_first_files_have_to_be_good(server_files: TlsFiles) -> None:
 # ------------------------------------------------------------------------------ names and roles
 
 
-def test_names_in_a_certificate() -> None:
+def test_names_and_roles_are_read_from_certificate() -> None:
     names = CertificateNames.from_peercert(
         {
             "subject": ((("organizationName", "x"),), (("commonName", "a"),)),
@@ -364,12 +378,14 @@ def test_names_in_a_certificate() -> None:
 
 
 @pytest.mark.parametrize("certificate", [None, {}, {"subject": ()}])
-def test_no_names(certificate: dict[str, object] | None) -> None:
+def test_certificate_without_names_has_no_names_or_roles(
+    certificate: dict[str, object] | None,
+) -> None:
     names = CertificateNames.from_peercert(certificate)
     assert (names.names, names.roles, names.common_name) == (frozenset(), frozenset(), None)
 
 
-def test_unknown_failures_are_told_in_openssls_words() -> None:
+def test_unrecognized_handshake_failure_uses_openssl_message() -> None:
     error = ssl.SSLError(1, "[SSL] something odd")
     assert handshake_sentence(error).startswith("TLS failed: ")
     assert (
@@ -383,7 +399,7 @@ MEMBER = CertificateNames(
 )
 
 
-def test_a_member_is_who_its_certificate_says() -> None:
+def test_certificate_with_matching_instance_id_is_accepted_as_member() -> None:
     assert MEMBER.instances == {"fra-1"}
     assert MEMBER.why_not_member("fra-1") is None
 
@@ -411,5 +427,7 @@ def test_a_member_is_who_its_certificate_says() -> None:
         ),
     ],
 )
-def test_everybody_else_is_not(names: CertificateNames, instance_id: str, why: str) -> None:
+def test_non_member_certificate_is_rejected_with_reason(
+    names: CertificateNames, instance_id: str, why: str
+) -> None:
     assert names.why_not_member(instance_id) == why

@@ -19,7 +19,7 @@ def authority(tmp_path: Path) -> Authority:
     return Authority.make(tmp_path / "ours")
 
 
-def test_names_and_times(authority: Authority) -> None:
+def test_names_and_validity_period_are_read_from_own_certificate(authority: Authority) -> None:
     ends = datetime.datetime(2100, 1, 2, 3, 4, 5, tzinfo=datetime.UTC)
     own = read_own(authority.issue("fra-1", HOST, "192.0.2.1", not_after=ends), "192.0.2.1")
     assert own.ends_wall == ends.timestamp()
@@ -29,13 +29,15 @@ def test_names_and_times(authority: Authority) -> None:
     assert read_own(authority.issue_with_uris("b", HOST, uri), HOST).names.uris == (uri,)
 
 
-def test_times_are_the_caller_s_to_judge(authority: Authority) -> None:
+def test_expired_own_certificate_is_read_without_error(authority: Authority) -> None:
     assert read_own(authority.issue("old", HOST, not_after=PAST), HOST).ends_wall == (
         PAST.timestamp()
     )
 
 
-def test_what_peers_would_refuse(authority: Authority, tmp_path: Path) -> None:
+def test_own_certificate_that_peers_would_reject_raises_error(
+    authority: Authority, tmp_path: Path
+) -> None:
     good = authority.issue("fra-1", HOST)
     foreign = Authority.make(tmp_path / "foreign").issue("fra-1", HOST)
     for files, host, why in (

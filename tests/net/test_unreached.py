@@ -10,7 +10,7 @@ import trio
 from dnslb.net.dial_errors import unreached_sentence
 
 
-async def test_where_nobody_listens_the_systems_reason_is_told_and_once() -> None:
+async def test_closed_port_reports_connection_refused_once() -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))  # bound, but not listening
         for host in ("127.0.0.1", "localhost"):
@@ -19,7 +19,7 @@ async def test_where_nobody_listens_the_systems_reason_is_told_and_once() -> Non
             assert unreached_sentence(failed.value) == "Connection refused"
 
 
-def test_other_reasons_are_as_the_system_says_them() -> None:
+def test_other_connection_errors_use_system_message() -> None:
     unknown = socket.gaierror(socket.EAI_NONAME, "Name or service not known")
     assert unreached_sentence(unknown) == "Name or service not known"
     assert unreached_sentence(OSError("odd")) == "odd"

@@ -33,7 +33,7 @@ async def test_a_change_that_was_missed_returns_at_once() -> None:
         assert await watched.wait_changed(0) == 2
 
 
-async def test_waiting_for_a_change_is_cancelled_without_a_trace() -> None:
+async def test_cancelled_wait_does_not_consume_change() -> None:
     watched = Watchable(1)
     with trio.CancelScope() as scope:
         scope.cancel()
@@ -54,7 +54,7 @@ async def test_an_equal_value_is_a_change_too() -> None:
     assert watched.revision == 1
 
 
-async def test_waits_for_a_value(autojump_clock: MockClock) -> None:
+async def test_wait_value_returns_when_predicate_holds(autojump_clock: MockClock) -> None:
     watched = Watchable(0)
 
     async def count() -> None:
@@ -88,7 +88,7 @@ async def test_no_change_between_two_waits_is_missed() -> None:
     assert seen == [1, 2, 3]
 
 
-def test_is_what_the_port_asks_for() -> None:
+def test_watchable_implements_watched_protocol() -> None:
     watched: Watched[int] = Watchable(7)
     assert (watched.value, watched.revision) == (7, 0)
 
