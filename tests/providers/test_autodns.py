@@ -60,7 +60,7 @@ async def test_headers_are_as_documented(stage: Stage) -> None:
     assert patch.headers["x-domainrobot-ctid"] == plan.id
 
 
-async def test_sending_waits_for_nothing(stage: Stage) -> None:
+async def test_prepared_write_is_sent_without_delay(stage: Stage) -> None:
     """Between the gate and the first byte there is no wait (safety 1.8)."""
     prepared = await stage.provider.prepare(await stage.plan(a(WWW, "192.0.2.1")), TOKEN)
     sent = trio.current_time()
@@ -86,14 +86,14 @@ async def test_removals_are_copied_exactly_as_they_were_read(stage: Stage) -> No
     assert stage.values("www") == ["192.0.2.1"]
 
 
-async def test_a_new_ttl_exchanges_the_records_in_one_request(stage: Stage) -> None:
+async def test_ttl_change_replaces_the_records_in_one_request(stage: Stage) -> None:
     await stage.write(a(WWW, "192.0.2.1", "192.0.2.2", ttl=30))
     records = stage.api.zones.records(ZONE)
     assert [r["ttl"] for r in records if r.get("name") == "www"] == [30, 30]
     assert stage.api.methods.count("PATCH") == 1
 
 
-async def test_ttl_zero_or_none_is_that_of_the_zone(stage: Stage) -> None:
+async def test_zero_or_missing_ttl_is_read_as_the_zone_default(stage: Stage) -> None:
     for one in stage.api.zones.records(ZONE):
         if one.get("name") == "www":
             one["ttl"] = 0
@@ -102,7 +102,7 @@ async def test_ttl_zero_or_none_is_that_of_the_zone(stage: Stage) -> None:
     assert {key.name: r.ttl for key, r in reading.rrsets.items()} == {WWW: 86400, API: 86400}
 
 
-async def test_foreign_records_survive_flip_after_flip(stage: Stage) -> None:
+async def test_foreign_records_survive_repeated_failovers(stage: Stage) -> None:
     def others() -> list[Any]:
         ours = ("www", "new")
         return [r for r in stage.api.zones.records(ZONE) if r.get("name") not in ours]
@@ -118,7 +118,7 @@ async def test_foreign_records_survive_flip_after_flip(stage: Stage) -> None:
 # ---------------------------------------------------------------------------- what it notices
 
 
-async def test_a_removal_that_another_was_quicker_with_is_a_conflict(stage: Stage) -> None:
+async def test_removing_a_concurrently_removed_record_is_a_conflict(stage: Stage) -> None:
     prepared = await stage.provider.prepare(await stage.plan(a(WWW, "192.0.2.1")), TOKEN)
     stage.api.zones.records(ZONE).remove(record("www", "A", "192.0.2.2", ttl=60))
     with pytest.raises(ProviderConflict, match="EF02021"):
@@ -126,7 +126,7 @@ async def test_a_removal_that_another_was_quicker_with_is_a_conflict(stage: Stag
     await prepared.aclose()
 
 
-async def test_an_addition_that_another_was_quicker_with_is_a_conflict(stage: Stage) -> None:
+async def test_adding_a_concurrently_added_record_is_a_conflict(stage: Stage) -> None:
     wanted = a(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
     prepared = await stage.provider.prepare(await stage.plan(wanted), TOKEN)
     stage.api.zones.records(ZONE).append(record("www", "A", "192.0.2.3", ttl=60))
@@ -135,7 +135,7 @@ async def test_an_addition_that_another_was_quicker_with_is_a_conflict(stage: St
     await prepared.aclose()
 
 
-async def test_what_another_added_unnoticed_is_noticed_after_the_write(stage: Stage) -> None:
+async def test_concurrently_added_record_is_detected_on_read_back(stage: Stage) -> None:
     prepared = await stage.provider.prepare(await stage.plan(a(WWW, "192.0.2.1")), TOKEN)
     stage.api.zones.records(ZONE).append(record("www", "A", "192.0.2.66", ttl=60))
     with pytest.raises(ProviderConflict, match="another writer is changing it"):
@@ -155,7 +155,7 @@ async def test_ttl_that_the_service_stores_instead_is_accepted_and_reported(stag
     assert "with TTL 77" in receipt.notices[0]
 
 
-async def test_a_write_that_does_not_show_is_not_called_done(stage: Stage) -> None:
+async def test_write_missing_from_read_back_has_unknown_outcome(stage: Stage) -> None:
     prepared = await stage.provider.prepare(await stage.plan(a(WWW, "192.0.2.1")), TOKEN)
     zone = copy.deepcopy(stage.api.zones.by_key[ZONE, "a.ns14.net"])
 
@@ -190,7 +190,7 @@ async def test_nothing_is_written_under_another_marker(
     assert "PATCH" not in stage.api.methods
 
 
-async def test_a_marker_taken_during_the_write_ends_the_lease(stage: Stage) -> None:
+async def test_marker_taken_over_during_write_raises_fence_lost(stage: Stage) -> None:
     prepared = await stage.provider.prepare(await stage.plan(a(WWW, "192.0.2.1")), TOKEN)
 
     def take(seen: Seen) -> None:
@@ -206,7 +206,7 @@ async def test_a_marker_taken_during_the_write_ends_the_lease(stage: Stage) -> N
     await prepared.aclose()
 
 
-async def test_an_unreadable_marker_stops_the_write_and_says_how_to_go_on(stage: Stage) -> None:
+async def test_invalid_marker_blocks_write_and_suggests_fence_reset(stage: Stage) -> None:
     plan = await stage.plan(a(WWW, "192.0.2.1"))
     stage.api.zones.records(ZONE)[-1] = record("_dnslb", "TXT", "what is this", ttl=300)
     with pytest.raises(ProviderRefusal, match=r"dnslb fence reset example\.org"):
@@ -228,7 +228,7 @@ async def test_an_unreadable_marker_stops_the_write_and_says_how_to_go_on(stage:
         ({"wwwInclude": True}, set()),
     ],
 )
-async def test_the_legacy_main_address_is_read_and_refused(
+async def test_legacy_main_address_is_read_but_blocks_writes_to_its_names(
     stage: Stage, fields: dict[str, Any], refused: set[str]
 ) -> None:
     stage.api.zones.by_key[ZONE, "a.ns14.net"].update(fields)
@@ -244,7 +244,7 @@ async def test_the_legacy_main_address_is_read_and_refused(
     assert stage.values("api") == ["192.0.2.50"]
 
 
-async def test_main_is_never_sent_back(stage: Stage) -> None:
+async def test_patch_omits_the_legacy_main_address(stage: Stage) -> None:
     zone = stage.api.zones.by_key[ZONE, "a.ns14.net"]
     zone["main"] = {"address": "198.51.100.1", "ttl": 300}
     await stage.write(a(API, "192.0.2.50"))
@@ -253,7 +253,7 @@ async def test_main_is_never_sent_back(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("rtype", ["ALIAS", "PROCEED"])
-async def test_records_that_lead_elsewhere_are_refused(stage: Stage, rtype: str) -> None:
+async def test_name_with_alias_like_record_is_refused(stage: Stage, rtype: str) -> None:
     stage.api.zones.records(ZONE).append(record("shop", rtype, "https://shop.example.net/"))
     name = "shop.example.org"
     reading = await stage.provider.read(ZONE, frozenset({name}))
@@ -270,7 +270,7 @@ async def test_a_name_below_a_delegation_is_refused(stage: Stage) -> None:
         await stage.write(a(name, "192.0.2.50"))
 
 
-async def test_a_protected_zone_says_so_when_a_change_is_refused(stage: Stage) -> None:
+async def test_refused_change_in_protected_zone_mentions_domainsafe(stage: Stage) -> None:
     stage.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
     body = b'{"stid":"s-1","status":{"code":"E0202001","type":"ERROR"}}'
     stage.api.fail(status=400, body=body, method="PATCH")
@@ -278,7 +278,7 @@ async def test_a_protected_zone_says_so_when_a_change_is_refused(stage: Stage) -
         await stage.write(a(WWW, "192.0.2.1"))
 
 
-async def test_reading_reports_what_would_be_refused_with_one_call(stage: Stage) -> None:
+async def test_read_reports_write_blockers_with_one_api_call(stage: Stage) -> None:
     names, key = frozenset({WWW}), RRsetKey(WWW, "A")
     assert (await stage.provider.read(ZONE, names)).blockers == {}
     stage.api.zones.by_key[ZONE, "a.ns14.net"]["domainsafe"] = True
@@ -323,7 +323,7 @@ SPOILT: dict[str, Callable[[dict[str, Any]], object]] = {
 
 
 @pytest.mark.parametrize("spoil", SPOILT.values(), ids=SPOILT)
-async def test_an_odd_zone_is_an_error_and_not_empty(
+async def test_malformed_zone_is_an_error_not_an_empty_result(
     stage: Stage, spoil: Callable[[dict[str, Any]], object]
 ) -> None:
     await stage.provider.read(ZONE, frozenset({WWW}))
@@ -338,13 +338,13 @@ async def test_a_zone_that_never_held_a_record_may_be_empty(stage: Stage) -> Non
     assert dict(reading.rrsets) == {}
 
 
-async def test_a_bad_record_of_anybody_else_hurts_nobody(stage: Stage) -> None:
+async def test_malformed_foreign_record_does_not_break_reads(stage: Stage) -> None:
     stage.api.zones.records(ZONE).append({"name": "other", "type": "A", "ttl": "x", "value": None})
     reading = await stage.provider.read(ZONE, frozenset({WWW}))
     assert reading.rrsets[RRsetKey(WWW, "A")].values == ("192.0.2.1", "192.0.2.2")
 
 
-async def test_a_value_at_our_name_that_is_no_address_is_refused(stage: Stage) -> None:
+async def test_invalid_address_at_managed_name_blocks_writes(stage: Stage) -> None:
     stage.api.zones.records(ZONE).append(record("www", "A", "192.0.2.999", ttl=60))
     assert set(await stage.refused(WWW, API)) == {WWW}
     with pytest.raises(ProviderRefusal, match=r"invalid address '192\.0\.2\.999"):
@@ -365,13 +365,13 @@ async def test_a_value_at_our_name_that_is_no_address_is_refused(stage: Stage) -
         ("https://[::1", "expected a URL"),
     ],
 )
-def test_a_url_that_would_give_the_password_away_is_refused(url: str, sentence: str) -> None:
+def test_url_that_would_leak_the_password_is_rejected(url: str, sentence: str) -> None:
     with pytest.raises(ConfigError, match=sentence) as caught:
         AutoDnsProvider(url, "robot", lambda: "secret", 4, "tests")
     assert "secret" not in str(caught.value)
 
 
-def test_capabilities_promise_no_fence() -> None:
+def test_capabilities_report_unfenced_writes_and_rate_limits() -> None:
     provider = AutoDnsProvider("https://api.autodns.com/v1/", "robot", lambda: "", 4, "tests")
     capabilities = provider.capabilities
     assert (capabilities.fenced, capabilities.shared) == (False, True)

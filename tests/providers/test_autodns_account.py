@@ -59,7 +59,7 @@ def logins(stage: Stage) -> list[float]:
     return [seen.at for seen in stage.api.seen if seen.path == "/login"]
 
 
-async def test_the_password_is_looked_at_once_a_day_and_not_at_once(
+async def test_password_expiry_is_checked_daily_after_an_initial_delay(
     stage: Stage, board: Board
 ) -> None:
     expires(stage, 31.5)
@@ -80,9 +80,7 @@ async def test_the_password_is_looked_at_once_a_day_and_not_at_once(
     assert stage.api.sessions_open == 0
 
 
-async def test_a_new_password_is_looked_at_after_the_reload_that_brought_it(
-    stage: Stage, board: Board
-) -> None:
+async def test_password_expiry_is_rechecked_after_reload(stage: Stage, board: Board) -> None:
     expires(stage, 3)
     await trio.sleep(FIRST_LOOK_S + 5)
     assert board.rows["password-expiry"][0] == "critical"
@@ -93,7 +91,7 @@ async def test_a_new_password_is_looked_at_after_the_reload_that_brought_it(
     assert board.rows == {}
 
 
-async def test_a_look_that_failed_is_no_good_news_and_no_bad_one(
+async def test_failed_password_check_leaves_alerts_unchanged(
     stage: Stage, board: Board, caplog: pytest.LogCaptureFixture
 ) -> None:
     expires(stage, 20)
@@ -114,7 +112,7 @@ async def test_a_look_that_failed_is_no_good_news_and_no_bad_one(
     assert len(logins(stage)) == 4, "a refused login is not repeated soon: it may lock the account"
 
 
-async def test_rejected_credentials_are_a_critical_row_until_a_reload(
+async def test_rejected_credentials_raise_critical_alert_until_reload(
     stage: Stage, board: Board
 ) -> None:
     await stage.provider.read(ZONE, NAMES)
@@ -137,7 +135,7 @@ async def test_rejected_credentials_are_a_critical_row_until_a_reload(
     await stage.provider.read(ZONE, NAMES)
 
 
-async def test_name_servers_cost_no_call_of_their_own(stage: Stage) -> None:
+async def test_name_servers_come_from_the_last_read_without_extra_call(stage: Stage) -> None:
     shown = ("a.ns14.net", "b.ns14.net", "c.ns14.net", "d.ns14.net")
     assert await stage.provider.name_servers(ZONE) == shown
     calls = len(stage.api.seen)

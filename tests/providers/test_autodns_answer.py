@@ -46,7 +46,7 @@ def refused(*codes: str, status: int = 400) -> Answer:
     return to_answer(status, {}, body)
 
 
-def test_a_whole_answer() -> None:
+def test_complete_success_response_is_parsed() -> None:
     body = envelope(
         stid="20261123-app1-100001",
         status={"code": "S0205", "text": "Gut.", "type": "SUCCESS"},
@@ -61,18 +61,18 @@ def test_a_whole_answer() -> None:
     assert str(answer) == "HTTP 200, S0205 (Gut.), stid 20261123-app1-100001"
 
 
-def test_the_older_name_of_the_code() -> None:
+def test_legacy_result_code_field_is_accepted() -> None:
     assert to_answer(200, {}, envelope(status={"resultCode": "E0205"})).code == "E0205"
 
 
-def test_codes_of_messages_within_messages_count() -> None:
+def test_codes_of_nested_messages_are_collected() -> None:
     messages = [{"text": "a", "messages": [{"code": "EF02022", "messages": [{"code": "EF1"}]}]}]
     answer = to_answer(400, {}, envelope(status={"type": "ERROR"}, messages=messages))
     assert answer.details == {"EF02022", "EF1"}
 
 
 @given(STATUSES, st.binary() | ENVELOPES.map(lambda e: json.dumps(e).encode()))
-def test_anything_is_an_answer_and_only_a_success_is_one(status: int, body: bytes) -> None:
+def test_any_response_parses_and_only_success_yields_no_error(status: int, body: bytes) -> None:
     answer = to_answer(status, {}, body)
     for error in (read_error(answer, "reading z"), write_error(answer, "writing z")):
         assert error is None or (len(str(error)) < 700 and str(error).isprintable())
@@ -85,7 +85,7 @@ def test_anything_is_an_answer_and_only_a_success_is_one(status: int, body: byte
 
 
 @given(st.text())
-def test_texts_decide_nothing_and_stay_on_one_line(text: str) -> None:
+def test_status_text_does_not_affect_error_type_and_prints_on_one_line(text: str) -> None:
     answer = to_answer(400, {}, envelope(status={"type": "ERROR", "text": text}))
     assert type(write_error(answer, "x")) is ProviderRefusal
     assert str(answer).isprintable()
@@ -117,19 +117,21 @@ def test_texts_decide_nothing_and_stay_on_one_line(text: str) -> None:
     ],
     ids=[f"{n}" for n in range(19)],
 )
-def test_which_error_it_is(answer: Answer, reading: type, writing: type) -> None:
+def test_response_maps_to_expected_read_and_write_error(
+    answer: Answer, reading: type, writing: type
+) -> None:
     assert type(read_error(answer, "reading z")) is reading
     assert type(write_error(answer, "writing z")) is writing
 
 
 @pytest.mark.parametrize("status", [302, 401, 404, 429])
-def test_an_answer_without_an_envelope_may_be_that_of_a_proxy(status: int) -> None:
+def test_error_for_response_without_envelope_mentions_a_proxy(status: int) -> None:
     for answer, is_odd in ((Answer(status), True), (refused("E1", status=status), False)):
         for error in (read_error(answer, "reading z"), write_error(answer, "writing z")):
             assert ("a proxy in front of it" in str(error)) == is_odd
 
 
-def test_advice_is_given_where_codes_are_known() -> None:
+def test_known_error_codes_include_advice() -> None:
     assert "-autodns-context" in str(write_error(refused("EF01000"), "x"))
     assert "already exists" in str(write_error(refused("EF02022"), "x"))
 
@@ -146,10 +148,10 @@ def test_advice_is_given_where_codes_are_known() -> None:
         ("999999", RETRY_AFTER_S_MAX),
     ],
 )
-def test_retry_after(text: str, seconds: float | None) -> None:
+def test_retry_after_header_is_parsed(text: str, seconds: float | None) -> None:
     assert to_answer(429, {"retry-after": text}, b"").retry_after_s == seconds
 
 
-def test_whether_the_connection_lasts() -> None:
+def test_connection_close_header_disables_keep_alive() -> None:
     assert to_answer(200, {}, b"").lasting
     assert not to_answer(200, {"connection": "Close"}, b"").lasting

@@ -23,12 +23,12 @@ async def used_at(budget: CallBudget, urgency: Urgency = Urgency.ROUTINE) -> flo
     return trio.current_time()
 
 
-async def test_it_is_empty_at_the_start(budget: CallBudget, autojump_clock: MockClock) -> None:
+async def test_budget_starts_empty(budget: CallBudget, autojump_clock: MockClock) -> None:
     await trio.sleep(5)
     assert [await used_at(budget) for _ in range(3)] == pytest.approx([5.4, 5.8, 6.2])
 
 
-async def test_idleness_saves_up_one_call_and_no_more(
+async def test_idle_budget_accumulates_at_most_one_call(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     await used_at(budget)
@@ -36,7 +36,7 @@ async def test_idleness_saves_up_one_call_and_no_more(
     assert [await used_at(budget) for _ in range(2)] == pytest.approx([60.4, 60.8])
 
 
-async def test_a_crowd_never_exceeds_three_in_any_second(
+async def test_concurrent_callers_never_exceed_three_calls_per_second(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     luck, at = random.Random(7), []
@@ -56,7 +56,7 @@ async def test_a_crowd_never_exceeds_three_in_any_second(
     assert min(gaps) >= 0.4 - 1e-9
 
 
-async def test_what_has_begun_goes_first_and_routine_last(
+async def test_permits_are_granted_in_order_of_urgency(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     order: list[Urgency] = []
@@ -71,7 +71,7 @@ async def test_what_has_begun_goes_first_and_routine_last(
     assert order == [Urgency.FINISH, Urgency.CHANGE, Urgency.ROUTINE]
 
 
-async def test_routine_is_served_in_spite_of_a_stream_of_changes(
+async def test_routine_calls_are_not_starved_by_changes(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     async def changes() -> None:
@@ -87,7 +87,7 @@ async def test_routine_is_served_in_spite_of_a_stream_of_changes(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_permit_that_is_out_keeps_all_others_waiting(
+async def test_outstanding_permit_blocks_other_callers(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     permit = await budget.acquire(Urgency.CHANGE)
@@ -105,7 +105,7 @@ async def test_a_permit_that_is_out_keeps_all_others_waiting(
     assert at == pytest.approx([0.4 + 1 + 0.7 + 0.4])
 
 
-async def test_what_was_not_used_is_given_back_at_once(
+async def test_unused_permit_is_returned_immediately(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     with await budget.acquire(Urgency.CHANGE):
@@ -113,7 +113,7 @@ async def test_what_was_not_used_is_given_back_at_once(
     assert await used_at(budget) == pytest.approx(0.4)
 
 
-async def test_a_permit_works_once(budget: CallBudget, autojump_clock: MockClock) -> None:
+async def test_permit_can_be_used_only_once(budget: CallBudget, autojump_clock: MockClock) -> None:
     permit = await budget.acquire(Urgency.CHANGE)
     assert permit.use()
     assert not permit.use()
@@ -121,13 +121,13 @@ async def test_a_permit_works_once(budget: CallBudget, autojump_clock: MockClock
     assert await used_at(budget) == pytest.approx(0.8)
 
 
-async def test_a_forgotten_permit_lapses(budget: CallBudget, autojump_clock: MockClock) -> None:
+async def test_abandoned_permit_expires(budget: CallBudget, autojump_clock: MockClock) -> None:
     forgotten = await budget.acquire(Urgency.CHANGE)
     assert await used_at(budget) == pytest.approx(0.4 + LAPSE_S)
     assert not forgotten.use()
 
 
-async def test_a_lapsed_permit_is_of_no_use_even_when_nobody_waits(
+async def test_expired_permit_is_unusable_even_without_waiters(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     forgotten = await budget.acquire(Urgency.CHANGE)
@@ -135,7 +135,7 @@ async def test_a_lapsed_permit_is_of_no_use_even_when_nobody_waits(
     assert not forgotten.use()
 
 
-async def test_who_gives_up_waiting_takes_nothing_along(
+async def test_cancelled_waiter_consumes_no_budget(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     with trio.move_on_after(0.3):
@@ -143,7 +143,7 @@ async def test_who_gives_up_waiting_takes_nothing_along(
     assert await used_at(budget) == pytest.approx(0.4)
 
 
-async def test_the_next_one_is_woken_when_the_first_gives_up(
+async def test_next_waiter_is_woken_when_the_first_is_cancelled(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     async def impatient() -> None:
@@ -156,13 +156,15 @@ async def test_the_next_one_is_woken_when_the_first_gives_up(
         assert await used_at(budget) == pytest.approx(0.4)
 
 
-async def test_hold_keeps_everybody_waiting(budget: CallBudget, autojump_clock: MockClock) -> None:
+async def test_hold_delays_even_the_most_urgent_call(
+    budget: CallBudget, autojump_clock: MockClock
+) -> None:
     await used_at(budget)
     budget.hold(6)
     assert await used_at(budget, Urgency.FINISH) == pytest.approx(6.4)
 
 
-async def test_hold_before_the_first_call_counts(
+async def test_hold_applies_before_the_first_call(
     budget: CallBudget, autojump_clock: MockClock
 ) -> None:
     budget.hold(6)
@@ -170,6 +172,6 @@ async def test_hold_before_the_first_call_counts(
 
 
 @pytest.mark.parametrize("rate", [0, -1])
-def test_a_budget_of_nothing_is_refused(rate: float) -> None:
+def test_non_positive_rate_is_rejected(rate: float) -> None:
     with pytest.raises(ValueError, match="above 0"):
         CallBudget(rate)

@@ -136,7 +136,7 @@ async def test_zones_that_were_read_are_changed_in_one_call_and_read_back(hoster
     assert hoster.api.limited == 0
 
 
-async def test_each_zone_is_named_with_single_records_only(hoster: Hoster) -> None:
+async def test_bulk_request_lists_only_record_changes_per_zone(hoster: Hoster) -> None:
     await hoster.write()
     (patch,) = [seen for seen in hoster.api.seen if seen.method == "PATCH"]
     assert set(patch.body) == {"objects"}
@@ -151,7 +151,7 @@ async def test_each_zone_is_named_with_single_records_only(hoster: Hoster) -> No
     ]
 
 
-async def test_one_zone_alone_is_written_as_ever(hoster: Hoster) -> None:
+async def test_single_zone_is_written_without_bulk_call(hoster: Hoster) -> None:
     await hoster.write(hoster.zones[0])
     assert hoster.calls == ["GET", "PATCH", "GET"]
 
@@ -164,7 +164,7 @@ async def test_without_watch_zones_are_written_one_by_one(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("nested", [False, True])
-async def test_each_result_is_judged_by_itself(hoster: Hoster, nested: bool) -> None:
+async def test_bulk_results_are_evaluated_per_zone(hoster: Hoster, nested: bool) -> None:
     hoster.api.zones.nested = nested
     _, changed, gone, *others = hoster.zones
     hoster.api.zones.records(changed).remove(record("www", "A", DEAD, ttl=60))
@@ -188,7 +188,7 @@ async def test_each_result_is_judged_by_itself(hoster: Hoster, nested: bool) -> 
         {"delay_s": 11.0, "lands": True},
     ],
 )
-async def test_a_call_without_an_answer_is_unknown_for_each_zone(
+async def test_bulk_call_without_response_has_unknown_outcome_for_every_zone(
     hoster: Hoster, fault: dict[str, Any]
 ) -> None:
     hoster.api.fail(method="PATCH", **fault)
@@ -198,7 +198,7 @@ async def test_a_call_without_an_answer_is_unknown_for_each_zone(
     assert hoster.provider.unconfirmed == 0
 
 
-async def test_too_many_requests_mean_that_nothing_was_done(hoster: Hoster) -> None:
+async def test_rate_limited_bulk_call_is_a_temporary_error_for_every_zone(hoster: Hoster) -> None:
     hoster.api.fail(method="PATCH", status=429, headers={"Retry-After": "7"})
     results = await hoster.write()
     for result in results.values():
@@ -207,7 +207,7 @@ async def test_too_many_requests_mean_that_nothing_was_done(hoster: Hoster) -> N
 
 
 @pytest.mark.parametrize("status", [400, 403, 404, 405])
-async def test_where_no_such_calls_are_taken_zones_are_written_one_by_one(
+async def test_rejected_bulk_call_falls_back_to_per_zone_writes(
     hoster: Hoster, status: int
 ) -> None:
     refused = b'{"stid":"1","status":{"code":"E0202001","type":"ERROR","text":"nein"}}'
@@ -220,7 +220,9 @@ async def test_where_no_such_calls_are_taken_zones_are_written_one_by_one(
     assert "/bulk/zone" not in {seen.path for seen in hoster.api.seen}
 
 
-async def test_a_refusal_is_shown_until_a_reload(hoster: Hoster, nursery: trio.Nursery) -> None:
+async def test_rejected_bulk_call_raises_warning_until_reload(
+    hoster: Hoster, nursery: trio.Nursery
+) -> None:
     board = Board()
     nursery.start_soon(hoster.provider.run, board)
     hoster.api.fail(method="PATCH", status=405, body=b'{"status":{"type":"ERROR"}}')
@@ -236,7 +238,7 @@ async def test_a_refusal_is_shown_until_a_reload(hoster: Hoster, nursery: trio.N
     assert "5" in hoster.calls
 
 
-async def test_a_zone_under_domainsafe_stops_no_other(hoster: Hoster) -> None:
+async def test_domainsafe_zone_is_excluded_from_bulk_call(hoster: Hoster) -> None:
     safe = hoster.zones[0]
     hoster.api.zones.by_key[safe, "a.ns14.net"]["domainsafe"] = True
     await hoster.read()
@@ -245,7 +247,7 @@ async def test_a_zone_under_domainsafe_stops_no_other(hoster: Hoster) -> None:
     assert sorted(one["origin"] for one in bulk[0].body["objects"]) == hoster.zones[1:]
 
 
-async def test_a_zone_is_read_first_where_its_last_reading_was_under_another_lease(
+async def test_zone_last_read_under_another_lease_is_reread_before_write(
     hoster: Hoster,
 ) -> None:
     for zone in hoster.zones:
@@ -255,7 +257,7 @@ async def test_a_zone_is_read_first_where_its_last_reading_was_under_another_lea
     assert hoster.calls == ["GET"] * 5 + ["5"]
 
 
-async def test_a_marker_that_another_writer_took_ends_the_batch(hoster: Hoster) -> None:
+async def test_markers_taken_by_newer_writer_abort_the_batch(hoster: Hoster) -> None:
     for zone in hoster.zones:
         hoster.api.zones.records(zone)[-1] = marker_record(NEWER)
     results = await hoster.write()
@@ -273,7 +275,7 @@ async def test_a_zone_that_was_written_is_read_before_it_is_written_again(hoster
     assert set(hoster.calls) == {"GET"}
 
 
-async def test_what_does_not_read_as_it_was_written_is_told(hoster: Hoster) -> None:
+async def test_zone_that_differs_on_read_back_is_reported_as_changed(hoster: Hoster) -> None:
     odd = hoster.zones[3]
 
     def meddle(seen: Seen) -> None:
@@ -286,7 +288,7 @@ async def test_what_does_not_read_as_it_was_written_is_told(hoster: Hoster) -> N
     assert hoster.news.heard == [odd]
 
 
-async def test_a_write_while_a_zone_is_read_back_is_no_news(hoster: Hoster) -> None:
+async def test_own_write_during_read_back_is_not_reported_as_drift(hoster: Hoster) -> None:
     await hoster.write()
 
     async def write_again(zone: str) -> None:
@@ -302,14 +304,14 @@ async def test_a_write_while_a_zone_is_read_back_is_no_news(hoster: Hoster) -> N
     assert not hoster.news.heard
 
 
-async def test_nothing_is_read_back_once_another_may_write(hoster: Hoster) -> None:
+async def test_read_back_stops_when_zones_are_no_longer_watched(hoster: Hoster) -> None:
     await hoster.write()
     hoster.news.names = ()
     await hoster.wait_confirmed()
     assert len(hoster.calls) <= 3
 
 
-async def test_a_zone_whose_gate_is_shut_is_left_out(hoster: Hoster) -> None:
+async def test_zone_prepared_but_not_sent_is_excluded_from_bulk_call(hoster: Hoster) -> None:
     shut, *others = hoster.zones
     results: dict[str, Receipt] = {}
 
@@ -327,7 +329,7 @@ async def test_a_zone_whose_gate_is_shut_is_left_out(hoster: Hoster) -> None:
     assert hoster.calls[:2] == ["GET", "4"]
 
 
-async def test_a_lost_lease_cuts_the_call_off_for_all(hoster: Hoster) -> None:
+async def test_lease_loss_cancels_the_bulk_call_for_all_zones(hoster: Hoster) -> None:
     hoster.api.fail(method="PATCH", delay_s=5.0, lands=True)
     results: dict[str, str] = {}
 
@@ -353,7 +355,7 @@ async def test_a_lost_lease_cuts_the_call_off_for_all(hoster: Hoster) -> None:
     assert hoster.provider.unconfirmed == 0
 
 
-async def test_sending_waits_for_nothing_but_the_other_zones_gates(hoster: Hoster) -> None:
+async def test_bulk_call_is_sent_as_soon_as_all_zones_are_ready(hoster: Hoster) -> None:
     passed: list[float] = []
 
     async def write_one(zone: str) -> None:
@@ -369,7 +371,7 @@ async def test_sending_waits_for_nothing_but_the_other_zones_gates(hoster: Hoste
     assert {patch.at} == set(passed)
 
 
-async def test_calls_grow_as_long_as_they_end_soon(stage: Stage, nursery: trio.Nursery) -> None:
+async def test_batch_size_grows_while_calls_are_fast(stage: Stage, nursery: trio.Nursery) -> None:
     stage.api.zone_s = 0.1
     hoster = Hoster(stage, 100)
     await hoster.read()
@@ -419,18 +421,18 @@ async def test_markers_are_taken_in_one_call(hoster: Hoster) -> None:
     assert {type(result) for result in results.values()} == {Receipt}
 
 
-async def test_one_marker_alone_is_taken_as_ever(hoster: Hoster) -> None:
+async def test_single_marker_is_taken_without_bulk_call(hoster: Hoster) -> None:
     hoster.zones = hoster.zones[:1]
     assert set((await take(hoster, NEWER)).values()) == {None}
     assert hoster.calls == ["GET", "PATCH", "GET"]
 
 
-async def test_a_marker_that_is_ours_already_costs_no_write(hoster: Hoster) -> None:
+async def test_marker_already_owned_is_not_rewritten(hoster: Hoster) -> None:
     assert set((await take(hoster, TOKEN)).values()) == {None}
     assert set(hoster.calls) == {"GET"}
 
 
-async def test_a_foreign_marker_keeps_its_zone_only(hoster: Hoster) -> None:
+async def test_foreign_marker_blocks_only_its_own_zone(hoster: Hoster) -> None:
     foreign = marker_record(TOKEN._replace(owner_id="theirs"))
     theirs = hoster.zones[1]
     hoster.api.zones.records(theirs)[-1] = foreign
@@ -440,7 +442,7 @@ async def test_a_foreign_marker_keeps_its_zone_only(hoster: Hoster) -> None:
     assert markers(hoster, theirs) == [foreign["value"]]
 
 
-async def test_of_two_new_leaders_each_sees_the_others_marker(hoster: Hoster) -> None:
+async def test_concurrent_first_marker_is_detected_on_next_read(hoster: Hoster) -> None:
     """Where there was none, both write theirs: the reading afterwards tells."""
     for zone in hoster.zones:
         hoster.api.zones.records(zone).pop()
@@ -471,12 +473,12 @@ async def compare(hoster: Hoster) -> dict[str, set[str]]:
     return found
 
 
-async def test_comparing_waits_for_no_call(hoster: Hoster) -> None:
+async def test_comparison_uses_cached_zones_without_api_calls(hoster: Hoster) -> None:
     assert await compare(hoster) == {zone: {DEAD, ALIVE} for zone in hoster.zones}
     assert not hoster.api.seen
 
 
-async def test_a_reading_that_a_write_has_overtaken_is_forgotten(hoster: Hoster) -> None:
+async def test_read_that_raced_with_a_write_is_not_cached(hoster: Hoster) -> None:
     zone = hoster.zones[0]
     before = {
         "status": {"code": "S0205", "type": "SUCCESS"},
@@ -502,7 +504,7 @@ async def test_a_listing_shows_which_zones_were_changed(hoster: Hoster) -> None:
     assert (await compare(hoster))[changed] == {DEAD, ALIVE, "192.0.2.66"}
 
 
-async def test_a_change_that_no_listing_shows_is_found_within_an_hour(hoster: Hoster) -> None:
+async def test_change_missing_from_listing_is_detected_within_an_hour(hoster: Hoster) -> None:
     changed = hoster.zones[2]
     hoster.api.zones.records(changed).append(record("www", "A", "192.0.2.66", ttl=60))
     await trio.sleep(3700)
@@ -520,7 +522,9 @@ async def test_a_zone_that_changed_as_it_was_read_is_read_once_more(hoster: Host
     assert [s.path for s in hoster.api.seen if s.method == "GET"] == [f"/zone/{changed}/a.ns14.net"]
 
 
-async def test_while_listing_fails_the_last_comparison_counts_for_a_while(hoster: Hoster) -> None:
+async def test_cached_zones_stay_valid_for_a_limited_time_while_listing_fails(
+    hoster: Hoster,
+) -> None:
     hoster.api.fail(1000, method="POST", status=502, body=HTML)
     await trio.sleep(600)
     hoster.api.seen.clear()

@@ -41,7 +41,7 @@ async def test_rejected_credentials_stop_all_calls_until_a_reload(
     await stage.provider.read(ZONE, NAMES)
 
 
-async def test_who_waits_for_a_turn_does_not_call_after_a_rejection(stage: Stage) -> None:
+async def test_queued_calls_are_not_sent_after_credentials_are_rejected(stage: Stage) -> None:
     stage.api.password = "another"
     provider = stage.make(password=lambda: "wrong")
     errors: list[ProviderError] = []
@@ -59,7 +59,7 @@ async def test_who_waits_for_a_turn_does_not_call_after_a_rejection(stage: Stage
     assert len(errors) == 10
 
 
-async def test_readings_that_wait_for_a_turn_do_not_call_after_a_rejection(stage: Stage) -> None:
+async def test_queued_reads_are_not_sent_after_credentials_are_rejected(stage: Stage) -> None:
     errors: list[ProviderError] = []
 
     async def use() -> None:
@@ -79,7 +79,7 @@ async def test_readings_that_wait_for_a_turn_do_not_call_after_a_rejection(stage
     assert len(stage.api.seen) == calls + 1
 
 
-async def test_a_wrong_context_looks_like_a_wrong_password_and_the_sentence_says_so(
+async def test_authentication_error_for_wrong_context_mentions_the_context_flag(
     stage: Stage,
 ) -> None:
     with pytest.raises(ProviderRefusal, match="-autodns-context"):
@@ -97,7 +97,7 @@ async def test_a_changed_password_is_used_after_a_reload(stage: Stage) -> None:
     await provider.read(ZONE, NAMES)
 
 
-async def test_a_new_password_in_the_file_is_used_by_itself(stage: Stage) -> None:
+async def test_changed_password_file_is_picked_up_without_reload(stage: Stage) -> None:
     """Also if the file changes some time after the password at AutoDNS."""
     word, board, touched = ["old"], Board(), trio.Event()
 
@@ -132,7 +132,7 @@ async def test_a_new_password_in_the_file_is_used_by_itself(stage: Stage) -> Non
         nursery.cancel_scope.cancel()
 
 
-async def test_no_secret_is_in_a_dump_a_log_or_a_sentence(
+async def test_secrets_are_absent_from_dumps_logs_and_errors(
     stage: Stage, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level(logging.DEBUG, logger="dnslb")

@@ -45,14 +45,14 @@ async def test_pages_may_be_shorter_than_asked_for(stage: Stage) -> None:
     assert len(stage.api.seen) == 3
 
 
-async def test_many_questions_are_one_search(stage: Stage) -> None:
+async def test_concurrent_lookups_share_one_search(stage: Stage) -> None:
     async with trio.open_nursery() as nursery:
         for n in range(30):
             nursery.start_soon(stage.provider.find_zone, f"host{n}.example.org")
     assert len(stage.api.seen) == 1
 
 
-async def test_who_waited_for_a_failed_search_fails_with_it(stage: Stage) -> None:
+async def test_failed_search_fails_all_waiting_lookups(stage: Stage) -> None:
     stage.api.fail(status=502)
     failed = []
 
@@ -70,7 +70,7 @@ async def test_who_waited_for_a_failed_search_fails_with_it(stage: Stage) -> Non
     assert await stage.provider.find_zone(WWW) == ZONE
 
 
-async def test_a_new_zone_is_found_in_time(stage: Stage) -> None:
+async def test_new_zone_is_found_after_the_cache_expires(stage: Stage) -> None:
     assert await stage.provider.find_zone("www.new.example") is None
     assert await stage.provider.find_zone("www.sub.example.org") == ZONE
     stage.api.zones.add("new.example")
@@ -81,7 +81,7 @@ async def test_a_new_zone_is_found_in_time(stage: Stage) -> None:
     assert await stage.provider.find_zone("www.sub.example.org") == "sub.example.org"
 
 
-async def test_odd_origins_of_others_hurt_nobody(stage: Stage) -> None:
+async def test_unusual_zone_origins_do_not_break_lookups(stage: Stage) -> None:
     for origin in ("0/25.2.0.192.in-addr.arpa", "EXAMPLE.com", "xn--bcher-kva.example"):
         stage.api.zones.add(origin)
     assert await stage.provider.find_zone("www.example.com") == "example.com"
@@ -107,7 +107,7 @@ DOUBTFUL: dict[str, list[dict[str, Any]]] = {
 
 
 @pytest.mark.parametrize("pages", DOUBTFUL.values(), ids=DOUBTFUL)
-async def test_a_listing_that_does_not_add_up_says_nothing(
+async def test_inconsistent_listing_is_a_temporary_error(
     stage: Stage, pages: list[dict[str, Any]]
 ) -> None:
     for page in pages:
@@ -119,20 +119,22 @@ async def test_a_listing_that_does_not_add_up_says_nothing(
     assert await stage.provider.find_zone(WWW) == ZONE
 
 
-async def test_without_a_total_only_an_empty_page_is_the_end(stage: Stage) -> None:
+async def test_listing_without_total_is_read_until_an_empty_page(stage: Stage) -> None:
     for page in ([slim("a.example")], [slim("b.example")], []):
         stage.api.fail(**listing(*page))
     assert await stage.provider.find_zone("www.b.example") == "b.example"
 
 
 @pytest.mark.parametrize("page", [listing(summary=0), listing()])
-async def test_an_account_without_any_zone_is_doubted(stage: Stage, page: dict[str, Any]) -> None:
+async def test_empty_zone_listing_is_refused_with_context_hint(
+    stage: Stage, page: dict[str, Any]
+) -> None:
     stage.api.fail(**page)
     with pytest.raises(ProviderRefusal, match=r"lists no zones.* --autodns-context"):
         await stage.provider.find_zone(WWW)
 
 
-async def test_an_endless_listing_has_an_end(stage: Stage) -> None:
+async def test_listing_is_aborted_at_the_zone_limit(stage: Stage) -> None:
     for n in range(100):
         stage.api.fail(**listing(slim(f"zone{n}.example")))
     with pytest.raises(ProviderRefusal, match="more than 100 zones"):
@@ -142,14 +144,14 @@ async def test_an_endless_listing_has_an_end(stage: Stage) -> None:
 # --------------------------------------------------------------------- where a zone stands
 
 
-async def test_a_zone_on_two_sets_of_name_servers_is_not_guessed_at(stage: Stage) -> None:
+async def test_zone_on_two_name_server_sets_is_refused_as_ambiguous(stage: Stage) -> None:
     stage.api.zones.add(ZONE, [record("www", "A", "203.0.113.1")], OTHER)
     assert await stage.provider.find_zone(WWW) == ZONE
     with pytest.raises(ProviderRefusal, match=r"a\.ns14\.net, b\.other\.net"):
         await stage.provider.read(ZONE, frozenset({WWW}))
 
 
-async def test_the_named_name_server_decides(stage: Stage) -> None:
+async def test_configured_name_server_selects_among_duplicate_zones(stage: Stage) -> None:
     records = [record("www", "A", "203.0.113.1", ttl=60), marker_record(TOKEN)]
     stage.api.zones.add(ZONE, records, OTHER)
     stage.provider = stage.make(name_server="B.other.net.")
@@ -159,7 +161,7 @@ async def test_the_named_name_server_decides(stage: Stage) -> None:
     assert www["value"] == "203.0.113.2"
 
 
-async def test_a_zone_that_moved_is_looked_for(stage: Stage) -> None:
+async def test_zone_moved_to_another_name_server_is_found_again(stage: Stage) -> None:
     await stage.provider.read(ZONE, frozenset({WWW}))
     zone = stage.api.zones.by_key.pop((ZONE, "a.ns14.net"))
     zone["virtualNameServer"] = OTHER

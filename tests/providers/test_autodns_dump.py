@@ -13,7 +13,7 @@ from dnslb.providers.redaction import HIDDEN
 SECRETS = st.text(min_size=6, max_size=20).filter(lambda text: "*" not in text)
 
 
-def test_a_request_and_its_answer() -> None:
+def test_dump_shows_request_and_response_with_sensitive_headers_masked() -> None:
     redactor = Redactor(["s3cret!"])
     headers = {"Authorization": "Basic x", "User-Agent": "dnslb/1", "X-New": "what"}
     assert redactor.request("PATCH", "https://h/v1/zone", headers, b'{"a":1}').splitlines() == [
@@ -34,7 +34,7 @@ def test_bodies_of_private_calls_are_hidden_whole() -> None:
 
 
 @given(SECRETS, st.text(max_size=10))
-def test_a_secret_that_is_repeated_is_taken_out(secret: str, around: str) -> None:
+def test_echoed_secret_is_redacted_in_every_encoding(secret: str, around: str) -> None:
     redactor = Redactor([secret])
     for form in (secret, json.dumps(secret)[1:-1], quote(secret, safe="")):
         body = f"{around}<{form}>".encode(errors="replace")
@@ -44,14 +44,14 @@ def test_a_secret_that_is_repeated_is_taken_out(secret: str, around: str) -> Non
         assert f"<{HIDDEN}>" in shown
 
 
-def test_a_secret_at_the_cut_is_not_shown_in_half() -> None:
+def test_secret_at_truncation_point_is_not_partly_shown() -> None:
     body = b"x" * (BODY_LENGTH_MAX - 3) + b"s3cret-and-long" + b"y" * 100
     shown = Redactor(["s3cret-and-long"]).response(200, {}, body)
     assert "s3c" not in shown
     assert f"({len(body)} bytes in total)" in shown
 
 
-def test_a_line_stays_a_line() -> None:
+def test_control_characters_in_body_cannot_forge_dump_lines() -> None:
     shown = Redactor([]).response(200, {}, b"one\n< 200 forged\x1b[31m\xff")
     assert len(shown.splitlines()) == 2
     assert "\x1b" not in shown

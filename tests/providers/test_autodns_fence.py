@@ -31,7 +31,7 @@ def markers(stage: Stage) -> list[str]:
     return stage.values("_dnslb", "TXT")
 
 
-async def test_no_marker_is_none(stage: Stage) -> None:
+async def test_missing_marker_is_read_as_none(stage: Stage) -> None:
     del stage.api.zones.records(ZONE)[-1]
     assert await fence_of(stage).read(ZONE) is None
 
@@ -43,14 +43,16 @@ async def test_the_marker_is_read_with_and_without_quotes(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "dnslb", "v=spf1 -all", "dnslb owner=x"])
-async def test_what_is_no_token_is_an_error(stage: Stage, text: str) -> None:
+async def test_invalid_marker_is_an_error(stage: Stage, text: str) -> None:
     stage.api.zones.records(ZONE)[-1]["value"] = text
     with pytest.raises(ProviderError, match=r"fence reset example\.org"):
         await fence_of(stage).read(ZONE)
 
 
 @pytest.mark.parametrize("held", [TOKEN, None])
-async def test_taking_is_read_write_read(stage: Stage, held: FencingToken | None) -> None:
+async def test_take_reads_writes_and_reads_back_the_marker(
+    stage: Stage, held: FencingToken | None
+) -> None:
     records = stage.api.zones.records(ZONE)
     records[-1:] = [marker_record(held)] if held else []
     await fence_of(stage).take(ZONE, NEXT)
@@ -59,7 +61,7 @@ async def test_taking_is_read_write_read(stage: Stage, held: FencingToken | None
     assert await fence_of(stage).read(ZONE) == NEXT
 
 
-async def test_a_new_leader_reads_a_zone_before_others_are_compared(stage: Stage) -> None:
+async def test_marker_read_has_priority_over_routine_zone_reads(stage: Stage) -> None:
     """Until then it cannot write there."""
     others = [f"zone{n}.example" for n in range(5)]
     for zone in others:
@@ -74,7 +76,7 @@ async def test_a_new_leader_reads_a_zone_before_others_are_compared(stage: Stage
     assert stage.api.seen[0].path == f"/zone/{ZONE}/a.ns14.net"
 
 
-async def test_what_is_ours_already_is_not_written_again(stage: Stage) -> None:
+async def test_marker_already_owned_is_not_rewritten(stage: Stage) -> None:
     await fence_of(stage).take(ZONE, TOKEN)
     assert "PATCH" not in stage.api.methods
 
@@ -82,13 +84,15 @@ async def test_what_is_ours_already_is_not_written_again(stage: Stage) -> None:
 @pytest.mark.parametrize(
     "token", [TOKEN._replace(term=0), TOKEN._replace(nonce="x"), TOKEN._replace(epoch=0, term=9)]
 )
-async def test_a_newer_or_equal_writer_keeps_the_zone(stage: Stage, token: FencingToken) -> None:
+async def test_take_fails_if_marker_has_newer_or_equal_term(
+    stage: Stage, token: FencingToken
+) -> None:
     with pytest.raises(FenceLost):
         await fence_of(stage).take(ZONE, token)
     assert markers(stage) == [marker.to_text(TOKEN)]
 
 
-async def test_a_foreign_owner_is_refused_until_a_person_names_it(stage: Stage) -> None:
+async def test_foreign_owner_is_refused_unless_named_in_takeover(stage: Stage) -> None:
     theirs = FencingToken("theirs", 9, 9, "a")
     stage.api.zones.records(ZONE)[-1] = marker_record(theirs)
     with pytest.raises(ProviderRefusal, match="'theirs'"):
@@ -104,13 +108,13 @@ async def test_another_owners_token_is_not_written(stage: Stage) -> None:
         await fence_of(stage).take(ZONE, NEXT._replace(owner_id="theirs"))
 
 
-async def test_a_token_that_fits_no_record_is_refused(stage: Stage) -> None:
+async def test_token_too_long_for_a_txt_record_is_refused(stage: Stage) -> None:
     with pytest.raises(ProviderRefusal, match="shorter owner-id"):
         await fence_of(stage).take(ZONE, NEXT._replace(nonce="f" * 300))
 
 
 @pytest.mark.parametrize("there", [True, False])
-async def test_of_two_that_take_at_once_at_most_one_believes_it(stage: Stage, there: bool) -> None:
+async def test_at_most_one_of_two_concurrent_takes_succeeds(stage: Stage, there: bool) -> None:
     records = stage.api.zones.records(ZONE)
     records[-1:] = [marker_record(TOKEN)] if there else []
     stage.api.limiter = False  # two processes at once exceed it; that is tried elsewhere
@@ -139,7 +143,7 @@ async def test_of_two_that_take_at_once_at_most_one_believes_it(stage: Stage, th
             await stage.write(a(WWW, "192.0.2.1"), token=tokens[0])
 
 
-async def test_of_two_first_markers_the_newer_one_counts_and_tidies_up(stage: Stage) -> None:
+async def test_newer_of_two_markers_wins_and_take_removes_the_older(stage: Stage) -> None:
     stage.api.zones.records(ZONE).append(marker_record(NEXT))
     assert await fence_of(stage).read(ZONE) == NEXT
     with pytest.raises(FenceLost):
@@ -149,7 +153,7 @@ async def test_of_two_first_markers_the_newer_one_counts_and_tidies_up(stage: St
     assert markers(stage) == [marker.to_text(NEXT)]
 
 
-async def test_an_overtaken_take_is_lost(stage: Stage) -> None:
+async def test_take_overwritten_by_newer_term_raises_fence_lost(stage: Stage) -> None:
     def overtake(seen: Seen) -> None:
         if seen.method == "PATCH":
             newest = TOKEN._replace(term=9)
@@ -161,7 +165,7 @@ async def test_an_overtaken_take_is_lost(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("lands", [True, False])
-async def test_an_unclear_take_can_be_repeated(stage: Stage, lands: bool) -> None:
+async def test_take_with_unknown_outcome_can_be_retried(stage: Stage, lands: bool) -> None:
     stage.api.fail(reset=True, lands=lands, method="PATCH")
     with pytest.raises(OutcomeUnknown):
         await fence_of(stage).take(ZONE, NEXT)
@@ -181,7 +185,7 @@ async def test_a_take_that_cannot_be_read_back_is_unknown(stage: Stage) -> None:
         await fence_of(stage).take(ZONE, NEXT)
 
 
-async def test_reset_removes_whatever_stands_there_and_nothing_else(stage: Stage) -> None:
+async def test_reset_removes_only_the_txt_records_at_the_marker_name(stage: Stage) -> None:
     records = stage.api.zones.records(ZONE)
     before = list(records[:-1])
     records.append(record("_dnslb", "TXT", "nonsense"))
@@ -192,7 +196,7 @@ async def test_reset_removes_whatever_stands_there_and_nothing_else(stage: Stage
     assert len(stage.api.seen) == calls + 1
 
 
-async def test_a_marker_that_comes_back_is_not_said_to_be_removed(stage: Stage) -> None:
+async def test_reset_reports_conflict_if_the_marker_reappears(stage: Stage) -> None:
     def come_back(seen: Seen) -> None:
         if seen.method == "PATCH":
             stage.api.zones.records(ZONE).append(marker_record(NEXT))

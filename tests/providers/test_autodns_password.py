@@ -15,7 +15,7 @@ from tests.providers.autodns_stage import WWW, ZONE, Stage
 DAY_S = 86_400.0
 
 
-async def test_a_login_and_a_logout(stage: Stage) -> None:
+async def test_password_check_logs_in_reads_expiry_and_logs_out(stage: Stage) -> None:
     stage.api.login_data = {
         "passwordExpires": "2027-01-31T12:00:00.000+0100",
         "passwordExpired": False,
@@ -42,22 +42,20 @@ async def test_a_login_and_a_logout(stage: Stage) -> None:
         ({"passwordExpires": "1970-01-02T00:00:00"}, PasswordExpiry(DAY_S)),
     ],
 )
-async def test_what_is_not_said_is_not_known(
+async def test_missing_expiry_fields_are_treated_as_unknown(
     stage: Stage, data: dict[str, Any], expiry: PasswordExpiry
 ) -> None:
     stage.api.login_data = data
     assert await stage.provider.look_at_password() == expiry
 
 
-async def test_without_a_session_there_is_none_to_end(stage: Stage) -> None:
+async def test_no_logout_is_sent_without_a_session(stage: Stage) -> None:
     stage.api.session_sent = False
     await stage.provider.look_at_password()
     assert [seen.path for seen in stage.api.seen] == ["/login"]
 
 
-async def test_a_session_that_does_not_end_is_no_failure(
-    stage: Stage, caplog: pytest.LogCaptureFixture
-) -> None:
+async def test_failed_logout_is_only_logged(stage: Stage, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("INFO", logger="dnslb")
     stage.api.fail(status=502, method="DELETE")
     await stage.provider.look_at_password()
@@ -87,7 +85,7 @@ async def test_a_refused_login_stops_no_other_call(stage: Stage, status: int) ->
         (PasswordExpiry(None, expired=True), "critical", "has expired"),
     ],
 )
-def test_operators_hear_of_it_in_time(
+def test_severity_and_message_depend_on_time_to_expiry(
     expiry: PasswordExpiry, severity: str | None, sentence: str
 ) -> None:
     assert expiry.severity(0.0) == severity

@@ -24,7 +24,7 @@ def test_text_is_as_documented() -> None:
 
 
 @given(TOKENS)
-def test_every_token_comes_back_and_needs_no_escaping(token: FencingToken) -> None:
+def test_every_token_round_trips_and_needs_no_escaping(token: FencingToken) -> None:
     text = marker.to_text(token)
     assert marker.from_text(text) == token
     assert text.isascii()
@@ -51,18 +51,18 @@ def test_every_token_comes_back_and_needs_no_escaping(token: FencingToken) -> No
         "dnslb owner=a epoch=1 term=1",
     ],
 )
-def test_what_is_not_written_so_is_not_read(text: str) -> None:
+def test_malformed_marker_text_is_rejected(text: str) -> None:
     with pytest.raises(InvalidValue, match="invalid ownership marker"):
         marker.from_text(text)
 
 
-def test_an_owner_id_that_fits_no_string_is_refused() -> None:
+def test_owner_id_too_long_for_a_txt_string_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="shorter owner-id"):
         marker.to_text(OURS._replace(owner_id="é" * 100))
 
 
 @pytest.mark.parametrize("token", [OURS._replace(owner_id=""), OURS._replace(nonce="")])
-def test_an_empty_part_is_refused(token: FencingToken) -> None:
+def test_token_with_empty_field_is_rejected(token: FencingToken) -> None:
     with pytest.raises(InvalidValue, match="is empty"):
         marker.to_text(token)
 
@@ -85,7 +85,7 @@ def test_only_the_very_same_token_may_write() -> None:
     "held",
     [None, OURS, OURS._replace(term=4, nonce="b"), OURS._replace(epoch=9, term=99, nonce="b")],
 )
-def test_who_may_be_followed(held: FencingToken | None) -> None:
+def test_missing_or_older_marker_can_be_taken_over(held: FencingToken | None) -> None:
     marker.check_take(ZONE, held, OURS)
 
 
@@ -93,12 +93,12 @@ def test_who_may_be_followed(held: FencingToken | None) -> None:
     "held",
     [OURS._replace(nonce="b"), OURS._replace(term=6), OURS._replace(epoch=11, term=0)],
 )
-def test_who_may_not_be_followed(held: FencingToken) -> None:
+def test_newer_or_rival_marker_cannot_be_taken_over(held: FencingToken) -> None:
     with pytest.raises(FenceLost, match="fence reset"):
         marker.check_take(ZONE, held, OURS)
 
 
-def test_another_installation_is_told_by_its_names() -> None:
+def test_another_installation_is_recognized_by_its_listed_names() -> None:
     held, how = OURS._replace(term=6), Takeover(names=("www.example.org", "api.example.org"))
     with pytest.raises(FenceLost, match=r"eu\.example\.org.*another installation seems to use"):
         marker.check_take(ZONE, held, OURS, how, ("eu.example.org",))
@@ -106,14 +106,14 @@ def test_another_installation_is_told_by_its_names() -> None:
         marker.check_take(ZONE, held, OURS, how, ("eu.example.org", "api.example.org"))
 
 
-def test_a_singleton_follows_its_own_earlier_run() -> None:
+def test_standalone_instance_takes_over_from_its_earlier_run() -> None:
     alone = OURS._replace(term=0)
     marker.check_take(ZONE, alone._replace(nonce="b"), alone)
     with pytest.raises(FenceLost):
         marker.check_take(ZONE, alone._replace(epoch=11), alone)
 
 
-def test_a_foreign_owner_is_followed_only_when_a_person_named_it() -> None:
+def test_foreign_owner_is_taken_over_only_when_named() -> None:
     theirs = FencingToken("theirs", 99, 99, "b")
     for over in (None, "others", "ours"):
         with pytest.raises(ProviderRefusal, match="adopt"):
@@ -125,14 +125,14 @@ RUNS = ("r3.aa", "r4.bb")
 
 
 @pytest.mark.parametrize("nonce", ["r3.aa", "r4.bb", "r2.cc", "9f1c2a"])
-def test_a_run_follows_those_that_its_state_knows_and_those_before(nonce: str) -> None:
+def test_marker_of_known_or_older_run_can_be_taken_over(nonce: str) -> None:
     """Releases that counted no runs left nonces without a number."""
     alone = FencingToken("ours", 10, 0, next_run(RUNS, "dd"))
     marker.check_take(ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS)))
 
 
 @pytest.mark.parametrize("nonce", ["r3.xx", "r4.xx", "r5.xx", "r99.xx"])
-def test_a_run_of_a_copied_state_is_not_followed(nonce: str) -> None:
+def test_marker_from_cloned_state_directory_is_not_taken_over(nonce: str) -> None:
     alone = FencingToken("ours", 10, 0, next_run(RUNS, "dd"))
     with pytest.raises(FenceLost, match=r"copy of the directory.*fence reset example\.org"):
         marker.check_take(ZONE, alone._replace(nonce=nonce), alone, Takeover(runs=frozenset(RUNS)))
@@ -147,7 +147,7 @@ def test_runs_are_numbered_and_fit_into_a_marker() -> None:
     assert marker.from_text(marker.to_text(token)) == token
 
 
-def test_names_stand_behind_the_token_as_far_as_there_is_room() -> None:
+def test_names_are_appended_to_the_marker_up_to_the_size_limit() -> None:
     names = (ZONE, "www.example.org", "*.a_b.example.org")
     text = marker.to_text(OURS, ZONE, names)
     assert text == "dnslb owner=ours epoch=10 term=5 nonce=aa~names~%40~www~%2A.a_b"
@@ -160,7 +160,7 @@ def test_names_stand_behind_the_token_as_far_as_there_is_room() -> None:
     assert listed == many[: len(listed)]
 
 
-def test_a_release_that_knows_no_list_reads_it_as_a_nonce() -> None:
+def test_name_list_parses_as_part_of_the_nonce_in_release_0_1_0() -> None:
     """0.1.0 takes any nonce that is spelled as it would spell it."""
     nonce = marker.to_text(OURS, ZONE, ("www.example.org", ZONE)).partition("nonce=")[2]
     assert re.fullmatch("[A-Za-z0-9._~%-]+", nonce)
@@ -168,11 +168,11 @@ def test_a_release_that_knows_no_list_reads_it_as_a_nonce() -> None:
 
 
 @pytest.mark.parametrize("text", ["~names~%00~a..b~" + "x" * 70, "~names~", "~names"])
-def test_a_list_that_says_nothing_lists_nothing(text: str) -> None:
+def test_missing_or_invalid_name_list_yields_no_names(text: str) -> None:
     assert marker.listed_names(ZONE, [f"dnslb owner=a epoch=1 term=1 nonce=a{text}"]) == ()
 
 
-def test_a_reading_shows_no_marker_that_does_not_tell_whose_the_zone_is() -> None:
+def test_seen_returns_none_for_missing_invalid_or_ambiguous_marker() -> None:
     ours = FencingToken("owner", 1, 2, "x")
     theirs = ours._replace(owner_id="others")
     texts = [marker.to_text(ours), marker.to_text(theirs)]
@@ -182,7 +182,7 @@ def test_a_reading_shows_no_marker_that_does_not_tell_whose_the_zone_is() -> Non
     assert marker.seen("example.org", ["something else"]) is None
 
 
-def test_what_is_said_of_several_records_does_not_depend_on_their_order() -> None:
+def test_error_for_multiple_txt_records_is_independent_of_their_order() -> None:
     texts = [marker.to_text(OURS), "site-verification=1", "v=spf1 -all"]
     said = set()
     for begin in range(3):

@@ -56,7 +56,7 @@ async def failure_of_reading(stage: Stage) -> str:
 # ----------------------------------------------------------------------------- how classes fail
 
 
-async def test_a_crash_is_temporary_and_says_its_last_words_without_secrets(
+async def test_worker_crash_is_temporary_error_with_redacted_stderr(
     tmp_path: Path,
 ) -> None:
     said = await failure_of_reading(Stage(tmp_path, fault="crashes at populate", token=SECRET))
@@ -66,7 +66,7 @@ async def test_a_crash_is_temporary_and_says_its_last_words_without_secrets(
     )
 
 
-async def test_an_exception_is_told_without_secrets(tmp_path: Path) -> None:
+async def test_exception_is_reported_with_secrets_redacted(tmp_path: Path) -> None:
     said = await failure_of_reading(Stage(tmp_path, fault="raises at populate", token=SECRET))
     assert said == (
         "tests.doubles.octodns_shelf.Shelf could not read example.org: RuntimeError: no luck with "
@@ -74,18 +74,18 @@ async def test_an_exception_is_told_without_secrets(tmp_path: Path) -> None:
     )
 
 
-async def test_endless_talk_is_bounded_and_shows_no_piece_of_a_secret(tmp_path: Path) -> None:
+async def test_excessive_worker_output_is_truncated_without_leaking_secrets(tmp_path: Path) -> None:
     said = await failure_of_reading(Stage(tmp_path, fault="shouts at populate", token=SECRET))
     assert "code 8" in said
     assert re.fullmatch(r".* without responding: [*]{200,300}[.]*", said)
 
 
-async def test_what_is_no_answer_is_not_taken_for_one(tmp_path: Path) -> None:
+async def test_invalid_worker_response_is_an_error(tmp_path: Path) -> None:
     said = await failure_of_reading(Stage(tmp_path, fault="babbles at populate"))
     assert "sent an invalid response" in said
 
 
-async def test_an_answer_without_end_is_cut(
+async def test_oversized_worker_response_is_an_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(worker_pool, "LINE_BYTES_MAX", 1_000_000)
@@ -93,12 +93,14 @@ async def test_an_answer_without_end_is_cut(
     assert "exceeds the size limit" in said
 
 
-async def test_what_a_class_prints_is_no_answer(tmp_path: Path) -> None:
+async def test_output_printed_by_provider_class_does_not_corrupt_the_response(
+    tmp_path: Path,
+) -> None:
     reading = await Stage(tmp_path, fault="prints at populate").provider().read(ZONE, NAMES)
     assert reading.rrsets == {WWW: BEFORE}
 
 
-async def test_a_reading_that_hangs_is_ended(
+async def test_hanging_read_is_killed_after_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(provider, "READ_S_MAX", 0.5)
@@ -115,7 +117,7 @@ async def test_a_reading_that_hangs_is_ended(
         ("raises at apply", "failed while updating example.org: RuntimeError"),
     ],
 )
-async def test_what_goes_wrong_while_it_writes_is_left_open(
+async def test_failure_during_write_has_unknown_outcome(
     tmp_path: Path, fault: str, words: str
 ) -> None:
     async with prepared(Stage(tmp_path, fault=fault, token=SECRET)) as write:
@@ -125,7 +127,7 @@ async def test_what_goes_wrong_while_it_writes_is_left_open(
     assert SECRET not in str(raised.value)
 
 
-async def test_a_zone_that_becomes_empty_is_not_believed(tmp_path: Path) -> None:
+async def test_zone_that_suddenly_reads_as_empty_is_a_temporary_error(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     provider = stage.provider()
     await provider.read(ZONE, NAMES)
@@ -151,7 +153,9 @@ async def test_a_write_that_hangs_is_killed_when_it_is_cancelled(
     assert stage.zone == content()
 
 
-async def test_a_write_that_has_begun_may_end_when_it_is_cancelled(tmp_path: Path) -> None:
+async def test_cancelled_write_in_progress_may_finish_within_the_grace_period(
+    tmp_path: Path,
+) -> None:
     stage = Stage(tmp_path, fault="waits at apply")
     async with prepared(stage) as write, trio.open_nursery() as nursery:
         worker = worker_of(write)
@@ -163,7 +167,7 @@ async def test_a_write_that_has_begun_may_end_when_it_is_cancelled(tmp_path: Pat
     assert stage.zone["www"]["A"] == [60, ["192.0.2.1"]]
 
 
-async def test_nothing_is_written_when_the_lease_ends_before_the_last_word(tmp_path: Path) -> None:
+async def test_nothing_is_written_when_lease_is_lost_before_commit(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     async with prepared(stage) as write:
         worker = worker_of(write)
@@ -176,7 +180,7 @@ async def test_nothing_is_written_when_the_lease_ends_before_the_last_word(tmp_p
     assert not [call for call in stage.calls if call.startswith("apply")]
 
 
-async def test_nothing_is_written_when_the_machine_slept_before_the_last_word(
+async def test_nothing_is_written_when_host_was_suspended_before_commit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage, clock = Stage(tmp_path), FakeClock()
@@ -196,7 +200,7 @@ async def test_nothing_is_written_when_the_machine_slept_before_the_last_word(
     assert stage.zone == content()
 
 
-async def test_a_prepared_write_that_is_dropped_ends_its_process(tmp_path: Path) -> None:
+async def test_closing_an_unsent_write_stops_its_worker(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     async with prepared(stage) as write:
         worker = worker_of(write)
@@ -205,7 +209,7 @@ async def test_a_prepared_write_that_is_dropped_ends_its_process(tmp_path: Path)
     assert stage.calls == ["populate"]
 
 
-async def test_a_conflict_in_preparing_ends_the_process_too(
+async def test_conflict_during_prepare_stops_the_worker(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage = Stage(tmp_path)

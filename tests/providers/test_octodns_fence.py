@@ -36,14 +36,16 @@ async def test_a_new_leader_takes_the_marker_and_the_old_one_writes_no_more(
     assert "TXT" not in stage.zone["_dnslb"]
 
 
-async def test_a_marker_whose_taking_is_cut_off_is_left_open(tmp_path: Path) -> None:
+async def test_worker_crash_during_take_has_unknown_outcome(tmp_path: Path) -> None:
     fence = Stage(tmp_path, fault="crashes at apply", token=SECRET).provider().fence
     assert fence is not None
     with pytest.raises(OutcomeUnknown, match="Writing the ownership marker"):
         await fence.take(ZONE, NEXT)
 
 
-async def test_what_is_not_ours_is_not_even_asked_for(tmp_path: Path) -> None:
+async def test_foreign_or_invalid_token_is_refused_without_calling_the_worker(
+    tmp_path: Path,
+) -> None:
     stage = Stage(tmp_path)
     fence = stage.provider().fence
     assert fence is not None

@@ -31,7 +31,7 @@ def refusal(name: str, **settings: Any) -> str:
     return str(error)
 
 
-def test_what_is_missing_is_said_with_what_to_install() -> None:
+def test_missing_package_or_class_error_says_what_to_install() -> None:
     assert refusal("octodns_nowhere.NowhereProvider") == (
         "The package octodns_nowhere of the class octodns_nowhere.NowhereProvider is not "
         f"installed: {PIP} 'dnslb[octodns]' octodns-nowhere."
@@ -49,7 +49,7 @@ def test_what_is_missing_is_said_with_what_to_install() -> None:
     assert "can write zones" in refusal("octodns_bind.isdir")
 
 
-def test_octodns_itself_may_be_missing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_octodns_error_shows_the_install_command(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None)
     assert refusal("octodns_route53.Route53Provider") == (
         f"octoDNS is not installed: {PIP} 'dnslb[octodns]' octodns-route53."
@@ -63,7 +63,7 @@ def test_octodns_itself_may_be_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
-def test_a_module_that_a_class_needs_is_named(
+def test_missing_dependency_of_provider_class_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "octodns_needy.py").write_text("import boto17\n")
@@ -73,13 +73,13 @@ def test_a_module_that_a_class_needs_is_named(
     )
 
 
-def test_settings_that_do_not_fit_are_refused(tmp_path: Path) -> None:
+def test_settings_rejected_by_provider_class_are_a_refusal(tmp_path: Path) -> None:
     said = refusal(NAME, path=str(tmp_path), pat="x")
     assert said.startswith(f"{NAME} rejected its settings in [octodns]: TypeError: ")
     assert "'pat'" in said
 
 
-def test_credentials_that_are_refused_are_no_matter_of_time(tmp_path: Path) -> None:
+def test_rejected_credentials_are_permanent_and_network_errors_temporary(tmp_path: Path) -> None:
     with pytest.raises(ProviderRefusal, match="wrong token"):
         Stage(tmp_path, fault="unauthorized at populate").look(WWW.name)
     with pytest.raises(ProviderTemporary, match="no route"):
@@ -97,7 +97,7 @@ def test_credentials_that_are_refused_are_no_matter_of_time(tmp_path: Path) -> N
         ("ConnectTimeout", None, "temporary"),
     ],
 )
-def test_what_trying_again_cannot_help_is_told_from_the_rest(
+def test_exceptions_are_classified_as_permanent_or_temporary(
     name: str, status: int | None, kind: str
 ) -> None:
     error = type(name, (Exception,), {"response": SimpleNamespace(status_code=status)})
@@ -106,7 +106,7 @@ def test_what_trying_again_cannot_help_is_told_from_the_rest(
     assert raised.value.failed.kind == kind
 
 
-def test_an_exception_that_cannot_be_shown_has_its_type() -> None:
+def test_unprintable_exception_is_reported_by_its_type() -> None:
     class Mute(Exception):
         def __str__(self) -> str:
             raise ValueError

@@ -21,7 +21,7 @@ ORDER = {manner: WRITE_BEHAVIOURS[i:] for i, manner in enumerate(WRITE_BEHAVIOUR
 
 
 @pytest.mark.parametrize("accepted", WRITE_BEHAVIOURS)
-def test_what_is_accepted_covers_what_is_less_dangerous(accepted: WriteBehaviour) -> None:
+def test_accepted_write_behaviour_also_allows_safer_behaviours(accepted: WriteBehaviour) -> None:
     for writer, known in KNOWN.items():
         if known.behaviour is not None and accepted in ORDER[known.behaviour]:
             check_write_behaviour("a.B", writer, {}, accepted)
@@ -30,7 +30,7 @@ def test_what_is_accepted_covers_what_is_less_dangerous(accepted: WriteBehaviour
                 check_write_behaviour("a.B", writer, {}, accepted)
 
 
-def test_a_class_that_nobody_has_read_counts_as_the_worst() -> None:
+def test_unknown_class_is_assumed_to_rewrite_the_whole_zone() -> None:
     where = r"does not know how.*Review Y._apply in the package x;"
     for accepted in ("rrset", "gap"):
         with pytest.raises(ProviderRefusal, match=where):
@@ -38,20 +38,20 @@ def test_a_class_that_nobody_has_read_counts_as_the_worst() -> None:
     check_write_behaviour("x.Y", "x.Y", {}, "zone")
 
 
-def test_a_class_that_reads_nothing_is_never_used() -> None:
+def test_class_that_cannot_read_its_zone_is_always_refused() -> None:
     for accepted in WRITE_BEHAVIOURS:
         with pytest.raises(ProviderRefusal, match="would wipe it"):
             check_write_behaviour("a.B", "octodns_bind.ZoneFileProvider", {}, accepted)
 
 
-def test_a_setting_can_make_a_class_harmless() -> None:
+def test_hetzner_is_accepted_only_with_the_hcloud_backend() -> None:
     hetzner = "octodns_hetzner.HetznerProvider"
     check_write_behaviour(hetzner, hetzner, {"backend": "hcloud"}, "rrset")
     with pytest.raises(ProviderRefusal, match=r'backend = "hcloud" in \[octodns\] avoids this'):
         check_write_behaviour(hetzner, hetzner, {}, "rrset")
 
 
-def test_the_sentence_says_the_danger_and_the_way_to_accept_it() -> None:
+def test_refusal_explains_the_risk_and_the_setting_that_accepts_it() -> None:
     with pytest.raises(ProviderRefusal) as raised:
         check_write_behaviour("octodns_ovh.OvhProvider", "octodns_ovh.OvhProvider", {}, "rrset")
     assert str(raised.value) == (
@@ -70,12 +70,12 @@ def test_the_sentence_says_the_danger_and_the_way_to_accept_it() -> None:
         ("octodns_bind.ZoneFileProvider", "octodns_bind.ZoneFileProvider"),
     ],
 )
-def test_a_class_is_known_by_who_wrote_its_apply(name: str, writer: str) -> None:
+def test_class_is_identified_by_the_class_that_defines_its_apply(name: str, writer: str) -> None:
     assert writer_of(load_class(name)) == writer
     assert writer in KNOWN
 
 
-def test_who_overrides_apply_is_no_longer_known() -> None:
+def test_subclass_that_overrides_apply_is_unknown() -> None:
     base = load_class("octodns_bind.Rfc2136Provider")
     quiet = type("Quiet", (base,), {})
     other = type("Other", (base,), {"_apply": lambda self, plan: None})
@@ -83,7 +83,7 @@ def test_who_overrides_apply_is_no_longer_known() -> None:
     assert writer_of(other) not in KNOWN
 
 
-def test_the_document_names_the_versions_that_were_read() -> None:
+def test_documentation_lists_the_reviewed_package_versions() -> None:
     text = DOCUMENT.read_text()
     for writer, known in KNOWN.items():
         package = writer.partition(".")[0].replace("_", "-")

@@ -36,7 +36,7 @@ from tests.providers.octodns_stage import (
 )
 
 
-async def test_a_worker_ends_when_the_daemon_is_gone(tmp_path: Path) -> None:
+async def test_worker_exits_when_its_stdin_closes(tmp_path: Path) -> None:
     async with prepared(Stage(tmp_path)) as write:
         process = worker_of(write)._process
         assert process.stdin is not None
@@ -45,7 +45,7 @@ async def test_a_worker_ends_when_the_daemon_is_gone(tmp_path: Path) -> None:
             assert await process.wait() == 1
 
 
-async def test_signals_that_are_meant_for_the_daemon_cut_nothing_in_half(tmp_path: Path) -> None:
+async def test_sigterm_and_sigint_do_not_interrupt_a_worker_write(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     async with prepared(stage) as write:
         for number in (signal.SIGTERM, signal.SIGINT):
@@ -53,14 +53,14 @@ async def test_signals_that_are_meant_for_the_daemon_cut_nothing_in_half(tmp_pat
         assert (await write.send()).rrsets == (AFTER,)
 
 
-async def test_secrets_go_in_by_standard_input_alone(tmp_path: Path) -> None:
+async def test_secrets_are_absent_from_worker_command_line_and_environment(tmp_path: Path) -> None:
     async with prepared(Stage(tmp_path, token=SECRET)) as write:
         process = Path(f"/proc/{worker_of(write)._process.pid}")
         for name in ("cmdline", "environ"):
             assert SECRET.encode() not in (process / name).read_bytes()
 
 
-async def test_after_a_failure_the_files_of_the_settings_are_read_again(tmp_path: Path) -> None:
+async def test_settings_files_are_reread_after_a_failure(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     right, stage.settings = stage.settings, {"path": str(tmp_path / "missing")}
     reads: list[object] = []
@@ -94,7 +94,7 @@ async def ask_instead(
     return str(raised.value)
 
 
-async def test_a_timer_of_the_kernel_ends_what_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_hanging_worker_is_killed_by_its_own_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     code = (
         "import signal\n"
         "from dnslb.providers.octodns.worker import Channel, settle\n"
@@ -105,18 +105,18 @@ async def test_a_timer_of_the_kernel_ends_what_hangs(monkeypatch: pytest.MonkeyP
     assert "timed out and was killed" in await ask_instead(monkeypatch, code)
 
 
-async def test_an_answer_to_another_question_is_none(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_response_of_the_wrong_type_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     code = 'print(\'{"type": "Planned"}\')'
     assert "a response of the wrong type" in await ask_instead(monkeypatch, code)
 
 
-async def test_output_without_an_end_of_line_is_no_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_output_without_newline_is_not_a_response(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "exited with code 0 without responding" in await ask_instead(
         monkeypatch, "import sys; sys.stdin.readline(); sys.stdout.write('{}')"
     )
 
 
-async def test_one_that_closes_its_output_and_stays_is_ended(
+async def test_worker_that_closes_stdout_but_keeps_running_is_killed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "CLOSE_S_MAX", 0.1)
@@ -124,7 +124,7 @@ async def test_one_that_closes_its_output_and_stays_is_ended(
     assert "did not respond" in await ask_instead(monkeypatch, code)
 
 
-async def test_a_python_that_cannot_be_started_is_a_sentence(
+async def test_failure_to_start_the_worker_is_a_temporary_error(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(process, "COMMAND", ("/nonexistent/python",))
@@ -132,7 +132,7 @@ async def test_a_python_that_cannot_be_started_is_a_sentence(
         await Worker.start(SecretScrubber((), {}))
 
 
-async def test_only_so_many_processes_run_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_number_of_concurrent_workers_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "COMMAND", ("sh", "-c", 'while read line; do echo "{}"; done'))
     pool = WorkerPool(ProviderClass("a.B", {}), SecretScrubber((), {}))
     jobs = [Job(pool) for _ in range(PROCESSES_MAX + 1)]
@@ -155,7 +155,7 @@ async def test_only_so_many_processes_run_at_once(monkeypatch: pytest.MonkeyPatc
     assert pool.places.borrowed_tokens == 0
 
 
-def test_settings_that_cannot_be_handed_on_are_a_mistake() -> None:
+def test_non_utf8_setting_is_a_config_error_that_hides_the_value() -> None:
     # As an environment variable has it whose bytes are no text.
     with pytest.raises(ConfigError, match="not valid UTF-8") as raised:
         OctodnsProvider("a.B", {"a": [f"{SECRET}\udc80"]}, "o")

@@ -33,7 +33,7 @@ SECRET = 'gehe/im\'s "wort"\\+ä'
         escape(SECRET),
     ],
 )
-def test_a_secret_is_hidden_however_it_is_written(written: str) -> None:
+def test_secret_is_hidden_in_every_encoding(written: str) -> None:
     scrubbed = SecretScrubber([SECRET], {})(f"before {written} after")
     assert HIDDEN in scrubbed
     assert "gehe" not in scrubbed
@@ -51,18 +51,18 @@ def test_a_secret_is_hidden_in_basic_authorization(user: str) -> None:
     assert len(shown[0] + shown[2]) <= 9, "only the user, and a piece of a letter"
 
 
-def test_a_number_may_be_a_secret() -> None:
+def test_numeric_secret_is_hidden() -> None:
     scrub = SecretScrubber([], {"pin": 471147, "timeout": 3600, "on": True})
     assert scrub("pin 471147, timeout 3600, True") == f"pin {HIDDEN}, timeout 3600, True"
 
 
-def test_lines_of_a_long_secret_are_secret_each() -> None:
+def test_each_line_of_a_multiline_secret_is_hidden() -> None:
     key = "-----BEGIN KEY-----\nc2VjcmV0c2VjcmV0\nbW9yZXNlY3JldHM=\n-----END KEY-----"
     scrubbed = SecretScrubber([key], {})("bad line 2: c2VjcmV0c2VjcmV0, then 'bW9yZXNlY3JldHM='")
     assert scrubbed == f"bad line 2: {HIDDEN}, then '{HIDDEN}'"
 
 
-def test_settings_are_secret_unless_their_key_says_otherwise() -> None:
+def test_settings_are_hidden_unless_their_key_is_known_to_be_public() -> None:
     settings = {
         "host": "ns1.example.org",
         "key_file": "/etc/some.key",
@@ -77,11 +77,11 @@ def test_settings_are_secret_unless_their_key_says_otherwise() -> None:
     assert scrub("plainly-written another-one and-a-third") == " ".join([HIDDEN] * 3)
 
 
-def test_a_known_secret_is_hidden_wherever_it_stands_and_however_short() -> None:
+def test_known_secret_is_hidden_even_if_short_or_under_a_public_key() -> None:
     assert SecretScrubber(["ab"], {"host": "ab"})("x ab y") == f"x {HIDDEN} y"
 
 
-def test_of_two_that_overlap_the_longer_goes_first() -> None:
+def test_longer_of_two_overlapping_secrets_is_hidden_first() -> None:
     assert SecretScrubber(["word", "password"], {})("the password") == f"the {HIDDEN}"
 
 
@@ -98,12 +98,12 @@ def test_no_secret_survives(secret: str, words: str) -> None:
 
 
 @given(cut=st.integers(0, len(SECRET) * 3))
-def test_no_end_of_a_secret_survives_a_cut(cut: int) -> None:
+def test_partial_secret_at_start_of_truncated_text_is_hidden(cut: int) -> None:
     scrubbed = SecretScrubber([SECRET], {})((SECRET * 3)[cut:], is_cut=True)
     assert scrubbed.replace(HIDDEN, "") == ""
     assert SecretScrubber([SECRET], {})("words", is_cut=True) == "words"
 
 
-def test_a_sentence_is_one_line_and_cut() -> None:
+def test_to_sentence_collapses_text_to_one_line_and_truncates_it() -> None:
     assert to_sentence("a\n\tb\x1b[31m  c", 80) == "a b [31m c"
     assert to_sentence("x" * 100, 10) == "xxxxxxx..."

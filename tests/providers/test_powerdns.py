@@ -49,7 +49,7 @@ async def write(it: PowerDnsProvider, before: RRset | None, after: RRset | None)
 # ------------------------------------------------------------------------------ a real server
 
 
-async def test_what_a_person_has_switched_off_stays(pdns: Pdns) -> None:
+async def test_disabled_records_and_comments_are_preserved(pdns: Pdns) -> None:
     www = rrset(WWW, "A", *BEFORE.values, "192.0.2.9")
     www["records"][2]["disabled"] = True
     www["comments"] = [{"content": "do not touch", "account": "ops"}]
@@ -62,7 +62,7 @@ async def test_what_a_person_has_switched_off_stays(pdns: Pdns) -> None:
     assert [comment["content"] for comment in kept["comments"]] == ["do not touch"]
 
 
-async def test_all_records_of_a_plan_change_or_none(pdns: Pdns) -> None:
+async def test_plan_is_applied_atomically(pdns: Pdns) -> None:
     new = RRset(RRsetKey("new.example.org", "A"), 60, AFTER.values)
 
     class Overtaken(PowerDns):
@@ -91,7 +91,7 @@ async def test_all_records_of_a_plan_change_or_none(pdns: Pdns) -> None:
         (WWW, rrset(WWW, "LUA", "A \"ifportup(443, {'192.0.2.1'})\""), "the PowerDNS record LUA"),
     ],
 )
-async def test_names_that_are_more_than_addresses_are_refused(
+async def test_names_with_conflicting_record_types_are_refused(
     pdns: Pdns, name: str, record: dict[str, Any], words: str
 ) -> None:
     pdns.add(ZONE, record, MARKER)
@@ -101,14 +101,14 @@ async def test_names_that_are_more_than_addresses_are_refused(
         await write(it, None, RRset(RRsetKey(name, "A"), 60, ("192.0.2.1",)))
 
 
-async def test_a_copied_zone_is_written_elsewhere(pdns: Pdns) -> None:
+async def test_secondary_zone_is_refused(pdns: Pdns) -> None:
     pdns.add(ZONE, kind="Slave", nameservers=[], masters=["127.0.0.9"])
     pdns.change(ZONE, rrset(WWW, "A", "192.0.2.1"))
     with pytest.raises(ProviderRefusal, match="point dnslb at its primary server"):
         await provider(pdns.url).read(ZONE, frozenset({WWW}))
 
 
-async def test_a_serial_that_never_rises_is_said_before_the_start(pdns: Pdns) -> None:
+async def test_primary_zone_without_soa_edit_api_is_reported_as_blocked(pdns: Pdns) -> None:
     pdns.add(ZONE, MARKER, kind="Master")
     it = provider(pdns.url)
     assert (await it.read(ZONE, frozenset({WWW}))).blockers == {}
@@ -117,7 +117,7 @@ async def test_a_serial_that_never_rises_is_said_before_the_start(pdns: Pdns) ->
     assert "pdnsutil set-meta example.org SOA-EDIT-API" in blocker.fix
 
 
-async def test_zones_are_found_whatever_their_names(pdns: Pdns) -> None:
+async def test_zone_with_underscore_and_mixed_case_is_found(pdns: Pdns) -> None:
     pdns.add("_sites.Example.org")
     it = provider(pdns.url)
     assert await it.find_zone("www._sites.example.org") == "_sites.example.org"
@@ -125,7 +125,7 @@ async def test_zones_are_found_whatever_their_names(pdns: Pdns) -> None:
     assert await it.name_servers("_sites.example.org") == ("ns.example.net",)
 
 
-async def test_zones_come_and_go(pdns: Pdns) -> None:
+async def test_created_and_deleted_zones_are_noticed(pdns: Pdns) -> None:
     pdns.add("example.net")
     it = provider(pdns.url)
     with pytest.raises(ProviderRefusal, match=r"has no zone example\.org"):
@@ -137,14 +137,12 @@ async def test_zones_come_and_go(pdns: Pdns) -> None:
         await it.read(ZONE, frozenset({WWW}))
 
 
-async def test_a_server_without_any_zone_is_doubted(pdns: Pdns) -> None:
+async def test_server_without_zones_is_refused_with_url_hint(pdns: Pdns) -> None:
     with pytest.raises(ProviderRefusal, match="has no zones: check --powerdns-url"):
         await provider(pdns.url).find_zone(WWW)
 
 
-async def test_a_key_that_is_refused_is_read_from_its_file_again(
-    pdns: Pdns, tmp_path: Path
-) -> None:
+async def test_rejected_api_key_is_reread_from_its_file(pdns: Pdns, tmp_path: Path) -> None:
     pdns.add(ZONE, MARKER)
     keys = ["an older key"]
     with pytest.raises(ProviderRefusal, match=r"HTTP 401 .*check --powerdns-key"):
@@ -154,7 +152,7 @@ async def test_a_key_that_is_refused_is_read_from_its_file_again(
     assert await it.find_zone(WWW) == ZONE
 
 
-async def test_a_dump_shows_all_but_the_key(pdns: Pdns) -> None:
+async def test_dump_shows_requests_but_not_the_api_key(pdns: Pdns) -> None:
     pdns.add(ZONE, rrset(WWW, "A", *BEFORE.values), MARKER)
     lines: list[str] = []
     await write(provider(pdns.url, dump=lines.append), BEFORE, AFTER)
@@ -226,7 +224,7 @@ HTML = b"<html>gateway</html>"
     ],
     ids=["key", "nothing", "refused", "elsewhere", "trouble", "gateway", "hangs-up", "cut-off"],
 )
-async def test_a_failure_is_never_an_empty_zone_nor_a_write_that_was_done(
+async def test_api_failure_is_never_treated_as_empty_zone_or_successful_write(
     serve: Serve, wrong: bytes, read: type[DnslbError], written: type[DnslbError]
 ) -> None:
     with pytest.raises(read) as raised:
@@ -242,16 +240,16 @@ async def test_a_failure_is_never_an_empty_zone_nor_a_write_that_was_done(
 
 
 @pytest.mark.parametrize("body", [b"", HTML, b"{}", b"[1]", b'[{"name": 1}]', b"[" * 10_000])
-async def test_what_is_no_answer_of_powerdns_says_nothing(serve: Serve, body: bytes) -> None:
+async def test_invalid_response_body_is_a_temporary_error(serve: Serve, body: bytes) -> None:
     with pytest.raises(ProviderTemporary, match="invalid response"):
         await provider(await serve(b"GET", answer(200, body))).find_zone(WWW)
 
 
-async def test_a_write_that_does_not_show_is_not_called_done(serve: Serve) -> None:
+async def test_write_missing_from_read_back_has_unknown_outcome(serve: Serve) -> None:
     with pytest.raises(OutcomeUnknown, match="does not show it yet"):
         await write(provider(await serve(b"PATCH", answer(204))), BEFORE, AFTER)
 
 
-def test_the_key_is_never_sent_in_the_open() -> None:
+def test_plain_http_to_a_remote_host_is_rejected() -> None:
     with pytest.raises(ConfigError, match="use https"):
         PowerDns("http://192.0.2.53:8081", lambda: KEY)

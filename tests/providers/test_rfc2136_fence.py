@@ -88,7 +88,7 @@ async def test_a_marker_is_taken_read_and_reset(named: StartNamed) -> None:
     assert await records(server) == before
 
 
-async def test_what_is_held_already_is_not_written_again(named: StartNamed) -> None:
+async def test_marker_already_owned_is_not_rewritten(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     async with provider_on(server, takes=TOKEN) as provider:
         serial = server.serial(ZONE)
@@ -107,7 +107,7 @@ SUCCESSIONS = [
 
 
 @pytest.mark.parametrize(("held", "token", "follows"), SUCCESSIONS)
-async def test_a_token_is_followed_only_by_a_newer_one(
+async def test_marker_is_replaced_only_by_a_newer_token(
     named: StartNamed, held: FencingToken, token: FencingToken, follows: bool
 ) -> None:
     server = named(NamedZone(ZONE))
@@ -120,7 +120,7 @@ async def test_a_token_is_followed_only_by_a_newer_one(
         assert await markers(server) == shown(token if follows else held)
 
 
-async def test_a_foreign_owner_is_refused_until_a_person_names_it(named: StartNamed) -> None:
+async def test_foreign_owner_is_refused_unless_named_in_takeover(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     async with provider_on(server, takes=FOREIGN) as provider:
         fence = fence_of(provider)
@@ -136,7 +136,7 @@ async def test_a_foreign_owner_is_refused_until_a_person_names_it(named: StartNa
 
 
 @pytest.mark.parametrize("held", [None, TOKEN])
-async def test_of_many_takers_at_once_one_wins(
+async def test_exactly_one_of_many_concurrent_takes_succeeds(
     named: StartNamed, held: FencingToken | None
 ) -> None:
     server = named(NamedZone(ZONE))
@@ -199,7 +199,7 @@ async def test_a_marker_that_changes_after_it_was_read_is_not_overwritten(
 
 
 @pytest.mark.parametrize("rival", [NEXT, NEXT._replace(term=5), FOREIGN])
-async def test_what_a_marker_was_judged_by_is_confirmed_by_taking_it(
+async def test_marker_changed_between_query_and_update_is_reevaluated(
     nursery: trio.Nursery, named: StartNamed, rival: FencingToken
 ) -> None:
     """Somebody takes it between the query and the update: the new one is judged as well."""
@@ -272,7 +272,7 @@ async def test_records_are_read_along_with_the_marker(
     await provider.aclose()
 
 
-async def test_what_stands_nowhere_is_not_read_along_with_the_marker(named: StartNamed) -> None:
+async def test_take_does_not_prefetch_wildcard_or_child_zone_answers(named: StartNamed) -> None:
     """A wildcard answers for one name, another zone has the other one."""
     server = named(NamedZone(ZONE, "* A 192.0.2.7\n"), NamedZone(API, "@ A 192.0.2.8\n"))
     async with provider_on(server) as provider:
@@ -292,9 +292,7 @@ NO_TOKENS = [
 
 
 @pytest.mark.parametrize("texts", NO_TOKENS, ids=["foreign", "empty", "cut", "two"])
-async def test_a_marker_that_is_no_token_is_never_taken_for_none(
-    named: StartNamed, texts: list[str]
-) -> None:
+async def test_invalid_marker_is_not_treated_as_absent(named: StartNamed, texts: list[str]) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
 
     def edit(update: dns.update.UpdateMessage) -> None:
@@ -318,7 +316,7 @@ async def test_a_marker_that_is_no_token_is_never_taken_for_none(
     assert await markers(server) == shown(TOKEN)
 
 
-async def test_an_alias_or_a_cut_at_the_marker_is_refused(named: StartNamed) -> None:
+async def test_cname_or_delegation_at_the_marker_name_is_refused(named: StartNamed) -> None:
     server = named(
         NamedZone(ZONE, "_dnslb CNAME elsewhere.test.\n"),
         NamedZone("example.net", "_dnslb NS elsewhere.test.\n"),
@@ -346,7 +344,7 @@ async def test_a_policy_without_the_marker_says_which_grant_is_missing(named: St
             await fence_of(provider).take(ZONE, TOKEN)
 
 
-async def test_the_fence_of_signed_zones_is_read_as_it_is(named: StartNamed) -> None:
+async def test_marker_in_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None:
     options = POLICY + " dnssec-policy default; inline-signing yes;"
     server = named(NamedZone(ZONE, "", options))
     async with provider_on(server) as provider:
@@ -356,7 +354,7 @@ async def test_the_fence_of_signed_zones_is_read_as_it_is(named: StartNamed) -> 
             assert await fence_of(provider).read(ZONE) == token
 
 
-async def test_a_server_that_ends_while_the_fence_is_taken_leaves_it_open(
+async def test_lost_response_to_marker_update_has_unknown_outcome(
     mock_time: None, nursery: trio.Nursery, named: StartNamed
 ) -> None:
     """The answer to the marker's update is lost between named and us; named has carried it out."""
@@ -375,7 +373,7 @@ async def test_a_server_that_ends_while_the_fence_is_taken_leaves_it_open(
     assert await markers(server) == shown(TOKEN)
 
 
-async def test_a_server_that_is_away_is_no_absent_marker(named: StartNamed) -> None:
+async def test_unreachable_server_is_an_error_not_an_absent_marker(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     async with provider_on(server, takes=TOKEN) as provider:
         await trio.to_thread.run_sync(server.stop)
@@ -384,14 +382,16 @@ async def test_a_server_that_is_away_is_no_absent_marker(named: StartNamed) -> N
                 await work
 
 
-def test_an_owner_id_that_fits_into_no_marker_is_refused_at_once() -> None:
+def test_empty_or_overlong_owner_id_is_rejected_at_construction() -> None:
     for owner_id in ("", "x" * 200):
         with pytest.raises(InvalidValue):
             Rfc2136Provider(("127.0.0.1", 53), KEY, owner_id)
         Rfc2136Provider(("127.0.0.1", 53), KEY, owner_id, ownership=False)
 
 
-async def test_a_zone_that_is_not_here_has_no_fence(named: StartNamed) -> None:
+async def test_fence_operations_fail_for_a_zone_the_server_does_not_serve(
+    named: StartNamed,
+) -> None:
     async with provider_on(named(NamedZone(ZONE))) as provider:
         for work in (
             fence_of(provider).read("example.net"),

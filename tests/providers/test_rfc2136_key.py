@@ -78,7 +78,7 @@ def test_slashes_within_a_secret_are_no_comment() -> None:
         ("algorithm", "algorithm hmac-sha256; algorithm", "exactly one key"),
     ],
 )
-def test_damaged_key_gets_a_sentence_without_the_secret(
+def test_malformed_key_error_names_the_file_but_not_the_secret(
     old: str, new: str, expected: str, tmp_path: Path
 ) -> None:
     file = tmp_path / "tsig.key"
@@ -96,7 +96,7 @@ def test_damaged_key_gets_a_sentence_without_the_secret(
         chain = chain.__cause__
 
 
-def test_file_that_cannot_be_a_key_is_named(tmp_path: Path) -> None:
+def test_missing_or_unusable_key_file_is_a_config_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="No such file"):
         load_key(tmp_path / "missing")
     with pytest.raises(ConfigError, match="directory"):
@@ -136,7 +136,7 @@ acl:
 """
 
 
-def test_knot_has_keys_in_its_own_form(tmp_path: Path) -> None:
+def test_key_in_knot_format_is_loaded(tmp_path: Path) -> None:
     path = tmp_path / "knot.conf"
     path.write_text(KNOT)
     assert load_key(path) == TsigKey("dnslb-key", "hmac-sha512", b"nobody may see this")
@@ -150,7 +150,9 @@ def test_knot_has_keys_in_its_own_form(tmp_path: Path) -> None:
         (SECRET, f"{SECRET}?", "is not base64"),
     ],
 )
-def test_a_key_of_knot_that_cannot_be_used(tmp_path: Path, old: str, new: str, told: str) -> None:
+def test_invalid_knot_key_is_rejected_without_showing_the_secret(
+    tmp_path: Path, old: str, new: str, told: str
+) -> None:
     path = tmp_path / "knot.conf"
     path.write_text(KNOT.replace(old, new))
     with pytest.raises(ConfigError, match=told) as raised:

@@ -50,7 +50,7 @@ def peer(mock_time: None, nursery: trio.Nursery) -> Peer:
     return Peer(nursery)
 
 
-async def test_one_connection_serves_one_after_the_other(peer: Peer) -> None:
+async def test_sequential_queries_reuse_one_connection(peer: Peer) -> None:
     link = peer.link()
     for _ in range(5):
         assert (await link.ask(ASK)).rcode == dns.rcode.NOERROR
@@ -60,7 +60,7 @@ async def test_one_connection_serves_one_after_the_other(peer: Peer) -> None:
     assert (peer.open, link.idle) == (0, 0)
 
 
-async def test_an_answer_may_come_in_pieces(peer: Peer) -> None:
+async def test_fragmented_response_is_reassembled(peer: Peer) -> None:
     peer.behave = answer_in_pieces
     link = peer.link()
     await link.ask(ASK)
@@ -69,7 +69,7 @@ async def test_an_answer_may_come_in_pieces(peer: Peer) -> None:
     await link.aclose()
 
 
-async def test_what_the_server_closed_meanwhile_is_asked_again_elsewhere(peer: Peer) -> None:
+async def test_query_is_retried_on_new_connection_if_server_closed_the_idle_one(peer: Peer) -> None:
     peer.behave = answer_and_close
     link = peer.link()
     await link.ask(ASK)
@@ -82,7 +82,7 @@ async def test_what_the_server_closed_meanwhile_is_asked_again_elsewhere(peer: P
     ("behave", "rests_s", "is_lively"),
     [(answer, 0.0, True), (answer, ASSUME_ALIVE_S, False), (answer_and_close, 0.0, False)],
 )
-async def test_a_connection_is_lively_soon_after_an_answer(
+async def test_connection_is_assumed_alive_shortly_after_a_response(
     peer: Peer, behave: Behave, rests_s: float, is_lively: bool
 ) -> None:
     peer.behave, peer.pair = behave, socket_stream_pair
@@ -95,7 +95,7 @@ async def test_a_connection_is_lively_soon_after_an_answer(
     await link.aclose()
 
 
-async def test_what_ends_on_a_new_connection_is_not_asked_for_ever(peer: Peer) -> None:
+async def test_query_that_fails_on_a_new_connection_is_not_retried(peer: Peer) -> None:
     peer.behave = close
     link = peer.link()
     with pytest.raises(ProviderTemporary, match="gave no answer: it closed the connection"):
@@ -103,7 +103,7 @@ async def test_what_ends_on_a_new_connection_is_not_asked_for_ever(peer: Peer) -
     assert (peer.connects, link.idle) == (1, 0)
 
 
-async def test_a_connection_that_rested_too_long_is_not_used(peer: Peer) -> None:
+async def test_connection_idle_for_too_long_is_not_reused(peer: Peer) -> None:
     link = peer.link()
     await link.ask(ASK)
     await trio.sleep(IDLE_S_MAX - 1)
@@ -129,7 +129,7 @@ async def test_an_update_is_never_sent_twice(peer: Peer, worn: bool) -> None:
     assert (peer.updates, peer.connects, link.idle) == (1, 1, 0)
 
 
-async def test_an_update_without_an_answer_is_unknown_after_its_time(peer: Peer) -> None:
+async def test_update_that_times_out_has_unknown_outcome(peer: Peer) -> None:
     peer.behave = keep_silent
     link = peer.link()
     began = trio.current_time()
@@ -140,7 +140,7 @@ async def test_an_update_without_an_answer_is_unknown_after_its_time(peer: Peer)
     assert (peer.updates, link.idle) == (1, 0)
 
 
-async def test_a_question_without_an_answer_ends_in_time(peer: Peer) -> None:
+async def test_query_without_response_times_out(peer: Peer) -> None:
     peer.behave = keep_silent
     link = peer.link()
     began = trio.current_time()
@@ -151,9 +151,7 @@ async def test_a_question_without_an_answer_ends_in_time(peer: Peer) -> None:
 
 
 @pytest.mark.parametrize("method", ["ask", "send"])
-async def test_what_was_cancelled_in_the_middle_leaves_no_half_used_connection(
-    peer: Peer, method: str
-) -> None:
+async def test_connection_of_a_cancelled_query_is_discarded(peer: Peer, method: str) -> None:
     link = peer.link()
     await link.ask(ASK)
     peer.behave = keep_silent
@@ -171,7 +169,7 @@ async def test_what_was_cancelled_in_the_middle_leaves_no_half_used_connection(
     await link.aclose()
 
 
-async def test_what_is_left_over_is_not_taken_for_the_next_answer(peer: Peer) -> None:
+async def test_leftover_data_is_not_mistaken_for_the_next_response(peer: Peer) -> None:
     peer.behave = answer_twice
     link = peer.link()
     for _ in range(3):
@@ -186,7 +184,9 @@ LIES: list[Behave] = [
 
 
 @pytest.mark.parametrize("behave", LIES, ids=["another id", "no response"])
-async def test_what_may_be_anybodys_answer_is_dropped(peer: Peer, behave: Behave) -> None:
+async def test_response_that_does_not_match_the_request_is_discarded(
+    peer: Peer, behave: Behave
+) -> None:
     peer.behave = behave
     link = peer.link()
     with pytest.raises(ProviderTemporary, match="it does not match the request"):
@@ -202,7 +202,7 @@ async def raw(data: bytes, peer: Peer, stream: trio.abc.Stream, wire: bytes) -> 
 
 
 @pytest.mark.parametrize("data", [b"", b"x", b"\0" * 12, b"\xff" * 300])
-async def test_garbage_is_no_answer(peer: Peer, data: bytes) -> None:
+async def test_malformed_response_is_discarded(peer: Peer, data: bytes) -> None:
     peer.behave = partial(raw, data)
     link = peer.link()
     with pytest.raises(ProviderTemporary, match="Discarded an untrusted response"):
@@ -237,7 +237,7 @@ async def test_unsigned_notauth_is_reported_as_a_rejected_key(peer: Peer) -> Non
         await link.ask(ASK)
 
 
-async def test_an_answer_counts_only_with_the_keys_signature(peer: Peer) -> None:
+async def test_response_is_accepted_only_with_a_valid_signature(peer: Peer) -> None:
     link, peer.key = peer.link(KEY), KEY
     assert (await link.ask(ASK)).signed_at
     for behave, why in (
@@ -254,7 +254,7 @@ async def test_an_answer_counts_only_with_the_keys_signature(peer: Peer) -> None
     assert link.idle == 0
 
 
-async def test_a_signature_by_another_secret_is_none(peer: Peer) -> None:
+async def test_response_signed_with_another_secret_is_discarded(peer: Peer) -> None:
     async def forge(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         await stream.send_all(response(wire, KEY, signed_by=OTHER))
 
@@ -263,7 +263,7 @@ async def test_a_signature_by_another_secret_is_none(peer: Peer) -> None:
         await peer.link(KEY).ask(ASK)
 
 
-async def test_a_refused_key_leaves_open_what_became_of_an_update(peer: Peer) -> None:
+async def test_badkey_response_to_an_update_has_unknown_outcome(peer: Peer) -> None:
     """That refusal carries no signature, so it proves nothing about what was sent before."""
     link, peer.key = peer.link(KEY), KEY
     peer.behave = say(tsig_error=dns.rcode.BADKEY)
@@ -274,7 +274,7 @@ async def test_a_refused_key_leaves_open_what_became_of_an_update(peer: Peer) ->
             await checkout.send(link.sign(UPDATE))
 
 
-async def test_a_server_that_takes_no_connection_is_unreachable_in_time(mock_time: None) -> None:
+async def test_connect_timeout_is_reported_as_unreachable(mock_time: None) -> None:
     async def connect(host: str, port: int) -> trio.abc.Stream:
         await trio.sleep_forever()
         raise AssertionError

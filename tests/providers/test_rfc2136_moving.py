@@ -42,7 +42,7 @@ async def values(provider: Rfc2136Provider) -> list[str]:
     return [value for rrset in reading.rrsets.values() for value in rrset.values]
 
 
-async def test_readings_come_from_where_the_zone_is_now(
+async def test_reads_use_the_new_server_after_a_server_change(
     moving: Rfc2136Provider, servers: Servers
 ) -> None:
     assert await values(moving) == ["192.0.2.1"]
@@ -51,7 +51,7 @@ async def test_readings_come_from_where_the_zone_is_now(
     assert moving.server == servers[1].address
 
 
-async def test_what_ends_after_the_change_is_not_known(
+async def test_read_that_spans_a_server_or_key_change_is_a_temporary_error(
     moving: Rfc2136Provider, servers: Servers
 ) -> None:
     async def read_during(server: Named, key: TsigKey) -> None:
@@ -65,7 +65,7 @@ async def test_what_ends_after_the_change_is_not_known(
         await read_during(servers[1], replace(KEY, secret=b"x" * 32))
 
 
-async def test_a_refused_key_is_read_again(named: StartNamed, tmp_path: Path) -> None:
+async def test_rejected_key_is_reread_from_its_file(named: StartNamed, tmp_path: Path) -> None:
     """`named` has another one since its restart."""
     server, file = named(NamedZone(ZONE, "www A 192.0.2.1\n")), tmp_path / "key"
     old = replace(KEY, secret=b"the secret before")
@@ -92,7 +92,7 @@ async def test_a_refused_key_is_read_again(named: StartNamed, tmp_path: Path) ->
     await provider.aclose()
 
 
-async def test_a_key_without_a_right_is_compared_with_its_file(
+async def test_denied_update_advises_reload_if_the_key_file_has_changed(
     named: StartNamed, tmp_path: Path
 ) -> None:
     """A rotation: the server still knows the old key, and takes addresses from the new one only."""
@@ -119,7 +119,7 @@ async def test_a_key_without_a_right_is_compared_with_its_file(
     await provider.aclose()
 
 
-async def test_a_write_that_was_prepared_before_the_change_is_not_sent(
+async def test_write_prepared_before_a_server_change_is_not_sent(
     moving: Rfc2136Provider, servers: Servers
 ) -> None:
     reading = await moving.read(ZONE, frozenset({WWW}))
@@ -133,7 +133,7 @@ async def test_a_write_that_was_prepared_before_the_change_is_not_sent(
     assert [server.records(ZONE) for server in servers] == before
 
 
-async def test_an_update_that_is_answered_after_the_change_is_unknown(
+async def test_update_that_spans_a_server_change_has_unknown_outcome(
     nursery: trio.Nursery,
 ) -> None:
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:

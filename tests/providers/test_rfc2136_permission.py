@@ -23,7 +23,7 @@ BUT_ONE = (
 )
 
 
-async def test_hundreds_of_names_are_judged_and_nothing_changes(named: StartNamed) -> None:
+async def test_permission_check_of_hundreds_of_names_changes_nothing(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, "n7 A 192.0.2.7\n", ALL))
     before = server.serial(ZONE), server.records(ZONE)
     provider = Rfc2136Provider(server.address, KEY, "tests")
@@ -46,7 +46,9 @@ async def test_the_one_name_that_is_denied_is_found(named: StartNamed) -> None:
     await provider.aclose()
 
 
-async def test_what_is_asked_is_void_twice(nursery: trio.Nursery) -> None:
+async def test_permission_check_is_a_no_op_even_if_server_ignores_prerequisites(
+    nursery: trio.Nursery,
+) -> None:
     """A server that ignores prerequisites changes nothing either, and is found out."""
 
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:

@@ -70,7 +70,7 @@ SUB = "www.sub A 192.0.2.5\n"
 
 @pytest.mark.parametrize("scan", [False, True], ids=["asked", "transferred"])
 @pytest.mark.parametrize("records", [CUT, CUT.replace("a.cut", "b.cut"), SUB + "sub NS x.test.\n"])
-async def test_one_name_that_went_elsewhere_does_not_hold_up_the_others(
+async def test_name_moved_to_another_zone_does_not_block_other_names(
     named: StartNamed, records: str, scan: bool
 ) -> None:
     """BIND would take the address of such a name, and then not answer with it."""
@@ -96,7 +96,7 @@ async def test_one_name_that_went_elsewhere_does_not_hold_up_the_others(
     await provider.aclose()
 
 
-async def test_name_that_came_back_is_written_again(named: StartNamed) -> None:
+async def test_name_is_writable_again_after_its_delegation_is_removed(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, CUT))
     provider = provider_of(server)
     await fence_of(provider).take(ZONE, TOKEN)
@@ -129,7 +129,7 @@ async def test_zone_of_an_alias_is_that_of_its_own_name(named: StartNamed) -> No
     await provider.aclose()
 
 
-async def test_zone_that_refuses_our_queries_is_not_missing(named: StartNamed) -> None:
+async def test_refused_query_is_an_error_not_a_missing_zone(named: StartNamed) -> None:
     options = POLICY + ' allow-query { key "admin-key."; };'
     provider = provider_of(named(NamedZone(ZONE, "", options)))
     with pytest.raises(ProviderRefusal, match="'allow-query'"):
@@ -156,7 +156,7 @@ async def test_frozen_zone_can_still_be_read(named: StartNamed) -> None:
     assert set(reading.rrsets) == {RRsetKey(WWW, "A")}
 
 
-async def test_inline_signed_zone_is_read_as_it_is_and_not_as_it_was(named: StartNamed) -> None:
+async def test_inline_signed_zone_is_never_read_stale(named: StartNamed) -> None:
     options = POLICY + " dnssec-policy default; inline-signing yes;"
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n", options))
     provider = provider_of(server)
@@ -184,7 +184,7 @@ async def test_inline_signed_zone_is_read_as_it_is_and_not_as_it_was(named: Star
         (TsigKey("dnslb-key", "hmac-sha512", KEY.secret), ProviderRefusal, "does not know the key"),
     ],
 )
-async def test_wrong_key_is_called_by_name(
+async def test_error_for_wrong_key_names_the_cause(
     named: StartNamed, key: TsigKey, error: type[ProviderError], sentence: str
 ) -> None:
     provider = Rfc2136Provider(named(NamedZone(ZONE)).address, key, "tests")

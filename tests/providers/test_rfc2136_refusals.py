@@ -64,7 +64,7 @@ def manner(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.usefixtures("manner")
-async def test_a_zone_that_is_not_here(named: StartNamed) -> None:
+async def test_update_to_unserved_zone_is_refused_with_server_hint(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     async with provider_on(server) as provider:
         plan = blind_plan("example.net", a("www.example.net", "192.0.2.2"), None)
@@ -72,7 +72,7 @@ async def test_a_zone_that_is_not_here(named: StartNamed) -> None:
         await assert_refused(server, deed, ProviderRefusal, "example.net (NOTAUTH)", "-bind-server")
 
 
-async def test_no_key_where_one_is_wanted(named: StartNamed) -> None:
+async def test_refused_unsigned_update_suggests_a_key_file(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, None, ownership=False) as provider:
         await assert_refused(
@@ -84,7 +84,7 @@ async def test_no_key_where_one_is_wanted(named: StartNamed) -> None:
         )
 
 
-async def test_an_address_that_may_write_needs_no_key(named: StartNamed) -> None:
+async def test_update_allowed_by_source_address_needs_no_key(named: StartNamed) -> None:
     options = f"allow-update {{ {HOST}; key admin-key.; }};"
     async with provider_on(named(NamedZone(ZONE, WWW_RECORD, options)), None, takes=TOKEN) as it:
         await write(it, AFTER)
@@ -92,7 +92,7 @@ async def test_an_address_that_may_write_needs_no_key(named: StartNamed) -> None
 
 
 @pytest.mark.usefixtures("manner")
-async def test_a_zone_without_updates(named: StartNamed) -> None:
+async def test_refusal_by_static_zone_suggests_an_update_policy(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD, ""))
     async with provider_on(server) as provider:
         policy = 'update-policy { grant "dnslb-key." zonesub A AAAA;'
@@ -101,7 +101,7 @@ async def test_a_zone_without_updates(named: StartNamed) -> None:
 
 
 @pytest.mark.usefixtures("manner")
-async def test_a_name_that_is_not_granted(named: StartNamed) -> None:
+async def test_refusal_for_ungranted_name_suggests_the_missing_grant(named: StartNamed) -> None:
     options = POLICY.replace("zonesub A AAAA", f"name api.{ZONE} A AAAA")
     server = named(NamedZone(ZONE, WWW_RECORD, options))
     async with provider_on(server, takes=TOKEN) as provider:
@@ -119,7 +119,9 @@ async def test_a_name_that_is_not_granted(named: StartNamed) -> None:
 
 @pytest.mark.usefixtures("manner")
 @pytest.mark.parametrize("ignores", [False, True])
-async def test_a_name_that_is_no_host(named: StartNamed, ignores: bool) -> None:
+async def test_invalid_hostname_is_refused_unless_check_names_is_ignored(
+    named: StartNamed, ignores: bool
+) -> None:
     options = POLICY + (" check-names ignore;" if ignores else "")
     server, odd = named(NamedZone(ZONE, WWW_RECORD, options)), a(f"my_app.{ZONE}", "192.0.2.1")
     async with provider_on(server, takes=TOKEN) as provider:
@@ -132,7 +134,7 @@ async def test_a_name_that_is_no_host(named: StartNamed, ignores: bool) -> None:
 
 
 @pytest.mark.usefixtures("manner")
-async def test_a_name_that_is_no_host_is_not_blamed_for_another(named: StartNamed) -> None:
+async def test_missing_grant_is_not_misattributed_to_an_invalid_hostname(named: StartNamed) -> None:
     odd = a(f"my_app.{ZONE}", "192.0.2.1")
     options = POLICY.replace("zonesub A AAAA", f"name {odd.key.name} A AAAA")
     server = named(NamedZone(ZONE, "", f"{options} check-names ignore;"))
@@ -142,7 +144,7 @@ async def test_a_name_that_is_no_host_is_not_blamed_for_another(named: StartName
 
 
 @pytest.mark.usefixtures("manner")
-async def test_a_frozen_zone(named: StartNamed) -> None:
+async def test_refusal_by_frozen_zone_suggests_rndc_thaw(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, takes=TOKEN) as provider:
         server.rndc("freeze", ZONE)
@@ -152,7 +154,7 @@ async def test_a_frozen_zone(named: StartNamed) -> None:
         await write(provider, AFTER)
 
 
-async def test_a_zone_that_is_frozen_at_the_last_moment(named: StartNamed) -> None:
+async def test_zone_frozen_after_prepare_suggests_rndc_thaw(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, takes=TOKEN) as provider:
         prepared = await provider.prepare(blind_plan(), TOKEN)
@@ -162,7 +164,7 @@ async def test_a_zone_that_is_frozen_at_the_last_moment(named: StartNamed) -> No
 
 
 @pytest.mark.usefixtures("manner")
-async def test_an_rrset_with_more_records_than_bind_takes(named: StartNamed) -> None:
+async def test_oversized_rrset_is_refused_with_max_records_per_type_hint(named: StartNamed) -> None:
     """A refusal, so that the name is found out and the others of its zone go on."""
     server = named(NamedZone(ZONE, WWW_RECORD))
     many = a(WWW, *(f"10.0.0.{i}" for i in range(101)))
@@ -174,7 +176,7 @@ async def test_an_rrset_with_more_records_than_bind_takes(named: StartNamed) -> 
 
 
 @pytest.mark.usefixtures("manner")
-async def test_a_name_outside_the_zone(named: StartNamed) -> None:
+async def test_notzone_error_says_the_name_is_outside_the_zone(named: StartNamed) -> None:
     """No plan can hold one; should the zone be cut otherwise some day, this is what is said."""
     server = named(NamedZone(ZONE))
     link = ServerLink(Server(*server.address, KEY))
@@ -201,7 +203,7 @@ async def wait_served(provider: Rfc2136Provider) -> None:
 
 
 @pytest.mark.usefixtures("manner")
-async def test_a_secondary(named: StartNamed) -> None:
+async def test_update_to_a_secondary_is_refused(named: StartNamed) -> None:
     primary = named(NamedZone(ZONE, WWW_RECORD))
     options = f"primaries {{ {HOST} port {primary.port} key dnslb-key.; }};"
     server = named(NamedZone(ZONE, "", options, kind="secondary"))
@@ -211,7 +213,7 @@ async def test_a_secondary(named: StartNamed) -> None:
             await assert_refused(server, deed, ProviderRefusal, "primary", "secondary")
 
 
-async def test_a_secondary_that_forwards_is_as_good_as_its_primary(named: StartNamed) -> None:
+async def test_update_through_a_forwarding_secondary_succeeds(named: StartNamed) -> None:
     primary = named(NamedZone(ZONE, WWW_RECORD))
     options = (
         f"primaries {{ {HOST} port {primary.port} key dnslb-key.; }};"
@@ -245,7 +247,9 @@ KEYS = [
 
 @pytest.mark.parametrize("act", ACTS.values(), ids=ACTS)
 @pytest.mark.parametrize(("key", "sentence"), KEYS, ids=["name", "algorithm", "secret"])
-async def test_a_wrong_key(named: StartNamed, key: TsigKey, sentence: str, act: Act) -> None:
+async def test_wrong_key_is_refused_with_its_cause(
+    named: StartNamed, key: TsigKey, sentence: str, act: Act
+) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, key) as provider:
         await assert_refused(server, act(provider), ProviderRefusal, sentence, "same")
@@ -253,7 +257,9 @@ async def test_a_wrong_key(named: StartNamed, key: TsigKey, sentence: str, act: 
 
 @pytest.mark.parametrize("act", ACTS.values(), ids=ACTS)
 @pytest.mark.parametrize("wall", [-400.0, 400.0])
-async def test_a_clock_that_is_wrong(named: StartNamed, wall: float, act: Act) -> None:
+async def test_clock_skew_is_a_temporary_error_that_suggests_ntp(
+    named: StartNamed, wall: float, act: Act
+) -> None:
     server = named(NamedZone(ZONE, WWW_RECORD))
     async with provider_on(server, clock=ShiftedClock(wall=wall)) as provider:
         await assert_refused(
@@ -261,7 +267,7 @@ async def test_a_clock_that_is_wrong(named: StartNamed, wall: float, act: Act) -
         )
 
 
-async def test_a_clock_that_is_set_after_the_preparation(named: StartNamed) -> None:
+async def test_clock_jump_after_prepare_fails_only_later_requests(named: StartNamed) -> None:
     """What was signed before counts; what comes afterwards does not."""
     server = named(NamedZone(ZONE, WWW_RECORD))
     clock = ShiftedClock()
@@ -280,7 +286,7 @@ SERVER = Server("ns.test", 53, KEY)
 
 
 @pytest.mark.parametrize("rcode", [r for r in dns.rcode.Rcode if r != dns.rcode.NOERROR])
-def test_every_rcode_is_an_error_with_a_sentence(rcode: dns.rcode.Rcode) -> None:
+def test_error_for_every_rcode_names_the_server_and_zone(rcode: dns.rcode.Rcode) -> None:
     for server in (SERVER, Server("2001:db8::1", 5353, None)):
         for error in (
             query_error(server, ZONE, rcode),
@@ -294,7 +300,7 @@ def test_every_rcode_is_an_error_with_a_sentence(rcode: dns.rcode.Rcode) -> None
 
 
 @pytest.mark.parametrize("rcode", [r for r in dns.rcode.Rcode if 0 < r < 16])
-async def test_no_rcode_is_taken_for_done_or_for_empty(
+async def test_error_rcode_is_never_treated_as_success_or_empty_result(
     mock_time: None, nursery: trio.Nursery, rcode: dns.rcode.Rcode
 ) -> None:
     peer = Peer(nursery, say(rcode=rcode))
@@ -312,7 +318,7 @@ async def test_no_rcode_is_taken_for_done_or_for_empty(
     await provider.aclose()
 
 
-async def test_an_answer_that_is_lost_leaves_the_outcome_open(
+async def test_lost_update_response_has_unknown_outcome(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
     silent = say(rcode=dns.rcode.NOERROR)

@@ -37,7 +37,7 @@ def shown(error: BaseException) -> str:
     return "".join(told.format())
 
 
-def test_no_repr_shows_it() -> None:
+def test_secret_is_absent_from_reprs() -> None:
     server = Server("ns.test", 53, WRONG)
     link = ServerLink(server)
     provider = Rfc2136Provider(("ns.test", 53), WRONG, "tests")
@@ -50,13 +50,13 @@ def test_no_repr_shows_it() -> None:
         assert_silent(f"{value!r} {value!s} {value}")
 
 
-def test_no_request_shows_it() -> None:
+def test_secret_is_absent_from_requests() -> None:
     request = sign(query(ZONE, "SOA", 7), WRONG.signer, 0.0)
     assert SECRET not in request.wire
     assert_silent(repr(request))
 
 
-async def test_no_error_and_no_log_shows_it(
+async def test_secret_is_absent_from_errors_and_logs(
     named: StartNamed, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"), zone_defaults="")
@@ -86,7 +86,7 @@ async def test_no_error_and_no_log_shows_it(
     [close, keep_silent, say(id_change=1), say(signed_by=KEY), say(tsig_error=17)],
     ids=["close", "silent", "id", "signature", "key"],
 )
-async def test_no_broken_exchange_shows_it(
+async def test_secret_is_absent_from_errors_of_failed_exchanges(
     mock_time: None, nursery: trio.Nursery, behave: Behave
 ) -> None:
     peer = Peer(nursery, behave, WRONG)

@@ -110,7 +110,7 @@ async def record(server: Named, key: TsigKey | None = KEY) -> Recorded:
     return Recorded(request, messages)
 
 
-async def test_a_part_of_a_transfer_is_never_taken_for_the_whole(named: StartNamed) -> None:
+async def test_partial_transfer_is_never_accepted_as_complete(named: StartNamed) -> None:
     recorded = await record(named(NamedZone(ZONE, SMALLER)))
     messages = recorded.messages
     assert len(messages) > 3
@@ -136,7 +136,7 @@ async def test_no_changed_byte_goes_unnoticed(named: StartNamed) -> None:
             recorded.read(damaged)
 
 
-async def test_an_unsigned_transfer_does_not_count_where_there_is_a_key(named: StartNamed) -> None:
+async def test_unsigned_transfer_is_rejected_when_a_key_is_configured(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, RECORDS), zone_defaults="allow-transfer { any; };")
     recorded = await record(server, key=None)
     assert recorded.read(recorded.messages).done
@@ -145,7 +145,7 @@ async def test_an_unsigned_transfer_does_not_count_where_there_is_a_key(named: S
         recorded.read(recorded.messages)
 
 
-async def test_a_transfer_whose_end_is_not_signed_does_not_count(named: StartNamed) -> None:
+async def test_transfer_with_unsigned_last_message_is_rejected(named: StartNamed) -> None:
     recorded = await record(named(NamedZone(ZONE, SMALLER)))
     *before, last = recorded.messages
     bare = last[:10] + b"\0\0" + last[12 : last.rindex(b"\x09dnslb-key\0")]
@@ -192,7 +192,9 @@ HOST = f"n1.{ZONE}. A 192.0.2.1"
         ([[SOA, HOST, SOA], [HOST]], "followed the final SOA"),
     ],
 )
-def test_what_is_no_transfer_of_one_version_is_refused(sections: list[list[str]], why: str) -> None:
+def test_transfer_of_invalid_structure_or_mixed_versions_is_rejected(
+    sections: list[list[str]], why: str
+) -> None:
     request = Request(query(ZONE, "AXFR", 7))
     with pytest.raises(BadMessage, match=why):
         Recorded(request, []).read(made(*sections, request=request))
@@ -243,7 +245,9 @@ def test_a_malformed_message_is_dropped(damage: object) -> None:
 # ------------------------------------------------------------------------------- on the wire
 
 
-async def test_a_transfer_that_is_cut_off_says_so(mock_time: None, nursery: trio.Nursery) -> None:
+async def test_truncated_transfer_reports_the_closed_connection(
+    mock_time: None, nursery: trio.Nursery
+) -> None:
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         (message,) = made([SOA, HOST], request=Request(wire))
         await stream.send_all(len(message).to_bytes(2, "big") + message)
@@ -254,9 +258,7 @@ async def test_a_transfer_that_is_cut_off_says_so(mock_time: None, nursery: trio
         await read_by_axfr(link, ZONE, asked_for([NAMES[1]]))
 
 
-async def test_a_transfer_that_trickles_ends_in_time(
-    mock_time: None, nursery: trio.Nursery
-) -> None:
+async def test_slow_transfer_times_out(mock_time: None, nursery: trio.Nursery) -> None:
     async def behave(peer: Peer, stream: trio.abc.Stream, wire: bytes) -> None:
         first, more = made([SOA], [HOST], request=Request(wire))
         while True:
@@ -297,7 +299,7 @@ def transfers(server: Named) -> int:
 
 
 @pytest.mark.parametrize("scan", [False, True])
-async def test_many_names_are_one_transfer(named: StartNamed, scan: bool) -> None:
+async def test_reading_many_names_uses_one_transfer(named: StartNamed, scan: bool) -> None:
     server = named(NamedZone(ZONE, RECORDS))
     async with provider_on(server) as provider:
         names = NAMES[:500]
@@ -308,7 +310,7 @@ async def test_many_names_are_one_transfer(named: StartNamed, scan: bool) -> Non
     assert whole.rrsets == {key: rrset for part in parts for key, rrset in part.rrsets.items()}
 
 
-async def test_a_transfer_of_a_copy_that_lags_behind_is_corrected(
+async def test_stale_transfer_is_corrected(
     named: StartNamed, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As that of an inline-signed zone may be, or of a secondary that forwards updates."""
@@ -329,7 +331,7 @@ async def test_a_transfer_of_a_copy_that_lags_behind_is_corrected(
     assert len(reading.rrsets) == 2 * 50 - 1
 
 
-async def test_a_refused_transfer_is_said_once_and_done_without(
+async def test_refused_transfer_is_logged_once_and_falls_back_to_queries(
     named: StartNamed, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = named(NamedZone(ZONE, RECORDS), zone_defaults=NO_TRANSFER)
@@ -349,7 +351,9 @@ async def test_a_refused_transfer_is_said_once_and_done_without(
     assert "queried individually" in said
 
 
-async def test_a_zone_too_large_for_the_names_is_asked_instead(named: StartNamed) -> None:
+async def test_few_names_in_a_large_zone_are_queried_instead_of_transferred(
+    named: StartNamed,
+) -> None:
     names = frozenset(NAMES[:TRANSFER_NAMES_MIN])
     server = named(NamedZone(ZONE, RECORDS))
     size = sum(map(len, (await record(server)).messages))
@@ -362,7 +366,7 @@ async def test_a_zone_too_large_for_the_names_is_asked_instead(named: StartNamed
     assert transfers(server) == before + 1
 
 
-async def test_a_scan_shows_what_is_there_now(named: StartNamed) -> None:
+async def test_scan_returns_current_records(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, SMALL))
     async with provider_on(server) as provider:
         names = frozenset(NAMES[:50])

@@ -84,7 +84,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("quick")
-async def test_changes_by_others_are_told_and_our_own_are_not(named: StartNamed) -> None:
+async def test_external_changes_are_reported_and_own_changes_are_not(named: StartNamed) -> None:
     server, news = named(NamedZone(ZONE, "www A 192.0.2.1\n")), News()
 
     async def read(provider: Rfc2136Provider) -> None:
@@ -116,7 +116,7 @@ async def test_changes_by_others_are_told_and_our_own_are_not(named: StartNamed)
 
 
 @pytest.mark.usefixtures("quick")
-async def test_a_zone_that_the_server_no_longer_has_is_told(named: StartNamed) -> None:
+async def test_zone_removed_from_the_server_is_reported(named: StartNamed) -> None:
     server, news = named(NamedZone(ZONE)), News()
     conf = server.directory / "named.conf"
     text = conf.read_text()
@@ -133,7 +133,9 @@ async def test_a_zone_that_the_server_no_longer_has_is_told(named: StartNamed) -
 
 
 @pytest.mark.usefixtures("quick")
-async def test_a_server_that_is_away_is_no_news(named: StartNamed) -> None:
+async def test_unreachable_server_is_reported_as_outage_not_as_zone_change(
+    named: StartNamed,
+) -> None:
     """Nothing is known then, and a person is told. What changed meanwhile is told when it is
     back."""
     server, news = named(NamedZone(ZONE)), News()
@@ -167,7 +169,7 @@ async def test_what_others_change_after_the_marker_was_taken_is_read(named: Star
         nursery.cancel_scope.cancel()
 
 
-async def test_updates_that_wait_come_first(mock_time: None, nursery: trio.Nursery) -> None:
+async def test_polling_yields_to_pending_updates(mock_time: None, nursery: trio.Nursery) -> None:
     asked_at = []
 
     async def connect(host: str, port: int) -> trio.abc.Stream:
@@ -202,7 +204,7 @@ def noted(*steps: tuple[int, int, int]) -> list[bool]:
     return found
 
 
-def test_each_step_of_a_serial_needs_an_update_of_ours() -> None:
+def test_serial_change_not_explained_by_own_updates_is_external() -> None:
     assert noted((7, 0, 0), (8, 1, 1), (10, 3, 3)) == [False, False, False]
     assert noted((7, 0, 0), (9, 1, 1)) == [False, True]
     assert noted((7, 0, 0), (7, 0, 1), (8, 1, 1)) == [False, False, False], "it came meanwhile"
@@ -210,12 +212,12 @@ def test_each_step_of_a_serial_needs_an_update_of_ours() -> None:
     assert noted((2**32 - 1, 0, 0), (0, 1, 1)) == [False, False], "serials wrap around"
 
 
-def test_an_update_that_raised_no_serial_hides_nobody() -> None:
+def test_update_without_serial_increase_does_not_mask_external_change() -> None:
     """It changed nothing, or the server signs later. By the second look the serial has had time."""
     assert noted((7, 0, 0), (7, 1, 1), (7, 1, 1), (8, 1, 1))[-1]
 
 
-def test_a_zone_that_changes_all_the_time_is_read_ever_less_often() -> None:
+def test_constantly_changing_zone_is_reread_with_backoff() -> None:
     zone, told = WatchedZone(APEX, (WWW,)), []
     for at in range(600):
         zone.note(WWW, Glance(APEX, at), 0, 0)
@@ -242,7 +244,7 @@ def soa(owner: str) -> dns.rrset.RRset:
     return dns.rrset.from_text(f"{owner}.", 60, "IN", "SOA", "ns1. host. 42 1 1 1 1")
 
 
-def test_answers() -> None:
+def test_zone_and_serial_are_extracted_from_soa_responses() -> None:
     inside = answer(lambda m: m.authority.append(soa(ZONE)), "NXDOMAIN")
     assert glance_at(inside) == Glance(APEX, 42)
     assert glance_at(answer(lambda m: m.answer.append(soa(WWW)))) == Glance(name_wire(WWW), 42)
@@ -254,7 +256,7 @@ def test_answers() -> None:
 
 
 @given(st.binary(max_size=80), st.integers(0, 80))
-def test_any_bytes_are_a_glance(noise: bytes, at: int) -> None:
+def test_arbitrary_response_bytes_parse_without_error(noise: bytes, at: int) -> None:
     wire = answer(lambda m: m.authority.append(soa(ZONE)))
     for bytes_ in (noise, struct.pack("!6H", 1, 0x8400, 1, 1, 1, 0) + noise, wire[:at] + noise):
         assert isinstance(glance_at(bytes_), Glance)

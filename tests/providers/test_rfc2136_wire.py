@@ -49,7 +49,7 @@ def test_query_asks_for_no_recursion() -> None:
 
 
 @given(st.lists(st.tuples(NAMES, SETS, SETS), min_size=1, max_size=4))
-def test_update_means_what_dnspython_would_have_written(
+def test_update_is_equivalent_to_the_one_dnspython_builds(
     changes: list[tuple[str, list[str], list[str]]],
 ) -> None:
     ours, theirs = Update(ZONE), dns.update.UpdateMessage(ZONE, id=1)
@@ -79,7 +79,7 @@ def flat(message: dns.update.UpdateMessage, section: int) -> list[str]:
     ]
 
 
-def test_deleting_and_text_are_written_as_such() -> None:
+def test_rrset_deletion_and_txt_record_are_encoded_correctly() -> None:
     update = Update(ZONE)
     update.delete("www.example.org", "A")
     update.replace("_dnslb.example.org", "TXT", 60, [text_rdata("a b;c")])
@@ -90,7 +90,7 @@ def test_deleting_and_text_are_written_as_such() -> None:
 
 
 @pytest.mark.parametrize("algorithm", ALGORITHMS)
-def test_signature_holds_for_another_implementation(algorithm: str) -> None:
+def test_tsig_signature_is_verified_by_dnspython(algorithm: str) -> None:
     key = TsigKey("dnslb-key", algorithm, b"a secret of thirty-two characters")
     request = sign(query("www.example.org", "A", 99), key.signer, time.time())
     signer = dns_key(key)
@@ -105,7 +105,7 @@ def test_without_a_key_nothing_is_signed() -> None:
     assert sign(wire, None, 0.0).wire == wire
 
 
-def test_names_beyond_the_reach_of_a_pointer_are_written_out() -> None:
+def test_names_beyond_compression_pointer_range_are_encoded_correctly() -> None:
     update = Update(ZONE)
     names = [f"{'n' * 50}{i}.{'m' * 60}.{ZONE}" for i in range(250)]
     for name in names:
@@ -115,7 +115,7 @@ def test_names_beyond_the_reach_of_a_pointer_are_written_out() -> None:
     assert owners == set(names)
 
 
-def test_what_no_message_can_hold_says_so() -> None:
+def test_oversized_update_raises_message_too_large() -> None:
     update = Update(ZONE)
     fill = partial(update.replace, "www.example.org", "AAAA", 60)
     fill(address_rdata(f"2001:db8::{i:x}") for i in range(2500))

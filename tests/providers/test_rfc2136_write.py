@@ -72,7 +72,7 @@ def large(name: str, count: int = 100) -> RRset:
     return a(name, *(f"2001:db8::{i:x}" for i in range(1, count + 1)))
 
 
-async def test_what_one_message_cannot_hold_goes_in_several(named: StartNamed) -> None:
+async def test_plan_too_large_for_one_message_is_split(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     wanted = [large(name) for name in names(40)]
     async with provider_on(server, takes=TOKEN) as provider:
@@ -84,7 +84,9 @@ async def test_what_one_message_cannot_hold_goes_in_several(named: StartNamed) -
     assert server.serial(ZONE) == serial + 2
 
 
-async def test_several_messages_of_which_one_fails_are_not_called_undone(named: StartNamed) -> None:
+async def test_failure_partway_through_a_split_update_has_unknown_outcome(
+    named: StartNamed,
+) -> None:
     server = named(NamedZone(ZONE))
     wanted = [large(name) for name in names(40)]
     async with provider_on(server, takes=TOKEN) as provider:
@@ -119,7 +121,7 @@ async def test_a_write_is_sent_once(named: StartNamed) -> None:
 # --------------------------------------------------------- what BIND takes without doing it
 
 
-async def test_an_alias_that_appears_at_the_last_moment_is_a_conflict(named: StartNamed) -> None:
+async def test_cname_added_after_prepare_is_a_conflict(named: StartNamed) -> None:
     """BIND would answer NOERROR and add nothing."""
     server = named(NamedZone(ZONE))
     async with provider_on(server, takes=TOKEN) as provider:
@@ -134,7 +136,7 @@ async def test_an_alias_that_appears_at_the_last_moment_is_a_conflict(named: Sta
             await carry_out(provider, wanted)
 
 
-async def test_what_is_gone_already_is_not_called_removed(named: StartNamed) -> None:
+async def test_removing_an_already_removed_rrset_is_a_conflict(named: StartNamed) -> None:
     """BIND would answer NOERROR to the removal of what is not there."""
     server = named(NamedZone(ZONE, "www A 192.0.2.1\n"))
     async with provider_on(server, takes=TOKEN) as provider:
@@ -147,7 +149,7 @@ async def test_what_is_gone_already_is_not_called_removed(named: StartNamed) -> 
         await prepared.aclose()
 
 
-async def test_addresses_that_the_policy_has_no_room_for_are_missed(named: StartNamed) -> None:
+async def test_addresses_dropped_by_update_policy_limit_are_detected(named: StartNamed) -> None:
     """BIND would answer NOERROR and keep one."""
     server = named(NamedZone(ZONE, "api A 192.0.2.1\n", POLICY.replace(" A AAAA;", " A(1) AAAA;")))
     three = a(WWW, "192.0.2.1", "192.0.2.2", "192.0.2.3")
@@ -184,7 +186,7 @@ async def test_a_ttl_that_cannot_be_read_back_does_not_undo_the_write(
     await provider.aclose()
 
 
-async def test_records_of_many_ttls_are_compared_by_their_addresses(named: StartNamed) -> None:
+async def test_concurrent_ttl_change_is_not_a_conflict(named: StartNamed) -> None:
     server = named(NamedZone(ZONE, "www 60 A 192.0.2.1\n"))
     async with provider_on(server, takes=TOKEN) as provider:
         reading = await provider.read(ZONE, frozenset({WWW}))
@@ -234,7 +236,9 @@ def provider_of(peer: Peer) -> Rfc2136Provider:
     return Rfc2136Provider(("ns.test", 53), None, "tests", ownership=False, connect=peer.connect)
 
 
-async def test_only_so_many_updates_are_under_way(mock_time: None, nursery: trio.Nursery) -> None:
+async def test_number_of_concurrent_updates_is_limited(
+    mock_time: None, nursery: trio.Nursery
+) -> None:
     provider = provider_of(Peer(nursery))
     prepared: list[PreparedUpdate] = []
 
@@ -259,7 +263,7 @@ async def test_only_so_many_updates_are_under_way(mock_time: None, nursery: trio
     await assert_nothing_is_held(provider)
 
 
-async def test_of_many_writes_most_go_out_without_a_rehearsal(
+async def test_most_writes_in_a_burst_skip_the_preflight_update(
     mock_time: None, nursery: trio.Nursery
 ) -> None:
     peer, count = Peer(nursery), 100
@@ -288,7 +292,7 @@ async def assert_nothing_is_held(provider: Rfc2136Provider) -> None:
 
 
 @pytest.mark.parametrize("silent_from", [0, 1], ids=["while preparing", "while sending"])
-async def test_a_write_that_is_broken_off_leaves_nothing_behind(
+async def test_cancelled_write_leaks_no_connection(
     mock_time: None, nursery: trio.Nursery, silent_from: int
 ) -> None:
     peer = Peer(nursery)
@@ -312,7 +316,7 @@ async def test_a_write_that_is_broken_off_leaves_nothing_behind(
     await assert_nothing_is_held(provider)
 
 
-async def test_a_refused_write_gives_its_place_back(named: StartNamed) -> None:
+async def test_refused_write_releases_its_concurrency_slot(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     change = Change(KEY_A, a(WWW, "192.0.2.7"), a(WWW, "192.0.2.8"), "a test", "health")
     stale = Plan(ZONE, (change,), TOKEN.term)

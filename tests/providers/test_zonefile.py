@@ -67,7 +67,7 @@ def provider_of(file: Path, reload: str | None = None, wall_at: float = 0.0) -> 
 @pytest.mark.parametrize(
     "name", ["db.example.org", "example.org.db", "Example.org.zone", "db.EXAMPLE.org"]
 )
-async def test_zone_files_with_other_usual_names(tmp_path: Path, name: str) -> None:
+async def test_zone_file_is_found_under_other_common_file_names(tmp_path: Path, name: str) -> None:
     (tmp_path / name).write_text(TEXT)
     provider = ZoneFileProvider(tmp_path)
     assert await provider.find_zone(KEY.name) == ZONE
@@ -76,7 +76,7 @@ async def test_zone_files_with_other_usual_names(tmp_path: Path, name: str) -> N
     assert os.listdir(tmp_path) == [name]
 
 
-async def test_a_zone_file_may_be_named(file: Path, tmp_path: Path) -> None:
+async def test_explicitly_configured_zone_file_takes_precedence(file: Path, tmp_path: Path) -> None:
     other = tmp_path / "elsewhere"
     other.write_text(TEXT)
     provider = ZoneFileProvider(file.parent, named={ZONE: other})
@@ -86,7 +86,7 @@ async def test_a_zone_file_may_be_named(file: Path, tmp_path: Path) -> None:
     assert file.read_text() == TEXT
 
 
-async def test_two_files_that_may_be_the_zone_are_left_alone(tmp_path: Path) -> None:
+async def test_ambiguous_zone_file_candidates_are_refused(tmp_path: Path) -> None:
     for name in ("db.example.org", "example.org.db", "db.local"):
         (tmp_path / name).write_text(TEXT)
     provider = ZoneFileProvider(tmp_path)
@@ -123,7 +123,7 @@ def only_the_zone_is_left(file: Path) -> bool:
     return [entry.name for entry in file.parent.iterdir()] == [file.name]
 
 
-async def test_mode_and_attributes_are_kept_and_nothing_is_left(file: Path) -> None:
+async def test_write_preserves_mode_and_owner_and_leaves_no_temporary_file(file: Path) -> None:
     file.chmod(0o640)
     if os.getuid() == 0:
         os.chown(file, 12345, 54321)
@@ -137,7 +137,7 @@ async def test_mode_and_attributes_are_kept_and_nothing_is_left(file: Path) -> N
     assert only_the_zone_is_left(file)
 
 
-async def test_symbolic_link_stays_one(file: Path, tmp_path: Path) -> None:
+async def test_write_through_symlink_preserves_the_link(file: Path, tmp_path: Path) -> None:
     target = tmp_path / "elsewhere"
     file.rename(target)
     file.symlink_to(target)
@@ -166,7 +166,7 @@ async def test_serial_stays_ahead_of_what_was_served_before(file: Path) -> None:
     assert " 2025010204 " in file.read_text()
 
 
-async def test_address_in_an_included_file_is_read_and_never_doubled(file: Path) -> None:
+async def test_address_in_an_included_file_is_read_and_never_duplicated(file: Path) -> None:
     provider = provider_of(file)
     file.write_text(TEXT.replace("www 60 A 192.0.2.1\n", "$INCLUDE common\n"))
     with pytest.raises(ProviderRefusal, match=r"'common' .* was not found .* an absolute path"):
@@ -184,7 +184,7 @@ async def test_address_in_an_included_file_is_read_and_never_doubled(file: Path)
 
 
 @pytest.mark.parametrize("made", ["missing", "directory", "link to nothing", "pipe", "loop"])
-async def test_what_is_no_zone_file_is_an_error(file: Path, made: str) -> None:
+async def test_unusable_zone_file_is_an_error(file: Path, made: str) -> None:
     file.unlink()
     if made == "directory":
         file.mkdir()
@@ -204,13 +204,13 @@ async def test_what_is_no_zone_file_is_an_error(file: Path, made: str) -> None:
             await provider.find_zone(KEY.name)
 
 
-async def test_missing_directory_is_an_error_and_not_no_zone(tmp_path: Path) -> None:
+async def test_missing_directory_is_an_error_not_a_missing_zone(tmp_path: Path) -> None:
     provider = ZoneFileProvider(tmp_path / "missing")
     with pytest.raises(ProviderRefusal, match=r"directory .*missing does not exist"):
         await provider.find_zone(KEY.name)
 
 
-async def test_name_that_is_delegated_away_has_no_zone_here(file: Path) -> None:
+async def test_delegated_name_is_refused(file: Path) -> None:
     file.write_text(TEXT + "sub NS ns.example.net.\n")
     provider = provider_of(file)
     with pytest.raises(ProviderRefusal, match=r"below the NS record of sub\.example\.org"):
@@ -240,7 +240,7 @@ async def test_journal_with_newer_changes_means_that_named_owns_the_file(file: P
 
 
 @pytest.mark.parametrize("text", [DUMPED, "example.org.\t\t\t\t      60 IN SOA\tns1" + TEXT[27:]])
-async def test_file_that_named_wrote_belongs_to_named(file: Path, text: str) -> None:
+async def test_file_written_by_named_is_refused_if_it_has_a_journal(file: Path, text: str) -> None:
     file.write_text(text)
     await provider_of(file).read(ZONE, NAMES)  # without a journal it was put here by a person
     put_journal(file, 7)
@@ -248,7 +248,7 @@ async def test_file_that_named_wrote_belongs_to_named(file: Path, text: str) -> 
         await provider_of(file).read(ZONE, NAMES)
 
 
-async def test_journal_that_cannot_be_understood_belongs_to_named(file: Path) -> None:
+async def test_file_with_unparsable_journal_is_refused(file: Path) -> None:
     for header in (b"", b"something else".ljust(64)):
         Path(f"{file}.jnl").write_bytes(header)
         with pytest.raises(ProviderRefusal, match="named rewrites this file itself"):
@@ -285,7 +285,7 @@ async def test_older_serial_is_noticed_and_raised(file: Path) -> None:
 
 @pytest.mark.parametrize("restarted", [False, True])
 @pytest.mark.parametrize("serial", ["0", "7", "8"])
-async def test_other_content_needs_a_higher_serial(
+async def test_content_change_without_serial_increase_is_detected_and_fixed(
     file: Path, tmp_path: Path, serial: str, restarted: bool
 ) -> None:
     """A deployment from git, also while dnslb was stopped. The serial before was 8."""
@@ -308,7 +308,7 @@ async def test_other_content_needs_a_higher_serial(
     assert not (await provider.read(ZONE, NAMES)).serial_fell
 
 
-async def test_other_content_of_an_included_file_needs_a_higher_serial(file: Path) -> None:
+async def test_included_file_change_without_serial_increase_is_detected(file: Path) -> None:
     more = file.parent / "more"
     more.write_text("mail A 192.0.2.99\n")
     file.write_text(TEXT.replace("mail A 192.0.2.99\n", "$INCLUDE more\n"))
@@ -318,7 +318,7 @@ async def test_other_content_of_an_included_file_needs_a_higher_serial(file: Pat
     assert (await provider.read(ZONE, NAMES)).serial_fell
 
 
-async def test_memory_that_is_damaged_costs_nothing_else(file: Path, tmp_path: Path) -> None:
+async def test_corrupt_serial_cache_is_ignored_and_rewritten(file: Path, tmp_path: Path) -> None:
     memory = tmp_path / "versions"
     for damaged in ("", "[]", '{"example.org": 7}', '{"example.org": [1, 2, 3, 4, 5]}'):
         memory.write_text(damaged)
@@ -328,7 +328,7 @@ async def test_memory_that_is_damaged_costs_nothing_else(file: Path, tmp_path: P
         assert "[7, " in memory.read_text()
 
 
-async def test_serial_that_nobody_raises_is_told(
+async def test_serial_that_was_not_increased_raises_a_warning(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     board, in_the_way = Board(), {ZONE: 7}
@@ -348,7 +348,7 @@ async def test_serial_that_nobody_raises_is_told(
         nursery.cancel_scope.cancel()
 
 
-async def test_read_only_file_and_hard_links_are_respected(
+async def test_read_only_or_hard_linked_file_is_refused(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     os.link(file, tmp_path / "twin")
@@ -387,7 +387,7 @@ async def test_any_edit_after_the_preparation_is_a_conflict(file: Path) -> None:
     assert only_the_zone_is_left(file)
 
 
-async def test_file_that_somebody_is_writing_is_left_alone_until_it_is_quiet(file: Path) -> None:
+async def test_recently_modified_file_is_not_read_until_it_is_stable(file: Path) -> None:
     clock = FakeClock(wall_at=1_000_000.0 - trio.current_time())
     provider = ZoneFileProvider(file.parent, clock=clock)
     await provider.read(ZONE, NAMES)
@@ -458,7 +458,7 @@ async def test_every_error_of_reading_is_a_provider_error(
                 await provider_of(file).read(ZONE, NAMES)
 
 
-async def test_what_a_killed_process_left_is_removed(file: Path) -> None:
+async def test_stale_temporary_files_are_removed(file: Path) -> None:
     old, young = (file.with_name(f".{file.name}.dnslb-{name}") for name in ("old", "young"))
     for left in (old, young):
         left.touch()
@@ -515,7 +515,7 @@ async def test_more_records_than_servers_load_are_not_written(file: Path) -> Non
     assert file.read_text().count("lots") == 120
 
 
-async def test_what_a_server_has_loaded_once_may_return(file: Path) -> None:
+async def test_previously_loaded_records_can_be_restored_despite_server_limits(file: Path) -> None:
     """After any time, a restart, or a change of the writer: the file itself says so."""
     many = "".join(f"many 60 A 198.51.100.{i}\n" for i in range(101))
     file.write_text(f"{TEXT}my_app 60 A 198.51.100.0\n{many}")
@@ -531,7 +531,7 @@ async def test_what_a_server_has_loaded_once_may_return(file: Path) -> None:
     assert len(file.read_text().splitlines()) == len(without.splitlines())
 
 
-async def test_what_was_loaded_may_return_after_the_file_was_made_anew(
+async def test_previously_loaded_record_can_be_restored_after_file_redeployment(
     file: Path, tmp_path: Path
 ) -> None:
     """A deployment while the name is out of DNS brings neither the record nor the comment."""
@@ -546,7 +546,7 @@ async def test_what_was_loaded_may_return_after_the_file_was_made_anew(
     assert "my_app" in file.read_text()
 
 
-async def test_what_was_published_may_return_to_a_file_that_is_made_anew(file: Path) -> None:
+async def test_drift_repair_can_restore_a_name_with_an_underscore(file: Path) -> None:
     (change,) = changes("my_app", 1).changes
     await write(provider_of(file), Plan(ZONE, (replace(change, cause="drift"),), 0))
     assert "my_app" in file.read_text()
@@ -586,7 +586,7 @@ def checkzone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return asked
 
 
-async def test_file_with_a_new_name_is_judged_before_it_is_used(
+async def test_file_with_a_new_name_is_validated_before_it_is_installed(
     file: Path, checkzone: Path
 ) -> None:
     provider = provider_of(file)
@@ -602,7 +602,7 @@ async def test_file_with_a_new_name_is_judged_before_it_is_used(
     assert only_the_zone_is_left(file)
 
 
-async def test_what_was_judged_is_judged_again_after_an_edit_by_others(
+async def test_validation_is_cached_until_the_file_is_edited_externally(
     file: Path, checkzone: Path
 ) -> None:
     file.write_text(TEXT.replace("192.0.2.99", "192.0.2.98"))
@@ -634,7 +634,7 @@ async def until(condition: Callable[[], bool]) -> None:
             await trio.sleep(0.01)
 
 
-async def test_reload_that_fails_is_a_critical_row_until_it_goes_well(
+async def test_failed_reload_raises_critical_alert_until_it_succeeds(
     file: Path, tmp_path: Path
 ) -> None:
     door, runs = tmp_path / "door", tmp_path / "runs"
@@ -660,7 +660,7 @@ async def test_reload_that_fails_is_a_critical_row_until_it_goes_well(
         nursery.cancel_scope.cancel()
 
 
-async def test_reload_that_failed_is_told_only_while_there_is_a_file(file: Path) -> None:
+async def test_failed_reload_alert_clears_when_the_zone_file_is_removed(file: Path) -> None:
     """Nobody could follow the advice for a zone that somebody removed."""
     provider, board = provider_of(file, command("import sys; sys.exit(1)")), Board()
     async with trio.open_nursery() as nursery:
@@ -703,7 +703,7 @@ async def test_zones_that_are_written_together_share_a_reload(tmp_path: Path) ->
     assert len(runs.read_text()) < 5
 
 
-async def test_reload_that_nobody_waits_for_any_more_is_made_all_the_same(
+async def test_reload_still_runs_after_its_waiter_has_given_up(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     door, runs = tmp_path / "door", tmp_path / "runs"
@@ -722,9 +722,7 @@ async def test_reload_that_nobody_waits_for_any_more_is_made_all_the_same(
         nursery.cancel_scope.cancel()
 
 
-async def test_reload_that_was_cut_off_is_made_up_for_at_the_end(
-    file: Path, tmp_path: Path
-) -> None:
+async def test_cancelled_reload_runs_at_shutdown(file: Path, tmp_path: Path) -> None:
     runs = tmp_path / "runs"
     provider = provider_of(file, f"sh -c 'echo $1 >> {runs}' - {{zone}}")
     prepared = await provider.prepare(TO_2, TOKEN)
@@ -753,7 +751,7 @@ async def caught_up(provider: ZoneFileProvider, log: Path, *, runs: int) -> None
     await provider.aclose()
 
 
-async def test_reload_that_is_not_known_to_be_done_is_made_up_for_at_the_start(
+async def test_unconfirmed_reload_is_repeated_at_startup(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(provider_module, "CATCH_UP_S", 0.01)
@@ -776,7 +774,7 @@ async def test_reload_that_is_not_known_to_be_done_is_made_up_for_at_the_start(
     assert runs_in(log) == [ZONE] * 4
 
 
-async def test_catching_up_takes_one_run_where_the_command_serves_all(
+async def test_startup_reload_runs_once_if_the_command_covers_all_zones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(provider_module, "CATCH_UP_S", 0.01)
@@ -900,18 +898,18 @@ async def test_reload_command_has_a_time_limit(file: Path, monkeypatch: pytest.M
 
 
 @pytest.mark.parametrize("text", ["", "  ", "rndc 'reload"])
-def test_reload_command_that_is_none_is_refused_at_once(tmp_path: Path, text: str) -> None:
+def test_invalid_reload_command_is_rejected_at_construction(tmp_path: Path, text: str) -> None:
     with pytest.raises(ConfigError, match="file-reload-command"):
         ZoneFileProvider(tmp_path, text)
 
 
-async def test_shared_is_what_was_said(tmp_path: Path) -> None:
+async def test_shared_capability_follows_the_shared_setting(tmp_path: Path) -> None:
     assert ZoneFileProvider(tmp_path, shared=True).capabilities.shared
     assert not ZoneFileProvider(tmp_path).capabilities.shared
     assert not ZoneFileProvider(tmp_path).capabilities.fenced
 
 
-async def test_names_that_are_searched_together_get_each_its_own_answer(tmp_path: Path) -> None:
+async def test_concurrent_zone_lookups_get_independent_results(tmp_path: Path) -> None:
     (tmp_path / "example.org.zone").write_text(
         "@ 60 SOA ns host 1 1 1 1 1\n@ 60 NS ns\nsub 60 NS ns.sub\nns 60 A 192.0.2.1\n"
     )

@@ -34,22 +34,24 @@ def file(reachable: Path) -> Path:
         (0o600, [], None),
     ],
 )
-def test_who_may_read(file: Path, mode: int, servers: list[Server], refused: Server | None) -> None:
+def test_file_mode_determines_which_server_cannot_read_it(
+    file: Path, mode: int, servers: list[Server], refused: Server | None
+) -> None:
     file.chmod(mode)
     assert who_cannot_read(servers, file) == refused
 
 
-def test_server_that_does_not_reach_the_file_has_its_zones_elsewhere(file: Path) -> None:
+def test_server_without_access_to_the_directory_is_ignored(file: Path) -> None:
     file.chmod(0o600)
     file.parent.chmod(0o700)
     assert who_cannot_read([OTHER], file) is None
 
 
-def test_missing_file_is_told_elsewhere(tmp_path: Path) -> None:
+def test_missing_file_is_not_a_permission_problem(tmp_path: Path) -> None:
     assert who_cannot_read([OTHER], tmp_path / "missing") is None
 
 
-def test_only_named_of_this_machine_without_special_rights_counts(tmp_path: Path) -> None:
+def test_containerized_and_privileged_named_processes_are_ignored(tmp_path: Path) -> None:
     for number, name, spaces, rights in (
         (1, "named", "1", "0000000001000400"),
         (2, "named", "2", "00000000010004c4"),  # CAP_DAC_READ_SEARCH

@@ -110,7 +110,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 @pytest.mark.usefixtures("real")
-async def test_broken_line_is_told_while_addresses_go_on_changing(stage: Stage) -> None:
+async def test_syntax_error_raises_alert_without_blocking_writes(stage: Stage) -> None:
     stage.start()
     await stage.put(BROKEN)
     await until(lambda: bool(stage.rows()))
@@ -145,7 +145,7 @@ async def test_included_file_is_found_where_named_finds_it(stage: Stage, tmp_pat
     await until(lambda: not stage.rows())
 
 
-async def test_our_own_reader_judges_where_there_are_no_tools(
+async def test_built_in_parser_validates_when_check_tools_are_missing(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(checkzone_module, "_find_program", lambda program: None)
@@ -191,7 +191,7 @@ def test_our_own_reader_agrees_with_the_tools(tmp_path: Path, line: str, is_brok
 @pytest.mark.parametrize(
     "line", ["$GENERATE 1-3 host$ A 192.0.2", "mail A 192.0.2.300", "my_app A 192.0.2.5"]
 )
-async def test_errors_of_others_keep_no_name_out(stage: Stage, line: str) -> None:
+async def test_existing_errors_do_not_block_adding_a_name(stage: Stage, line: str) -> None:
     file = stage.directory / f"{ZONE}.zone"
     file.write_text(f"{TEXT}{line}\n")
     key = RRsetKey(f"new.{ZONE}", "A")
@@ -204,7 +204,7 @@ async def test_errors_of_others_keep_no_name_out(stage: Stage, line: str) -> Non
 
 
 @pytest.mark.usefixtures("real")
-async def test_more_records_than_named_loads_are_told(stage: Stage) -> None:
+async def test_rrset_above_the_record_limit_raises_alert(stage: Stage) -> None:
     """Its tools do not count them."""
     stage.news.kept = [ZONE, "good.example"]
     stage.start()
@@ -216,7 +216,7 @@ async def test_more_records_than_named_loads_are_told(stage: Stage) -> None:
     assert list(stage.rows()) == [ZONE]
 
 
-def test_more_types_than_named_loads_are_told() -> None:
+def test_name_above_the_type_limit_is_reported() -> None:
     """Its tools do not count them either."""
     types = "".join(f"lots TYPE{65300 + i} \\# 1 00\n" for i in range(101))
     assert list(crowded_rrsets(TEXT + types[: types.rindex("lots")], ZONE, "the file")) == []
@@ -225,7 +225,7 @@ def test_more_types_than_named_loads_are_told() -> None:
     assert reason == f"lots.{ZONE} has more than 100 record types (max-types-per-name)"
 
 
-async def test_file_that_named_may_not_read_is_told(
+async def test_file_unreadable_by_named_raises_alert(
     stage: Stage, reachable: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other = Server(os.getuid() + 1, frozenset({os.getgid() + 1}))
@@ -266,7 +266,7 @@ def servers(serial: int | None) -> Ask:
         (GDNSD, servers(6), "critical"),
     ],
 )
-async def test_what_the_server_has_loaded_is_no_error(
+async def test_alert_severity_depends_on_whether_the_server_loaded_the_file(
     stage: Stage, text: str, ask: Ask | None, severity: str | None
 ) -> None:
     stage.news.kept = [ZONE, "broken.example"]
@@ -310,7 +310,7 @@ async def test_file_is_accepted_once_the_server_has_loaded_our_write(
 
 
 @pytest.mark.usefixtures("real")
-async def test_many_broken_files_do_not_bury_the_rest(stage: Stage) -> None:
+async def test_alerts_for_many_broken_files_are_capped(stage: Stage) -> None:
     stage.news.kept = [f"z{i}.example" for i in range(ROWS_MAX + 3)]
     stage.start()
     for zone in stage.news.kept:
@@ -347,7 +347,7 @@ def program(real: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Prog
     return Program(tmp_path / "bin", monkeypatch)
 
 
-async def test_file_that_changes_while_it_is_judged_is_judged_again(
+async def test_file_changed_during_validation_is_validated_again(
     stage: Stage, program: Program
 ) -> None:
     stage.start()
@@ -360,7 +360,7 @@ async def test_file_that_changes_while_it_is_judged_is_judged_again(
     assert not stage.rows()
 
 
-async def test_check_gives_way_to_writes(stage: Stage, program: Program) -> None:
+async def test_running_validation_does_not_delay_writes(stage: Stage, program: Program) -> None:
     stage.start()
     await stage.put(BROKEN)
     await until(lambda: program.runs == 1)
@@ -370,7 +370,7 @@ async def test_check_gives_way_to_writes(stage: Stage, program: Program) -> None
     await until(lambda: bool(stage.rows()))
 
 
-async def test_good_file_is_not_judged_again_after_our_own_writes(
+async def test_valid_file_is_not_revalidated_after_own_writes(
     stage: Stage, program: Program, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(checkzone_module, "AGAIN_S", 1000.0)
@@ -387,7 +387,7 @@ async def test_good_file_is_not_judged_again_after_our_own_writes(
 
 
 @pytest.mark.usefixtures("real")
-async def test_new_files_that_wait_are_checked_together_and_the_broken_one_is_told(
+async def test_new_files_are_validated_in_a_batch_and_the_broken_one_is_reported(
     tmp_path: Path,
 ) -> None:
     check, told = ZoneCheck(), dict[str, str | None]()
