@@ -13,7 +13,7 @@ from dnslb.agent.agent import GAP_S
 from tests.agent.scripted import ONE, SIX, TWO, ScriptedUpstream, Stage, Start, letter
 
 
-async def test_what_is_announced_is_checked_and_what_is_seen_is_posted(
+async def test_announced_monitors_are_checked_and_results_posted(
     start: Start, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", ONE, TWO)
@@ -36,7 +36,7 @@ async def test_what_is_announced_is_checked_and_what_is_seen_is_posted(
     ]
 
 
-async def test_nothing_is_posted_before_anything_was_checked_or_the_silence_is_long(
+async def test_nothing_is_posted_until_first_result_or_keep_alive(
     start: Start, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", ONE)
@@ -47,7 +47,9 @@ async def test_nothing_is_posted_before_anything_was_checked_or_the_silence_is_l
     assert upstream.said == ["-"]
 
 
-async def test_silence_is_broken_after_keep_alive(start: Start, autojump_clock: MockClock) -> None:
+async def test_unchanged_report_is_reposted_after_keep_alive_interval(
+    start: Start, autojump_clock: MockClock
+) -> None:
     upstream = ScriptedUpstream("a", ONE)
     stage = await start(upstream, keep_alive_s=10.0)
     await stage.source.say("U")
@@ -67,7 +69,7 @@ async def test_silence_is_broken_after_keep_alive(start: Start, autojump_clock: 
     ]
 
 
-async def test_a_report_without_news_is_not_posted(start: Start, autojump_clock: MockClock) -> None:
+async def test_unchanged_report_is_not_posted(start: Start, autojump_clock: MockClock) -> None:
     upstream = ScriptedUpstream("a", ONE)
     stage = await start(upstream)
     for _ in range(5):
@@ -101,7 +103,9 @@ async def test_the_newest_replaces_what_was_queued_behind_a_slow_post(
     assert upstream.said == ["U-", "DU"]
 
 
-async def test_the_list_is_fetched_again_and_again(start: Start, autojump_clock: MockClock) -> None:
+async def test_monitor_list_is_fetched_periodically(
+    start: Start, autojump_clock: MockClock
+) -> None:
     upstream = ScriptedUpstream("a", ONE)
     stage = await start(upstream, sync_interval_s=7.0)
     await trio.sleep(15)
@@ -134,7 +138,7 @@ async def test_a_new_monitor_is_blank_until_it_was_checked(
     assert upstream.said == ["U", "-U", "DU"]
 
 
-async def test_the_rich_form_is_answered_in_the_rich_form(
+async def test_rich_format_list_gets_rich_format_report(
     start: Start, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", ONE, SIX, rich=True)
@@ -144,7 +148,7 @@ async def test_the_rich_form_is_answered_in_the_rich_form(
     assert [status["id"] for status in upstream.posts[0][1]] == [ONE.id, SIX.id]
 
 
-async def test_a_list_that_cannot_be_read_leaves_the_old_one_in_force(
+async def test_unreadable_monitor_list_keeps_previous_list(
     start: Start, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     upstream = ScriptedUpstream("a", ONE)
@@ -160,7 +164,7 @@ async def test_a_list_that_cannot_be_read_leaves_the_old_one_in_force(
     assert warnings[0].getMessage().startswith("https://a/: the list cannot be read: ")
 
 
-async def test_monitors_that_are_not_understood_are_named(
+async def test_unsupported_monitors_are_logged(
     start: Start, autojump_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
     upstream = ScriptedUpstream("a")
@@ -176,7 +180,7 @@ async def test_monitors_that_are_not_understood_are_named(
 # ------------------------------------------------------------------------------------- the end
 
 
-async def test_the_end_closes_all_connections(autojump_clock: MockClock) -> None:
+async def test_shutdown_closes_all_connections(autojump_clock: MockClock) -> None:
     upstreams = [ScriptedUpstream("a", ONE), ScriptedUpstream("b", ONE)]
     stage = Stage(*upstreams, mode="all")
     with trio.move_on_after(5):

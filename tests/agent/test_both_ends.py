@@ -113,7 +113,7 @@ async def endpoint() -> AsyncIterator[Endpoint]:
         await one.close()
 
 
-async def test_our_receiver_hears_what_our_agent_sees(stage: Stage, nursery: trio.Nursery) -> None:
+async def test_agent_results_reach_receiver(stage: Stage, nursery: trio.Nursery) -> None:
     """Rich form: the interval of the configuration is held, IPv6 included, a death and a return."""
     receiver = stage.receiver()
     await receiver.open()
@@ -168,7 +168,7 @@ async def test_what_another_agent_sees_fail_is_checked_at_once(
     nursery.cancel_scope.cancel()
 
 
-async def test_what_an_operator_lets_return_is_checked_at_once(
+async def test_endpoint_restored_by_operator_is_rechecked_immediately(
     stage: Stage, nursery: trio.Nursery
 ) -> None:
     """Also if the agent believes that it is dead."""
@@ -192,7 +192,9 @@ async def test_what_an_operator_lets_return_is_checked_at_once(
     nursery.cancel_scope.cancel()
 
 
-async def test_a_go_healthd_hears_what_it_can_read(stage: Stage, nursery: trio.Nursery) -> None:
+async def test_go_healthd_receives_reports_in_legacy_format(
+    stage: Stage, nursery: trio.Nursery
+) -> None:
     with trio.fail_after(PATIENCE_S):
         async with endpoint() as living, endpoint() as dying:
             healthd = GoHealthd(
@@ -249,7 +251,7 @@ async def test_the_second_upstream_takes_over_while_the_first_has_trouble(
     nursery.cancel_scope.cancel()
 
 
-async def test_all_upstreams_are_told_in_mode_all(stage: Stage, nursery: trio.Nursery) -> None:
+async def test_mode_all_reports_to_every_upstream(stage: Stage, nursery: trio.Nursery) -> None:
     receiver = stage.receiver()
     await receiver.open()
     with trio.fail_after(PATIENCE_S):
@@ -269,7 +271,7 @@ async def test_all_upstreams_are_told_in_mode_all(stage: Stage, nursery: trio.Nu
     nursery.cancel_scope.cancel()
 
 
-async def test_each_address_of_a_name_is_told_in_mode_all(
+async def test_mode_all_reports_to_every_address_of_a_host(
     stage: Stage, nursery: trio.Nursery
 ) -> None:
     """Two receivers at one port of two addresses; certificates name the host alone."""

@@ -33,7 +33,7 @@ async def test_an_upstream_out_of_reach_at_the_start_is_tried_until_it_answers(
     assert said.count("https://a/: the list works again") == 1
 
 
-async def test_a_failed_post_is_made_again_with_the_newest(
+async def test_failed_post_is_retried_with_latest_results(
     start: Start, autojump_clock: MockClock
 ) -> None:
     upstream = ScriptedUpstream("a", ONE)
@@ -49,7 +49,7 @@ async def test_a_failed_post_is_made_again_with_the_newest(
     assert upstream.said == ["U", "D"]
 
 
-async def test_posts_that_are_never_taken_are_tried_ever_less_often(
+async def test_rejected_posts_are_retried_with_backoff(
     start: Start, autojump_clock: MockClock
 ) -> None:
     """Fetching works all the time, so only a post that was taken ends the back-off."""
@@ -88,7 +88,7 @@ async def test_the_next_upstream_takes_over_at_once(
     assert [one.monitors for one in stage.source.lists] == [(), (ONE,)]
 
 
-async def test_the_first_upstream_is_returned_to(start: Start, autojump_clock: MockClock) -> None:
+async def test_agent_fails_back_to_first_upstream(start: Start, autojump_clock: MockClock) -> None:
     first, second = ScriptedUpstream("a", ONE), ScriptedUpstream("b", ONE)
     first.failing = "connection refused"
     stage = await start(first, second)
@@ -101,7 +101,7 @@ async def test_the_first_upstream_is_returned_to(start: Start, autojump_clock: M
     assert (first.said, second.said) == (["U", "D"], ["U"])
 
 
-async def test_with_none_in_reach_the_rounds_grow_longer(
+async def test_retries_back_off_while_all_upstreams_are_unreachable(
     start: Start, autojump_clock: MockClock
 ) -> None:
     upstreams = [ScriptedUpstream(name, ONE) for name in "abc"]
@@ -113,7 +113,7 @@ async def test_with_none_in_reach_the_rounds_grow_longer(
         assert 8 <= len(upstream.fetched_at) <= 20
 
 
-async def test_the_form_is_that_of_the_upstream_that_is_posted_to(
+async def test_report_format_follows_current_upstream(
     start: Start, autojump_clock: MockClock
 ) -> None:
     """One that speaks the rich form fails, and the next one is a Go healthd."""
@@ -144,7 +144,7 @@ async def test_in_mode_all_a_slow_upstream_delays_no_other(
     assert slow.said == ["U", "D"]
 
 
-async def test_in_mode_all_a_dead_upstream_hinders_no_other(
+async def test_in_mode_all_failed_upstream_does_not_block_others(
     start: Start, autojump_clock: MockClock
 ) -> None:
     dead, living = ScriptedUpstream("dead", ONE), ScriptedUpstream("living", ONE)
@@ -157,7 +157,7 @@ async def test_in_mode_all_a_dead_upstream_hinders_no_other(
     assert dead.said == ["U"]
 
 
-async def test_in_mode_all_each_upstream_hears_of_what_it_announced(
+async def test_in_mode_all_each_upstream_gets_results_for_its_own_monitors(
     start: Start, autojump_clock: MockClock
 ) -> None:
     first = ScriptedUpstream("a", ONE, TWO)

@@ -55,7 +55,7 @@ def warnings(caplog: pytest.LogCaptureFixture) -> list[str]:
     return [one.getMessage() for one in caplog.records if one.levelno >= logging.WARNING]
 
 
-async def test_each_address_is_told(start: Start, autojump_clock: MockClock) -> None:
+async def test_reports_are_posted_to_every_address(start: Start, autojump_clock: MockClock) -> None:
     replicas = Replicas(A, B, A)
     stage = await start(fans=[replicas.fan])
     await stage.source.say("U")
@@ -69,7 +69,7 @@ async def test_each_address_is_told(start: Start, autojump_clock: MockClock) -> 
     )
 
 
-async def test_a_new_address_is_told_at_the_next_look(
+async def test_new_address_gets_reports_after_next_lookup(
     start: Start, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(A)
@@ -85,7 +85,7 @@ async def test_a_new_address_is_told_at_the_next_look(
     assert gaps == {RESOLVE_S}
 
 
-async def test_an_address_that_left_dns_is_told_no_more(
+async def test_address_removed_from_dns_stops_getting_reports(
     start: Start, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(A, B)
@@ -106,7 +106,7 @@ async def test_an_address_that_left_dns_is_told_no_more(
     assert [one.said[-1] for one in replicas.opened[B]] == ["U", "D"]
 
 
-async def test_an_answer_that_lacks_an_address_once_takes_nothing_away(
+async def test_address_missing_from_one_response_is_kept(
     start: Start, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(A, B)
@@ -118,7 +118,7 @@ async def test_an_answer_that_lacks_an_address_once_takes_nothing_away(
     assert {address: len(made) for address, made in replicas.opened.items()} == {A: 1, B: 1}
 
 
-async def test_a_failing_address_that_left_dns_is_told_no_more_after_two_answers(
+async def test_failing_address_is_dropped_after_two_responses_without_it(
     start: Start, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(A, B)
@@ -151,7 +151,7 @@ async def test_a_failing_resolver_keeps_the_last_addresses(
     assert "resolved" not in stage.agent.described()
 
 
-async def test_a_name_that_is_not_known_yet_is_asked_for_until_it_is(
+async def test_unresolvable_name_is_retried_until_it_resolves(
     start: Start, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(A)
@@ -168,7 +168,7 @@ async def test_a_name_that_is_not_known_yet_is_asked_for_until_it_is(
     assert replicas.at(A).said == ["U"]
 
 
-async def test_a_failing_upstream_has_its_name_looked_up_soon_but_not_all_the_time(
+async def test_failing_upstream_triggers_early_rate_limited_lookup(
     start: Start, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(A, B)
@@ -226,7 +226,7 @@ async def test_the_number_of_addresses_is_bounded(
     assert len(replicas.opened) == ADDRESSES_MAX + 1
 
 
-async def test_a_list_that_only_a_gone_address_announced_is_checked_no_more(
+async def test_monitors_announced_only_by_removed_address_are_dropped(
     start: Start, autojump_clock: MockClock
 ) -> None:
     replicas = Replicas(A, B)
@@ -240,7 +240,7 @@ async def test_a_list_that_only_a_gone_address_announced_is_checked_no_more(
     assert stage.source.lists[-1].monitors == (ONE,)
 
 
-async def test_the_end_closes_the_links_of_all_addresses(autojump_clock: MockClock) -> None:
+async def test_shutdown_closes_connections_to_all_addresses(autojump_clock: MockClock) -> None:
     replicas = Replicas(A, B)
     stage = Stage(fans=[replicas.fan])
     with trio.move_on_after(5):
@@ -252,7 +252,7 @@ async def test_the_end_closes_the_links_of_all_addresses(autojump_clock: MockClo
 # ------------------------------------------------------------------------- the system's resolver
 
 
-async def test_addresses_stand_for_themselves_and_nonsense_is_refused() -> None:
+async def test_ip_literals_resolve_to_themselves_and_invalid_hosts_fail() -> None:
     assert await addresses_of("127.0.0.7") == ("127.0.0.7",)
     assert await addresses_of("::1") == ("::1",)
     for host in ("", "a" * 64, "a..b"):

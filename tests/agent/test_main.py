@@ -30,7 +30,7 @@ def flags(files: TlsFiles, *urls: str) -> list[str]:
     return ["-ca", str(files.ca), "-crt", str(files.cert), "-key", str(files.key), *upstreams]
 
 
-def test_wrong_flags_and_files_are_told_together(
+def test_invalid_flags_and_missing_files_are_reported_together(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     missing = str(tmp_path / "missing.crt")
@@ -45,7 +45,7 @@ def test_wrong_flags_and_files_are_told_together(
     ]
 
 
-def test_a_key_of_another_certificate_is_told(
+def test_key_that_does_not_match_certificate_is_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     authority = Authority(tmp_path)
@@ -65,7 +65,7 @@ def test_help_goes_to_standard_output(capsys: pytest.CaptureFixture[str]) -> Non
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-async def test_a_signal_ends_it_with_0(
+async def test_signal_stops_agent_with_exit_code_0(
     tmp_path: Path, nursery: trio.Nursery, number: signal.Signals
 ) -> None:
     authority = Authority(tmp_path)
@@ -103,7 +103,7 @@ async def test_a_signal_ends_it_with_0(
     nursery.cancel_scope.cancel()
 
 
-async def test_out_of_reach_it_goes_on_and_says_why_once(tmp_path: Path) -> None:
+async def test_unreachable_upstream_is_logged_once_and_agent_keeps_running(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     files = authority.issue(common_name="fra-1")
     assert files.key is not None

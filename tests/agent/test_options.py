@@ -24,7 +24,7 @@ def read_all(*arguments: str) -> Options:
     return options
 
 
-def test_what_is_not_given_is_as_healthagent_has_it() -> None:
+def test_defaults_match_healthagent() -> None:
     assert read() == Options(
         name="host-1",
         upstreams=("https://192.0.2.1:8443/",),
@@ -42,7 +42,7 @@ def test_what_is_not_given_is_as_healthagent_has_it() -> None:
 
 @pytest.mark.parametrize("dashes", ["-", "--"])
 @pytest.mark.parametrize("joined", [True, False])
-def test_flags_have_one_dash_or_two_and_an_equals_sign_or_none(dashes: str, joined: bool) -> None:
+def test_flags_accept_one_or_two_dashes_and_optional_equals_sign(dashes: str, joined: bool) -> None:
     given = {
         "name": "fra-1",
         "upstream": "https://[2001:db8::1]:8443/x",
@@ -63,7 +63,7 @@ def test_flags_have_one_dash_or_two_and_an_equals_sign_or_none(dashes: str, join
     assert options.debug
 
 
-def test_of_a_repeated_flag_the_last_counts_but_upstreams_add_up() -> None:
+def test_last_repeated_flag_wins_but_upstreams_accumulate() -> None:
     options = read("-name", "a", "-name", "b", "-upstream", "https://b", *UPSTREAM)
     assert options.name == "b"
     assert options.upstreams == ("https://192.0.2.1:8443/", "https://b/")
@@ -88,11 +88,11 @@ def test_switches_can_be_switched_off() -> None:
     assert not read("-json-logging=false", "-debug=0").json_logging
 
 
-def test_an_unset_variable_of_a_script_is_no_value() -> None:
+def test_empty_flag_value_is_treated_as_unset() -> None:
     assert read("-upstream-mode=", "-metrics", "") == read()
 
 
-def test_a_mistake_leaves_the_rest_readable() -> None:
+def test_invalid_flag_does_not_stop_parsing_of_other_flags() -> None:
     """What each one is told stands in tests/cli/approved/agent.txt."""
     findings = Findings()
     options = read_options(["-interval", "x", "-colour=red", "-key", "k"], "host-1", findings)

@@ -45,7 +45,7 @@ async def test_list_and_post_with_a_go_healthd(authorities: Stage, healthd: GoHe
     await authorities.aclose()
 
 
-async def test_requests_say_who_asks_and_in_which_form(
+async def test_requests_carry_agent_name_and_format(
     authorities: Stage, nursery: trio.Nursery
 ) -> None:
     requests: list[Request] = []
@@ -74,7 +74,7 @@ async def test_requests_say_who_asks_and_in_which_form(
     await authorities.aclose()
 
 
-async def test_an_address_is_where_it_connects_and_nothing_else(
+async def test_pinned_address_does_not_affect_sni_or_host_header(
     authorities: Stage, nursery: trio.Nursery
 ) -> None:
     """Server name, certificate and Host header are the URL's host; the address is in no request."""
@@ -119,7 +119,7 @@ async def test_a_proxy_in_the_environment_is_not_used(
     await authorities.aclose()
 
 
-async def test_a_renewed_certificate_is_shown_from_then_on(
+async def test_renewed_client_certificate_is_used_for_later_requests(
     authorities: Stage, nursery: trio.Nursery
 ) -> None:
     serials: list[object] = []
@@ -203,7 +203,7 @@ async def test_a_fresh_connection_that_is_closed_is_a_failure(
         ),
     ],
 )
-async def test_answers_that_are_no_list(
+async def test_invalid_list_response_is_reported_with_reason(
     authorities: Stage, nursery: trio.Nursery, answer: bytes, sentence: str
 ) -> None:
     async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
@@ -218,7 +218,7 @@ async def test_answers_that_are_no_list(
 @pytest.mark.parametrize(
     "answer", [b"SSH-2.0-x\r\n\r\n", b"HTTP/1.1 200 OK\r\nContent-Length: -1\r\n\r\n"]
 )
-async def test_what_is_no_http_is_not_reached(
+async def test_non_http_response_counts_as_unreachable(
     authorities: Stage, nursery: trio.Nursery, answer: bytes
 ) -> None:
     async def speak(stream: trio.SSLStream[trio.SocketStream], number: int) -> None:
@@ -237,7 +237,7 @@ async def test_what_is_no_http_is_not_reached(
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\n[", "no complete response within"),
     ],
 )
-async def test_who_answers_too_slowly_is_given_up_and_then_gets_more_time(
+async def test_slow_upstream_times_out_and_timeout_increases(
     mock_clock: MockClock,
     authorities: Stage,
     nursery: trio.Nursery,
@@ -260,14 +260,14 @@ async def test_who_answers_too_slowly_is_given_up_and_then_gets_more_time(
 # ------------------------------------------------------------------------------- who is not there
 
 
-async def test_nobody_listens(authorities: Stage) -> None:
+async def test_closed_port_is_reported_as_connection_refused(authorities: Stage) -> None:
     (listener,) = await open_tcp(0)
     url = f"https://127.0.0.1:{bound_port(listener)}/"
     await listener.aclose()
     assert await fails(authorities.upstream(url)) == ("connection refused", False)
 
 
-async def test_the_name_is_unknown(authorities: Stage) -> None:
+async def test_unresolvable_host_name_is_reported(authorities: Stage) -> None:
     class NoNames(trio.abc.HostnameResolver):
         async def getaddrinfo(self, *_arguments: object) -> list[object]:  # type: ignore[override]
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
@@ -280,7 +280,9 @@ async def test_the_name_is_unknown(authorities: Stage) -> None:
     assert await fails(upstream) == ("the host name cannot be resolved", False)
 
 
-async def test_a_plain_http_server(authorities: Stage, nursery: trio.Nursery) -> None:
+async def test_plain_http_server_is_reported_as_not_speaking_tls(
+    authorities: Stage, nursery: trio.Nursery
+) -> None:
     async def speak(stream: trio.SocketStream) -> None:
         await stream.receive_some(10_000)
         await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")

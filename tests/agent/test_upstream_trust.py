@@ -28,7 +28,7 @@ async def healthd(authorities: Stage, nursery: trio.Nursery) -> GoHealthd:
     return one
 
 
-async def test_a_server_of_another_ca_is_not_believed(
+async def test_server_certificate_from_unknown_ca_is_rejected(
     authorities: Stage, healthd: GoHealthd
 ) -> None:
     files = authorities.authority.issue(common_name="fra-1", trusting=authorities.stranger)
@@ -37,7 +37,7 @@ async def test_a_server_of_another_ca_is_not_believed(
     assert not reached
 
 
-async def test_a_server_with_another_name_is_not_believed(
+async def test_server_certificate_for_another_address_is_rejected(
     authorities: Stage, nursery: trio.Nursery
 ) -> None:
     healthd = GoHealthd(authorities.authority.issue("192.0.2.1", name="elsewhere"), [])
@@ -67,7 +67,7 @@ def expired_certificate(stage: Stage) -> TlsFiles:
         (expired_certificate, r"the peer rejected our certificate \(expired\)"),
     ],
 )
-async def test_a_refused_certificate_is_named(
+async def test_rejection_of_client_certificate_is_reported(
     authorities: Stage,
     nursery: trio.Nursery,
     tls: ssl.TLSVersion,
@@ -84,7 +84,7 @@ async def test_a_refused_certificate_is_named(
     assert not reached
 
 
-async def test_a_name_that_the_certificate_lacks_is_named(
+async def test_agent_name_that_does_not_match_certificate_is_reported(
     authorities: Stage, healthd: GoHealthd
 ) -> None:
     files = authorities.authority.issue(common_name="ams-1")
@@ -115,7 +115,7 @@ def refuse_once(sock: socket.socket, context: ssl.SSLContext) -> None:
         (expired_certificate, r"the peer rejected our certificate \(expired\)"),
     ],
 )
-async def test_the_reason_for_a_refused_certificate_is_told_where_the_server_gives_one(
+async def test_certificate_rejection_includes_reason_sent_by_server(
     authorities: Stage,
     nursery: trio.Nursery,
     tls: ssl.TLSVersion,

@@ -68,7 +68,7 @@ def follower(members: ClusterView = FOLLOWER) -> Shown:
     return Shown(replace(BASE, lease=None, changes=(change("mine"),)), members=members)
 
 
-async def test_status_counts_what_the_leader_has(autojump_clock: Clock) -> None:
+async def test_follower_status_counts_changes_of_the_leader(autojump_clock: Clock) -> None:
     leader, shown = Leader(), follower()
     handlers = Handlers(shown, shown, INFO, FakeClock(), leader)
     response = await handlers(Request("GET", "/v1/status", "", peer=ME))
@@ -78,7 +78,7 @@ async def test_status_counts_what_the_leader_has(autojump_clock: Clock) -> None:
     assert status["dns"] == "unknown"
 
 
-async def test_what_people_get_is_known_to_the_leader(autojump_clock: Clock) -> None:
+async def test_follower_status_takes_dns_health_from_leader(autojump_clock: Clock) -> None:
     leader, shown = Leader(), follower()
     dead: DeadInDns = {"addresses": 1, "names": 1, "since": "x", "observed": True, "of": []}
     leader.answers = {"dns": "unasked", "dead_in_dns": dead, "asked_zones": 2}
@@ -89,7 +89,9 @@ async def test_what_people_get_is_known_to_the_leader(autojump_clock: Clock) -> 
     assert json.loads(await handlers.read("/v1/answers", {}))["dns"] == "unknown"
 
 
-async def test_a_watcher_is_told_the_leader_s_changes(autojump_clock: Clock) -> None:
+async def test_watch_stream_on_follower_includes_changes_of_the_leader(
+    autojump_clock: Clock,
+) -> None:
     leader, shown, clock = Leader(), follower(), FakeClock()
     led = LeaderChanges(leader, shown, clock)
     async with aclosing(Watchers(shown, shown, INFO, clock, led).stream(trio.Event())) as stream:
@@ -109,7 +111,7 @@ async def test_a_watcher_is_told_the_leader_s_changes(autojump_clock: Clock) -> 
         assert reader.picture.other["status"]["role"] == "leader"
 
 
-async def test_the_leader_is_asked_seldom_and_not_for_long(autojump_clock: Clock) -> None:
+async def test_leader_requests_are_cached_and_time_limited(autojump_clock: Clock) -> None:
     leader, shown, clock = Leader(), follower(), FakeClock()
     led = LeaderChanges(leader, shown, clock)
     first = await led.newest()
@@ -128,7 +130,7 @@ async def test_the_leader_is_asked_seldom_and_not_for_long(autojump_clock: Clock
 
 
 @pytest.mark.parametrize("how", ["refuses", "none", "nonsense"])
-async def test_what_it_said_last_stays_while_it_cannot_be_asked(
+async def test_last_leader_response_is_kept_while_leader_is_unreachable(
     autojump_clock: Clock, how: str
 ) -> None:
     leader, shown, clock = Leader(), follower(), FakeClock()
@@ -145,7 +147,7 @@ async def test_what_it_said_last_stays_while_it_cannot_be_asked(
     assert len(leader.asked) == (1 if how == "none" else 2)
 
 
-async def test_where_all_is_too_much_the_newest_are_asked_for(autojump_clock: Clock) -> None:
+async def test_oversized_change_list_falls_back_to_recent_changes(autojump_clock: Clock) -> None:
     leader, shown, clock = Leader(), follower(), FakeClock()
     leader.all_is_too_much = True
     found = await LeaderChanges(leader, shown, clock).newest()
@@ -153,7 +155,7 @@ async def test_where_all_is_too_much_the_newest_are_asked_for(autojump_clock: Cl
     assert [parameters for _, parameters in leader.asked] == [{"all": "1"}, {}]
 
 
-async def test_who_leads_or_stands_alone_asks_nobody(autojump_clock: Clock) -> None:
+async def test_leader_or_singleton_does_not_fetch_changes(autojump_clock: Clock) -> None:
     leader, clock = Leader(), FakeClock()
     for elsewhere, members in ((leader, ALONE), (None, FOLLOWER)):
         shown = follower(members)
@@ -169,7 +171,7 @@ async def changes_of(handlers: Handlers) -> list[str]:
 
 
 @pytest.mark.parametrize("damaged", [False, True])
-async def test_what_was_shown_here_is_known_after_a_change_of_leaders(
+async def test_changes_seen_on_follower_survive_leader_change(
     autojump_clock: Clock, tmp_path: Path, damaged: bool
 ) -> None:
     """Its journal may lack it: the leader can have written alone."""
@@ -189,7 +191,7 @@ async def test_what_was_shown_here_is_known_after_a_change_of_leaders(
     assert await changes_of(handlers) == ["mine", *([] if damaged else ["done"])]
 
 
-async def test_a_new_leader_that_knows_nothing_hides_no_change(
+async def test_new_leader_without_history_does_not_hide_earlier_changes(
     autojump_clock: Clock, tmp_path: Path
 ) -> None:
     leader, shown = Leader(), follower()

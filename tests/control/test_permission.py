@@ -54,7 +54,9 @@ def denial(asked: Asked, peer: Peer, port: Permission = PORT) -> Denied:
         (("member", "viewer"), True, False),
     ],
 )
-def test_roles(roles: tuple[str, ...], looks: bool, steers: bool) -> None:
+def test_role_determines_read_and_write_access(
+    roles: tuple[str, ...], looks: bool, steers: bool
+) -> None:
     for asked, allowed in ((STATUS, looks), (LEADER, looks), (SYNC, steers), (REMOVE, steers)):
         if allowed:
             PORT.check(request(asked, having(*roles)))
@@ -62,7 +64,7 @@ def test_roles(roles: tuple[str, ...], looks: bool, steers: bool) -> None:
             assert denial(asked, having(*roles)).kind == "denied"
 
 
-def test_what_a_refusal_says() -> None:
+def test_denial_names_actual_and_required_role() -> None:
     assert str(denial(SYNC, having("viewer"))) == (
         "'alice' at 192.0.2.9:9 has read-only access: its certificate has role viewer, but this "
         "request requires operator (dnslb pki issue NAME --role operator)"
@@ -74,13 +76,13 @@ def test_what_a_refusal_says() -> None:
     assert "has no role, but" in str(denial(STATUS, having()))
 
 
-def test_a_certificate_is_worth_no_more_on_the_machine_itself() -> None:
+def test_loopback_grants_no_extra_access_to_certificate() -> None:
     peer = Peer(("127.0.0.1", 9), certificate=CertificateNames("a", (), ("urn:dnslb:role:agent",)))
     assert denial(STATUS, peer).kind == "denied"
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "127.9.9.9", "::1"])
-def test_without_tls_this_machine_may_look(host: str) -> None:
+def test_without_tls_local_clients_have_read_only_access(host: str) -> None:
     peer = Peer((host, 9))
     PORT.check(request(STATUS, peer))
     PORT.check(request(LEADER, peer))
@@ -91,14 +93,14 @@ def test_without_tls_this_machine_may_look(host: str) -> None:
 
 
 @pytest.mark.parametrize("peer", [AWAY, Peer(("fe80::1%eth0", 9)), Peer(("10.0.0.1", 9)), Peer()])
-def test_without_tls_others_may_nothing(peer: Peer) -> None:
+def test_without_tls_remote_clients_are_denied(peer: Peer) -> None:
     for asked in (STATUS, LEADER, SYNC):
         denied = denial(asked, peer)
         assert (denied.kind, denied.more) == ("denied", {})
         assert "without TLS, this member accepts only local clients" in str(denied)
 
 
-def test_insecure_lets_others_look_and_nobody_steer() -> None:
+def test_insecure_mode_grants_remote_clients_read_only_access() -> None:
     port = Permission(SOCKET, insecure=True)
     port.check(request(STATUS, AWAY))
     assert denial(SYNC, AWAY, port).kind == "control-socket"
@@ -108,7 +110,7 @@ def test_insecure_lets_others_look_and_nobody_steer() -> None:
 # ------------------------------------------------------------------------- questions and commands
 
 
-def test_every_raft_command_is_one_or_the_other() -> None:
+def test_every_raft_command_is_classified_as_read_or_write() -> None:
     assert set(COMMANDS) - RAFT_QUESTIONS == {
         *("add_nonvoter", "add_voter", "apply_log", "await", "barrier", "demote_voter", "forget"),
         *("leadership_transfer", "leadership_transfer_to_server", "remove_server"),
@@ -135,7 +137,7 @@ def test_every_raft_command_is_one_or_the_other() -> None:
         ("OPTIONS", "*", "", False),
     ],
 )
-def test_what_is_not_known_to_be_a_question_is_a_command(
+def test_unrecognized_request_is_classified_as_write(
     method: str, path: str, command: str, question: bool
 ) -> None:
     body = json.dumps({"command": command}).encode() if command else b""
@@ -143,6 +145,6 @@ def test_what_is_not_known_to_be_a_question_is_a_command(
 
 
 @pytest.mark.parametrize("body", [b"", b"[]", b'{"command":1}', b'{"command":"stats","x":1}'])
-def test_what_is_neither_is_malformed(body: bytes) -> None:
+def test_unparsable_raft_request_is_malformed(body: bytes) -> None:
     with pytest.raises(Malformed):
         PORT.check(request(("POST", "/v1/raft", body), HERE))

@@ -102,21 +102,21 @@ def lines(orders: list[dict[str, Any]]) -> Iterator[str]:
             yield f"  {what}: {value}"
 
 
-def test_what_orders_would_do() -> None:
+def test_command_previews_match_golden_file() -> None:
     shown = "\n\n".join("\n".join(lines(orders)) for orders in ORDERS) + "\n"
     if os.environ.get("DNSLB_GOLDEN") == "write":
         GOLDEN.write_text(shown)
     assert shown == GOLDEN.read_text()
 
 
-def test_an_address_lives_when_all_of_its_monitors_say_so() -> None:
+def test_address_is_healthy_only_if_all_its_monitors_are_up() -> None:
     status = picture(lb("web", at("", 1), ep("tcp://192.0.2.1:81", "down"), at("", 2)))
     told = preview(status, *on("drain", "web 2"))
     assert told["effects"][0]["text"].startswith("healthy 1 → 0")
     assert told["forbids"]
 
 
-def test_an_endpoint_is_no_held_change() -> None:
+def test_approve_preview_rejects_endpoint_as_subject() -> None:
     """That it waits to return is known of names and sites alone."""
     with pytest.raises(InvalidValue, match="the id of a held change, a name or a site"):
         preview(STATUS, *about("approve", "192.0.2.1"))
@@ -135,6 +135,6 @@ def test_an_endpoint_is_no_held_change() -> None:
         ({"orders": [[{"kind": "drain", "subject": "a"}]]}, "unknown key 'subject'"),
     ],
 )
-def test_what_is_no_question(body: object, said: str) -> None:
+def test_invalid_preview_request_is_malformed(body: object, said: str) -> None:
     with pytest.raises(Malformed, match=said):
         to_orders(encode(body), NOW.wall)

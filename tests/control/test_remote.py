@@ -76,7 +76,7 @@ def post(path: str, body: bytes) -> bytes:
     return head.encode() + body
 
 
-async def test_answers_are_those_of_the_control_api(tmp_path: Path) -> None:
+async def test_shared_port_serves_control_api(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as house:
         head, _, body = (await house.ask(get("/v1/status"))).partition(b"\r\n\r\n")
         assert b"dnslb-version: " in head.lower()
@@ -106,7 +106,7 @@ async def test_answers_are_those_of_the_control_api(tmp_path: Path) -> None:
         b"\xff" * 1000,
     ],
 )
-async def test_hostile_bytes_end_their_own_connection(tmp_path: Path, data: bytes) -> None:
+async def test_malformed_data_closes_only_its_own_connection(tmp_path: Path, data: bytes) -> None:
     async with serving(tmp_path / "s") as house:
         try:
             answer = await house.ask(data)
@@ -118,7 +118,7 @@ async def test_hostile_bytes_end_their_own_connection(tmp_path: Path, data: byte
     assert house.shown.cluster_commands == []
 
 
-async def test_those_who_watch_from_afar_leave_room_for_those_who_are_here(tmp_path: Path) -> None:
+async def test_remote_watchers_cannot_exhaust_local_watch_slots(tmp_path: Path) -> None:
     assert REMOTE_LIMITS.connections_max < WATCHERS_MAX
     async with serving(tmp_path / "s") as house:
         streams = []

@@ -24,7 +24,7 @@ def command(**fields: object) -> tuple[Command, float]:
     return to_command(json.dumps(fields).encode(), "kim", 1000.0)
 
 
-def test_a_command_with_everything() -> None:
+def test_command_with_all_fields_is_parsed() -> None:
     given_, timeout_s = command(
         kind="drain",
         subjects=["192.0.2.1"],
@@ -47,14 +47,14 @@ def test_a_command_with_everything() -> None:
     assert timeout_s == 5.0
 
 
-def test_what_is_left_out_has_its_default() -> None:
+def test_omitted_fields_use_defaults() -> None:
     given_, timeout_s = command(kind="sync")
     assert given_ == Command("sync", (), "kim")
     assert timeout_s == TIMEOUT_DEFAULT_S
     assert command(kind="sync", timeout=1e9)[1] == TIMEOUT_S_MAX
 
 
-def test_an_end_at_a_time_of_day() -> None:
+def test_expires_at_is_parsed_as_absolute_time() -> None:
     given_, _ = command(kind="pause", reason="r", expires_at="1970-01-01T01:00:00Z")
     assert given_.expires_wall == 3600.0
 
@@ -89,7 +89,7 @@ def test_an_end_at_a_time_of_day() -> None:
         ),
     ],
 )
-def test_a_wrong_command_is_refused_with_its_key(fields: dict[str, object], sentence: str) -> None:
+def test_invalid_command_error_names_the_key(fields: dict[str, object], sentence: str) -> None:
     with pytest.raises(Malformed) as refused:
         command(**fields)
     assert sentence in str(refused.value)
@@ -104,11 +104,11 @@ def test_a_wrong_command_is_refused_with_its_key(fields: dict[str, object], sent
         "🏴\U000e0067\U000e0062\U000e007f",
     ],
 )
-def test_a_reason_is_in_any_script(reason: str) -> None:
+def test_reason_accepts_any_writing_system(reason: str) -> None:
     assert command(kind="sync", reason=reason)[0].reason == reason
 
 
-def test_a_reason_that_shows_nothing_is_none() -> None:
+def test_reason_of_invisible_characters_is_treated_as_empty() -> None:
     assert command(kind="sync", reason=" \u200d\u00ad")[0].reason == ""
 
 
@@ -120,7 +120,7 @@ def test_a_body_that_is_no_object_is_malformed(body: bytes) -> None:
 
 
 @given(st.binary(max_size=200) | st.text(max_size=200).map(lambda text: json.dumps(text).encode()))
-def test_no_body_raises_anything_else(body: bytes) -> None:
+def test_arbitrary_bytes_parse_or_raise_malformed(body: bytes) -> None:
     with contextlib.suppress(Malformed):
         assert to_command(body, "kim", 0.0)[0].by == "kim"
 
@@ -132,7 +132,9 @@ def test_no_body_raises_anything_else(body: bytes) -> None:
     ),
     st.sampled_from(COMMAND_KINDS),
 )
-def test_no_object_raises_anything_else(fields: dict[str, object], kind: str) -> None:
+def test_arbitrary_json_object_parses_or_raises_malformed(
+    fields: dict[str, object], kind: str
+) -> None:
     body = json.dumps({**fields, "kind": fields.get("kind", kind)}).encode()
     try:
         found, timeout_s = to_command(body, "kim", 0.0)
@@ -143,13 +145,13 @@ def test_no_object_raises_anything_else(fields: dict[str, object], kind: str) ->
     assert 0 < timeout_s <= TIMEOUT_S_MAX
 
 
-def test_too_much_is_not_decoded() -> None:
+def test_oversized_body_is_rejected_before_decoding() -> None:
     body = b'{"kind":"sync","reason":"' + b"x" * REQUEST_BYTES_MAX + b'"}'
     with pytest.raises(Malformed, match="too large"):
         to_command(body, "kim", 0.0)
 
 
-def test_a_cluster_command() -> None:
+def test_cluster_command_is_parsed_and_validated() -> None:
     body = b'{"command":"add_voter","arguments":["b","localhost:3650","0"]}'
     found = to_cluster_command(body, "kim")
     assert (found.name, found.arguments, found.by) == (
@@ -174,7 +176,7 @@ def test_only_the_data_of_apply_log_may_be_long() -> None:
             to_cluster_command(written(name, text), "kim")
 
 
-def test_fields_of_a_query() -> None:
+def test_query_flags_and_counts_are_parsed_and_validated() -> None:
     assert to_flag({"all": "1"}, "all")
     assert not to_flag({}, "all")
     assert to_count({"after": "17"}, "after") == 17

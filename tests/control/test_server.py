@@ -87,14 +87,14 @@ async def test_curl_works(tmp_path: Path) -> None:
         assert b'{"error":"unknown path /v1/nothing' in done.stdout
 
 
-async def test_the_kernel_says_who_commands(tmp_path: Path) -> None:
+async def test_command_author_comes_from_socket_peer_credentials(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as house:
         answer = await house.ask(post("/v1/commands", b'{"kind":"sync"}'))
         assert answer.endswith(b'{"ok":true,"sentences":["done"]}\n')
         assert house.shown.commands[0][0].by == pwd.getpwuid(os.getuid()).pw_name
 
 
-async def test_hostile_clients_harm_nobody(tmp_path: Path) -> None:
+async def test_malformed_requests_are_rejected_and_server_keeps_serving(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as house:
         big = b"POST /v1/commands HTTP/1.1\r\nHost: x\r\nContent-Length: 999999999\r\n\r\n"
         assert b" 413 " in await house.ask(big)
@@ -106,7 +106,7 @@ async def test_hostile_clients_harm_nobody(tmp_path: Path) -> None:
         assert house.shown.commands == []
 
 
-async def test_a_reader_that_reads_nothing_stops_nobody(tmp_path: Path) -> None:
+async def test_stalled_watcher_does_not_block_other_clients(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as house:
         lazy = await trio.open_unix_socket(house.path)
         await lazy.send_all(get("/v1/watch", "1.1"))
@@ -117,7 +117,7 @@ async def test_a_reader_that_reads_nothing_stops_nobody(tmp_path: Path) -> None:
         await lazy.aclose()
 
 
-async def test_a_shutdown_ends_streams_and_frees_the_name(tmp_path: Path) -> None:
+async def test_shutdown_ends_streams_and_unlinks_socket(tmp_path: Path) -> None:
     async with serving(tmp_path / "s") as house:
         async with await trio.open_unix_socket(house.path) as stream:
             await stream.send_all(get("/v1/watch", "1.1"))

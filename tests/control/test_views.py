@@ -53,7 +53,7 @@ def endpoints_of(status: Status, **only: str) -> list[dict[str, object]]:
     return found
 
 
-def test_a_status_has_the_contract_s_shape() -> None:
+def test_status_matches_api_schema() -> None:
     status = picture(
         lb("a.example.org", ep("tcp://192.0.2.1:80")),
         lb("b.example.org", ep("tcp://192.0.2.2:80", "down"), state="down"),
@@ -90,13 +90,13 @@ def test_a_status_has_the_contract_s_shape() -> None:
     assert decode(to_json(message)) == message
 
 
-def test_without_a_leader_the_picture_is_stale() -> None:
+def test_status_is_stale_without_leader() -> None:
     nobody = ClusterView("candidate", 7, None, ())
     message = serializers.status_message(INFO, picture(), nobody, NOW)
     assert (message["leader"], message["stale"], message["term"]) == (None, True, 7)
 
 
-def test_a_status_looks_at_no_endpoint() -> None:
+def test_status_does_not_build_endpoint_views() -> None:
     def draw() -> tuple[()]:
         raise AssertionError("ten thousand endpoints would be drawn for one status")
 
@@ -109,7 +109,7 @@ def test_a_status_looks_at_no_endpoint() -> None:
     }
 
 
-def test_the_troubled_are_listed_worst_first_and_not_without_end() -> None:
+def test_troubled_list_is_sorted_worst_first_and_capped() -> None:
     one = ep("tcp://192.0.2.1:80")
     many = [lb(f"n{i:02}.example.org", one, state="degraded") for i in range(40)]
     worst = lb("z.example.org", one, state="down")
@@ -120,7 +120,7 @@ def test_the_troubled_are_listed_worst_first_and_not_without_end() -> None:
     assert len(names) == serializers.TROUBLED_MAX
 
 
-def test_endpoints_have_the_contract_s_shape() -> None:
+def test_endpoints_match_api_schema() -> None:
     override = Override(
         "www.example.org", "tcp://192.0.2.2:80", "drain", "kernel", "kim", WALL, WALL + 60
     )
@@ -148,7 +148,7 @@ def test_endpoints_have_the_contract_s_shape() -> None:
     }
 
 
-def test_endpoints_can_be_narrowed() -> None:
+def test_endpoints_can_be_filtered_by_address_and_load_balancer() -> None:
     status = picture(
         lb("a.example.org", ep("tcp://192.0.2.1:80"), ep("http://192.0.2.2:8080/ready")),
         lb("b.example.org", ep("tcp://192.0.2.1:80")),
@@ -165,7 +165,7 @@ def test_endpoints_can_be_narrowed() -> None:
 
 
 @pytest.mark.parametrize("number", [0, 1, 149, 150, 151, 450])
-def test_pieces_join_to_json_whatever_their_number(number: int) -> None:
+def test_streamed_chunks_join_to_valid_json_for_any_length(number: int) -> None:
     rows = [ep(f"tcp://10.0.{i >> 8}.{i & 255}:80") for i in range(number)]
     status = picture(lb("www.example.org", *rows)) if rows else picture()
     found = endpoints_of(status)
@@ -173,7 +173,7 @@ def test_pieces_join_to_json_whatever_their_number(number: int) -> None:
     assert decode(b"".join(list_pieces(range(number), 150))) == list(range(number))
 
 
-def test_a_silent_agent_votes_unknown_and_the_message_says_why() -> None:
+def test_agent_that_is_not_reporting_votes_unknown_with_reason() -> None:
     status = picture(lb("www.example.org", ep("tcp://192.0.2.1:80")))
     stale = replace(status.agents[0], fresh=False, seen_mono=NOW.mono - 100)
     never = replace(status.agents[1], fresh=False, seen_mono=None, report=None)
@@ -195,7 +195,7 @@ def test_a_silent_agent_votes_unknown_and_the_message_says_why() -> None:
     assert votes["a1"]["message"] == "sees none of its anchors; its last vote was up"
 
 
-def test_votes_of_an_older_list_are_found_by_monitor() -> None:
+def test_votes_for_older_monitor_list_are_matched_by_monitor() -> None:
     status = picture(
         lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
     )
@@ -213,7 +213,7 @@ def test_votes_of_an_older_list_are_found_by_monitor() -> None:
     assert [Votes(status, NOW).letters(view) for view in views_] == ["?uu", "ddd"]
 
 
-def test_changes_have_the_contract_s_shape() -> None:
+def test_changes_match_api_schema() -> None:
     message = serializers.change_message(
         change(applied_wall=WALL, plan_id="p1", not_before_wall=None, error=None)
     )
@@ -229,14 +229,14 @@ def test_ended_changes_are_shown_for_an_hour() -> None:
     assert not serializers.is_shown(change(state="superseded"), NOW)
 
 
-def test_members_have_the_contract_s_shape() -> None:
+def test_members_match_api_schema() -> None:
     (message,) = serializers.member_messages(ALONE)
     assert set(message) == MEMBER_KEYS
     assert message["self"] is True
     assert message["last_contact_seconds"] is None
 
 
-def test_everything_that_people_said_is_listed() -> None:
+def test_all_overrides_are_listed() -> None:
     operator = OperatorState(
         overrides={
             ("www.example.org", "tcp://192.0.2.1:80"): Override(
@@ -259,7 +259,7 @@ def test_everything_that_people_said_is_listed() -> None:
     assert orders[1]["expires_at"] == "2026-01-01T00:01:00Z"
 
 
-def test_an_event_s_own_fields_never_hide_the_common_ones() -> None:
+def test_event_fields_never_overwrite_common_fields() -> None:
     message = serializers.event_message(7, entry("text", kind="lie", lb="www.example.org"))
     assert message == {
         "seq": 7,
@@ -270,5 +270,5 @@ def test_an_event_s_own_fields_never_hide_the_common_ones() -> None:
     }
 
 
-def test_what_json_has_no_word_for_becomes_text() -> None:
+def test_values_not_representable_in_json_become_strings() -> None:
     assert to_json({"a": "\ud800", "b": object}).startswith(b'{"a":"?"')

@@ -151,7 +151,7 @@ def test_applying_deltas_gives_the_newest_status(statuses: list[Status]) -> None
         old = new
 
 
-def test_votes_that_change_places_are_seen_though_no_view_changed() -> None:
+def test_delta_includes_changed_votes_even_if_views_are_unchanged() -> None:
     places = EndpointIndex()
     list(places.learn(BASE))
     votes = bytes([UP] * len(BASE.monitors))
@@ -160,7 +160,7 @@ def test_votes_that_change_places_are_seen_though_no_view_changed() -> None:
     assert [row[6] for row in found["rows"]["n0"].values()] == ["duu"]
 
 
-def test_nothing_new_is_an_empty_delta() -> None:
+def test_unchanged_status_yields_empty_delta() -> None:
     found = delta_between(sight(BASE), sight(replace(BASE, revision=9)), EndpointIndex())
     assert found is not None
     assert found.is_empty
@@ -170,7 +170,7 @@ def test_nothing_new_is_an_empty_delta() -> None:
     }
 
 
-def test_one_turned_endpoint_is_one_row() -> None:
+def test_one_changed_endpoint_yields_one_delta_row() -> None:
     places = EndpointIndex()
     list(places.learn(BASE))
     view = BASE.loadbalancers["n1"]
@@ -184,7 +184,7 @@ def test_one_turned_endpoint_is_one_row() -> None:
 
 
 @pytest.mark.parametrize("what", ["monitors", "freshness"])
-def test_votes_that_cannot_be_compared_are_a_snapshot(what: str) -> None:
+def test_incomparable_votes_require_new_snapshot(what: str) -> None:
     places = EndpointIndex()
     list(places.learn(BASE))
     new = BASE
@@ -218,7 +218,7 @@ def watchers(shown: Shown) -> Watchers:
     return Watchers(shown, shown, INFO, clock, LeaderChanges(None, shown, clock))
 
 
-async def test_first_a_snapshot_then_heartbeats(autojump_clock: trio.abc.Clock) -> None:
+async def test_stream_sends_snapshot_then_heartbeats(autojump_clock: trio.abc.Clock) -> None:
     shown = Shown(BASE, entries=(entry(), entry()))
     watching = watchers(shown)
     async with aclosing(watching.stream(trio.Event())) as stream:
@@ -235,7 +235,7 @@ async def test_first_a_snapshot_then_heartbeats(autojump_clock: trio.abc.Clock) 
     assert watching.count == 0
 
 
-async def test_a_change_comes_at_once_but_not_faster_than_the_pace(
+async def test_changes_are_sent_immediately_but_rate_limited(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     shown = Shown(BASE)
@@ -250,7 +250,7 @@ async def test_a_change_comes_at_once_but_not_faster_than_the_pace(
         assert trio.current_time() - began_at == pytest.approx(3 * PACE_S)
 
 
-async def test_what_happens_shows_with_the_next_heartbeat(autojump_clock: trio.abc.Clock) -> None:
+async def test_new_events_arrive_with_next_heartbeat(autojump_clock: trio.abc.Clock) -> None:
     shown = Shown(BASE, entries=(entry(),))
     async with aclosing(watchers(shown).stream(trio.Event())) as stream:
         reader = Reader(stream)
@@ -306,7 +306,7 @@ async def test_a_stream_that_waits_ends_within_a_heartbeat(
     assert watching.count == 0
 
 
-async def test_a_reload_is_a_snapshot_and_deltas_go_on_after_it(
+async def test_reload_sends_snapshot_and_deltas_resume(
     autojump_clock: trio.abc.Clock,
 ) -> None:
     shown = Shown(BASE)
@@ -330,7 +330,7 @@ class Ageing(Shown):
         return replace(ALONE, members=(us, other))
 
 
-async def test_ages_alone_are_told_with_the_heartbeat(autojump_clock: trio.abc.Clock) -> None:
+async def test_age_only_updates_are_sent_with_heartbeat(autojump_clock: trio.abc.Clock) -> None:
     shown = Ageing(BASE)
     async with aclosing(watchers(shown).stream(trio.Event())) as stream:
         reader = Reader(stream)

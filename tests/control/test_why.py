@@ -61,7 +61,7 @@ STATUS = picture(
 VIEW = STATUS.loadbalancers["www.example.org"]
 
 
-def test_now() -> None:
+def test_explanation_of_current_state_matches_api_schema() -> None:
     why = why_message(STATUS, VIEW, NOW)
     assert set(why) >= CONTRACT
     assert (why["published"], why["desired"]) == (["192.0.2.1"], ["192.0.2.1"])
@@ -72,12 +72,12 @@ def test_now() -> None:
     assert len(why["history"]) == 2
 
 
-def test_what_was_never_read_is_not_known() -> None:
+def test_published_is_null_if_zone_was_never_read() -> None:
     status = picture(lb("www.example.org", ep("tcp://192.0.2.1:80"), published=None))
     assert why_message(status, status.loadbalancers["www.example.org"], NOW)["published"] is None
 
 
-def test_at_an_earlier_moment() -> None:
+def test_explanation_at_past_time_uses_decision_of_that_time() -> None:
     why = why_message_at(STATUS, VIEW, WALL - 120, NOW)
     assert set(why) >= CONTRACT
     assert why["sentence"] == "both are living"
@@ -88,21 +88,21 @@ def test_at_an_earlier_moment() -> None:
     assert why["at"] == "2025-12-31T23:58:00Z"
 
 
-def test_later_writes_are_undone_one_by_one() -> None:
+def test_past_records_are_reconstructed_by_undoing_later_writes() -> None:
     assert why_message_at(STATUS, VIEW, WALL - 45, NOW)["published"] == ["192.0.2.1", "2001:db8::1"]
     assert why_message_at(STATUS, VIEW, WALL - 595, NOW)["published"] == ["2001:db8::1"]
 
 
-def test_the_future_is_now() -> None:
+def test_future_time_returns_current_explanation() -> None:
     assert why_message_at(STATUS, VIEW, WALL + 60, NOW) == why_message(STATUS, VIEW, NOW)
 
 
-def test_before_the_oldest_decision_nothing_is_claimed() -> None:
+def test_time_before_oldest_decision_is_rejected() -> None:
     with pytest.raises(NotKept, match="the oldest is from 2025-12-31T23:50:00Z"):
         why_message_at(STATUS, VIEW, WALL - 601, NOW)
 
 
-def test_times_as_people_write_them() -> None:
+def test_timestamps_times_of_day_and_durations_are_parsed() -> None:
     noon = NOW._replace(wall=from_time("2026-01-01T12:00:00Z"))
     assert parse_at("2025-12-31T23:00:00Z", noon) == from_time("2025-12-31T23:00:00Z")
     assert parse_at("03:12", noon) == from_time("2026-01-01T03:12:00Z")

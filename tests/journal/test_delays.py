@@ -23,7 +23,9 @@ def monitor(url: str = "http://192.0.2.1:80", **options) -> Monitor:
         ([monitor(), monitor(hold=False)], (0.1, 10.1), (2.1, 12.1), False),
     ],
 )
-def test_a_failure_is_noticed_by_the_next_checks(monitors, ended, silent, is_held) -> None:
+def test_failure_detection_time_is_estimated_from_check_settings(
+    monitors, ended, silent, is_held
+) -> None:
     found = noticing(monitors)
     assert found.ended == pytest.approx(ended)
     assert found.silent == pytest.approx(silent)
@@ -48,7 +50,7 @@ def change(decided_to_applied_s: float | None, published_s: float | None = None)
     )
 
 
-def test_writes_take_as_long_as_the_last_ones_but_for_the_slowest() -> None:
+def test_write_time_is_estimated_from_recent_writes_without_outliers() -> None:
     changes = [change(None), change(900.0), *[change(0.1, 0.5)] * 18, change(0.3), change(0.001)]
     assert writing(changes) == (pytest.approx((0.3, 0.6)), 20)
     assert writing(changes[:2]) == ((900, 900), 1)

@@ -127,7 +127,7 @@ EVENTS = (
 @pytest.mark.parametrize(
     "event", EVENTS, ids=[f"{i}-{type(e).__name__}" for i, e in enumerate(EVENTS)]
 )
-def test_it_comes_back_as_it_was(event) -> None:
+def test_event_survives_encoding_round_trip(event) -> None:
     assert is_dataclass(event)
     reader = EventReader(lambda zone, id_: PLAN)
     lines = [from_bytes(to_bytes(line)) for line in EventWriter().lines(event, NOW)]
@@ -136,7 +136,7 @@ def test_it_comes_back_as_it_was(event) -> None:
     assert lines[-1].at == NOW
 
 
-def test_none_is_forgotten() -> None:
+def test_examples_cover_every_event_type() -> None:
     assert {type(event) for event in EVENTS} == {*get_args(events.Event)}
 
 
@@ -163,12 +163,12 @@ def test_none_is_forgotten() -> None:
         (Sighting, "zone seen lagging unverified unasked answered silent not_serving"),
     ],
 )
-def test_a_new_field_has_to_be_written_too(kind, known) -> None:
+def test_codec_covers_every_field_of_manually_encoded_classes(kind, known) -> None:
     """`journal/input_codec.py` writes these field by field."""
     assert [field.name for field in fields(kind)] == known.split()
 
 
-def test_a_changed_state_is_written_in_part_and_read_back_whole() -> None:
+def test_changed_state_is_written_as_delta_and_read_back_complete() -> None:
     writer, reader = EventWriter(), EventReader(lambda zone, id_: PLAN)
     owned = {RRsetKey(f"w{i}.example.org", "A"): Owned(ZONE, 60, ("192.0.2.1",)) for i in range(50)}
     lengths = []

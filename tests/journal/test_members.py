@@ -99,7 +99,7 @@ def test_availability_covers_the_time_in_which_a_member_did_not_run(cluster) -> 
     assert both["withdrawal_seconds"] == pytest.approx(whole["withdrawal_seconds"], abs=0.1)
 
 
-def test_an_answer_says_where_knowledge_begins(cluster) -> None:
+def test_history_response_reports_start_of_coverage(cluster) -> None:
     """m3 is new, and knows nothing itself."""
     answers, began_wall = cluster.answers("m3", "m1"), cluster.began_wall
     now_wall = cluster.leader.now.wall
@@ -114,7 +114,7 @@ def test_an_answer_says_where_knowledge_begins(cluster) -> None:
     assert rows[0]["covers_since"] == to_time(began_wall)
 
 
-def test_a_leader_of_an_older_release_is_named(cluster) -> None:
+def test_unreadable_response_from_older_release_names_the_member(cluster) -> None:
     async def ask(path, parameters) -> MemberAnswers:
         return MemberAnswers({"m1": b'[{"id":"a"}]\n'}, {})
 
@@ -123,7 +123,7 @@ def test_a_leader_of_an_older_release_is_named(cluster) -> None:
     assert "could not query m1 (unreadable response" in told.missing
 
 
-def test_what_a_silent_leader_wrote_is_known_from_a_member_that_ran(cluster) -> None:
+def test_changes_of_unreachable_leader_are_known_from_another_member(cluster) -> None:
     """m3 is new."""
 
     def changes(*members: str) -> list[tuple[str, ...]]:
@@ -134,7 +134,7 @@ def test_what_a_silent_leader_wrote_is_known_from_a_member_that_ran(cluster) -> 
     assert changes("m3", "m1") == changes("m3", "m2", "m1") == changes("m1")
 
 
-def test_events_of_all_members_are_told_once(cluster) -> None:
+def test_events_of_all_members_are_merged_without_duplicates(cluster) -> None:
     def events(*members: str) -> list[LogEntry]:
         return trio.run(cluster.answers(*members).events, 0.0, ()).value
 
@@ -176,7 +176,7 @@ def test_the_term_is_known_without_the_leader_but_its_plan_is_not(cluster) -> No
         ([(0, "up"), (5, None), (8, "up")], [], [(0, "up"), (5, None), (8, "up")]),
     ],
 )
-def test_of_several_members_one_that_knows_the_state_counts(ours, theirs, together) -> None:
+def test_merged_timeline_prefers_member_that_knows_the_state(ours, theirs, together) -> None:
     assert combined([ours, theirs]) == together
 
 
@@ -188,7 +188,7 @@ def change(at: float, before: str, after: str, plan: str | None = None) -> messa
 
 
 @pytest.mark.parametrize("late_s", [0.2, 1.5])
-def test_quick_changes_are_told_once_however_many_members_learnt_of_them(late_s) -> None:
+def test_rapid_changes_are_deduplicated_across_members(late_s) -> None:
     steps = [(10.0, "abc", "bc"), (10.9, "bc", "bcd"), (11.5, "bcd", "bc"), (12.2, "bc", "bcd")]
     written = [change(*step, plan="p") for step in steps]
     learnt = [change(at + late_s, *more) for at, *more in steps]
@@ -202,14 +202,14 @@ def test_quick_changes_are_told_once_however_many_members_learnt_of_them(late_s)
         assert merged_changes(order) == [*reversed(written + unknown)]
 
 
-def test_a_stall_of_another_member_is_no_common_event() -> None:
+def test_stall_events_are_kept_per_member() -> None:
     entry = LogEntry(5.0, "stall", "the event loop stood still", {})
     ours, theirs = Recollection([(0.0, None)], [entry]), Recollection([(0.0, 9.0)], [entry])
     both = merged_events(ours, {"m2": theirs})
     assert [one.fields for one in both] == [{}, {"member": "m2"}]
 
 
-def test_what_another_member_was_told_by_a_leader_is_known(cluster) -> None:
+def test_history_includes_changes_another_member_cached_from_leader(cluster) -> None:
     """m3 is new, m2 ran, but not yet as a member, and the leader that wrote it does not answer."""
     done = change_message(operations.change("done", state="applied", applied_wall=operations.WALL))
     waits = change_message(operations.change("waits"))
@@ -226,7 +226,7 @@ def test_what_another_member_was_told_by_a_leader_is_known(cluster) -> None:
     assert "waits" not in ids
 
 
-def test_what_a_name_was_called_before_the_state_was_loaded_has_no_availability() -> None:
+def test_placeholder_name_used_before_state_load_has_no_availability() -> None:
     known, unknown = {"": [(0.0, "unknown"), (1.0, "up")]}, {"": [(0.0, "unknown")]}
     seen = {"a.org@out": unknown, "a.org": known, "a.org@in": known, "b.org": unknown}
     assert [one.lb for one in available([seen], [], 9.0)] == ["a.org", "a.org@in", "b.org"]

@@ -105,7 +105,7 @@ def test_an_outage_is_explained_with_its_votes_also_after_a_restart(tmp_path) ->
     assert why_at(past, within - 10)["published"] == [*LIVING]
 
 
-def test_what_a_name_server_went_on_answering_is_known_afterwards(tmp_path) -> None:
+def test_stale_name_server_responses_are_kept_in_history(tmp_path) -> None:
     """Also from a later file, which nobody told of it again."""
     key = RRsetKey(NAME, "A")
     lag = Lag(
@@ -137,7 +137,7 @@ def test_what_a_name_server_went_on_answering_is_known_afterwards(tmp_path) -> N
     assert "answered" not in why_at(past, world.now.wall)
 
 
-def test_who_ordered_a_drain_is_known_afterwards(tmp_path) -> None:
+def test_drain_author_is_kept_in_history(tmp_path) -> None:
     world = started(tmp_path)
     world.command("drain", "192.0.2.1", by="kim", reason="disk")
     drained = world.now.wall
@@ -149,7 +149,7 @@ def test_who_ordered_a_drain_is_known_afterwards(tmp_path) -> None:
     assert not one["published"]
 
 
-def test_a_time_that_nobody_saw_is_not_answered_by_another(tmp_path) -> None:
+def test_time_not_covered_by_journal_is_rejected(tmp_path) -> None:
     world = started(tmp_path)
     begun, ended = world.now.wall - 30, world.now.wall
     started(tmp_path, before=world)
@@ -175,7 +175,7 @@ def test_events_and_changes_outlive_a_restart(tmp_path) -> None:
     assert [one.state for one in (back, gone, first)] == ["applied"] * 3
 
 
-def test_what_a_leader_wrote_is_known_where_its_journal_is_out_of_reach(tmp_path) -> None:
+def test_follower_knows_leader_changes_without_leader_journal(tmp_path) -> None:
     leader = started(tmp_path / "m1")
     leader.vote_all({"192.0.2.2": "down"})
     leader.wait(5)
@@ -212,7 +212,7 @@ def test_what_a_leader_wrote_is_known_where_its_journal_is_out_of_reach(tmp_path
     assert trio.run(PastAnswers(Past(tmp_path / "m2")).changes, 0.0).value == alone
 
 
-def test_a_write_that_was_done_when_dnslb_was_killed_is_told_as_done(tmp_path) -> None:
+def test_write_completed_during_crash_is_reported_as_applied(tmp_path) -> None:
     world = started(tmp_path)
     world.slow = True
     world.vote_all({"192.0.2.2": "down"})
@@ -229,7 +229,7 @@ def test_a_write_that_was_done_when_dnslb_was_killed_is_told_as_done(tmp_path) -
 
 @pytest.mark.parametrize("landed", [True, False])
 @pytest.mark.parametrize("is_killed", [True, False])
-def test_a_write_without_an_answer_is_told_by_what_dns_held_afterwards(
+def test_unconfirmed_write_is_resolved_from_later_zone_contents(
     tmp_path, landed, is_killed
 ) -> None:
     """dnslb ends, or another instance leads, before it has read the zone again."""
@@ -285,7 +285,7 @@ def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_pa
     assert later["tcp://192.0.2.2:80"].outages == 0
 
 
-def test_an_outage_is_one_until_the_endpoint_is_seen_up(tmp_path) -> None:
+def test_outage_counts_once_until_endpoint_is_seen_up(tmp_path) -> None:
     world = started(tmp_path)
     world.vote_all({"192.0.2.2": "down"})
     world.wait(50)
@@ -313,7 +313,7 @@ def test_an_outage_no_longer_counts_when_the_endpoint_leaves_the_configuration(t
     assert dead.down_s == pytest.approx(50, abs=5)
 
 
-def test_a_journal_that_cannot_be_read_is_named(tmp_path) -> None:
+def test_unreadable_journal_error_names_the_directory(tmp_path) -> None:
     directory = tmp_path / "journal"
     directory.write_text("a file")
     past = PastAnswers(Past(directory))
@@ -322,7 +322,7 @@ def test_a_journal_that_cannot_be_read_is_named(tmp_path) -> None:
             trio.run(ask, 1.0)
 
 
-def test_damage_costs_a_part(tmp_path) -> None:
+def test_corrupt_file_loses_only_part_of_history(tmp_path) -> None:
     world = started(tmp_path)
     world.controller.begin(world.now.wall)  # compresses the first file
     world.vote_all({"192.0.2.2": "down"})
@@ -349,7 +349,7 @@ def test_a_journal_of_a_later_release_is_left_alone(tmp_path) -> None:
         Past(tmp_path).status_at(1e10)
 
 
-def test_old_files_go_when_the_journal_is_too_large_or_too_old(tmp_path) -> None:
+def test_old_files_are_pruned_by_size_and_age(tmp_path) -> None:
     files = JournalFiles(tmp_path, bytes_max=3000, age_s_max=1e9)
     for turn in range(6):
         files.begin(0.0)
@@ -365,7 +365,7 @@ def test_old_files_go_when_the_journal_is_too_large_or_too_old(tmp_path) -> None
     assert [path.name[:8] for path in files_in(tmp_path)] == ["00000006", "00000007"]
 
 
-def test_a_power_cut_while_a_file_is_compressed_loses_neither(tmp_path, monkeypatch) -> None:
+def test_compressed_file_is_synced_before_original_is_deleted(tmp_path, monkeypatch) -> None:
     """The original goes when the other one, and its name, are on the disk."""
     files = JournalFiles(tmp_path, 1 << 30, 1e9)
     files.begin(0.0)
@@ -406,7 +406,7 @@ def test_no_secret_of_a_check_is_in_the_journal(tmp_path) -> None:
     assert shown["votes"]["a1"]["vote"] == "up"
 
 
-def test_a_clock_that_was_set_makes_no_time_pass(tmp_path) -> None:
+def test_wall_clock_jump_does_not_count_toward_availability(tmp_path) -> None:
     world = started(tmp_path)
     world.vote_all({"192.0.2.2": "down"})
     world.wait(20)
@@ -435,7 +435,7 @@ def test_a_journal_of_the_first_format_is_read_whole() -> None:
     assert [*available([timelines], [], 2e9)][2].outages == 1
 
 
-def test_the_journal_leaves_room_for_the_state(tmp_path, monkeypatch) -> None:
+def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None:
     """Without it, no change of DNS could go out."""
     free = [100]
 

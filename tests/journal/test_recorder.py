@@ -38,7 +38,7 @@ def messages(past: Past) -> list[str]:
     return [entry.message for entry in past.events(0)]
 
 
-async def test_all_is_written_when_it_ends(tmp_path) -> None:
+async def test_queued_records_are_flushed_on_shutdown(tmp_path) -> None:
     one = made(tmp_path / "journal", Board())
     with trio.CancelScope() as scope:
         async with trio.open_nursery() as working:
@@ -51,7 +51,7 @@ async def test_all_is_written_when_it_ends(tmp_path) -> None:
     assert messages(one.past) == [str(number) for number in range(500)]
 
 
-async def test_a_directory_that_cannot_be_written_is_told_and_tried_again(
+async def test_unwritable_directory_raises_alert_and_is_retried(
     tmp_path, nursery, monkeypatch
 ) -> None:
     monkeypatch.setattr(recorder, "RETRY_S", 0.01)
@@ -77,9 +77,7 @@ async def test_a_directory_that_cannot_be_written_is_told_and_tried_again(
     assert len(status.monitors) == 1
 
 
-async def test_a_disk_that_hangs_costs_a_part_and_no_memory_without_end(
-    tmp_path, nursery, monkeypatch
-) -> None:
+async def test_hung_disk_drops_records_to_bound_memory(tmp_path, nursery, monkeypatch) -> None:
     monkeypatch.setattr(recorder, "WAITING_MAX", 100)
     one = made(tmp_path / "journal", Board())
     for number in range(250):  # nobody writes yet
@@ -98,7 +96,7 @@ class AdjustedClock(Clock):
 
 
 @pytest.mark.parametrize("jump_s", [3600.0, -3600.0])
-async def test_a_clock_that_is_set_begins_a_new_file(tmp_path, nursery, jump_s) -> None:
+async def test_wall_clock_jump_starts_new_file(tmp_path, nursery, jump_s) -> None:
     """Questions are asked by the new time, and no endpoint was up or down for that long."""
     clock = AdjustedClock()
     one = Recorder(tmp_path, 1 << 20, 1e9, instance="t1", version="1", clock=clock, alerts=Board())
@@ -113,7 +111,7 @@ async def test_a_clock_that_is_set_begins_a_new_file(tmp_path, nursery, jump_s) 
     one.past.status_at(clock.now().wall)
 
 
-async def test_a_clock_that_is_years_ahead_after_a_boot_costs_no_file(tmp_path, nursery) -> None:
+async def test_clock_years_ahead_after_boot_does_not_prune_files(tmp_path, nursery) -> None:
     before = JournalFiles(tmp_path, 1 << 20, 1e9)
     for _ in range(2):
         before.begin(0.0)

@@ -32,7 +32,7 @@ CONFIGURATIONS = {
 
 
 @pytest.mark.parametrize("is_found", [False, True])
-def test_each_configuration_after_each_other_one(tmp_path, is_found) -> None:
+def test_history_queries_work_after_every_pair_of_configurations(tmp_path, is_found) -> None:
     world = record(World(CONFIGURATIONS["listed"]), tmp_path).start()
     walls = []
     for pair in permutations(CONFIGURATIONS, 2):

@@ -34,7 +34,7 @@ def replayed(directory) -> tuple[list[bytes], list[bytes]]:
     return decided, [line for part in parts for line in part.again]
 
 
-def test_ten_minutes_of_chaos_are_decided_again_byte_for_byte(tmp_path) -> None:
+def test_replay_of_ten_minutes_of_chaos_is_byte_identical(tmp_path) -> None:
     """In another process, in which sets have another order."""
     one = record(world(), tmp_path).start()
     one.vote_all("up")
@@ -50,7 +50,7 @@ def test_ten_minutes_of_chaos_are_decided_again_byte_for_byte(tmp_path) -> None:
     assert decided == again > 300
 
 
-def test_what_lacks_its_beginning_is_named_and_compared_by_its_changes(tmp_path, capsys) -> None:
+def test_journal_without_startup_is_reported_and_compared_by_changes(tmp_path, capsys) -> None:
     """As in the field, where old files are pruned and processes run for months."""
     one = record(world(), tmp_path, "1").start()
     for number in range(4):

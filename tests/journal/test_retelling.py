@@ -29,7 +29,7 @@ def compared(directory, settings) -> list[Compared]:
     return compare([one for one in real if not told.was_absent(one)], told.made)
 
 
-def test_each_member_retells_the_changes_of_all_leaders(tmp_path) -> None:
+def test_each_member_replays_the_changes_of_all_leaders(tmp_path) -> None:
     chance = random.Random(6)
     pair = Pair(
         tmp_path, settings(*(balancer(name, *HOSTS[name]) for name in NAMES), digest="all alike")
@@ -52,7 +52,7 @@ def test_each_member_retells_the_changes_of_all_leaders(tmp_path) -> None:
         assert [row for row in rows if row.later_s is None] == []
 
 
-def test_what_the_journal_missed_is_not_compared(tmp_path) -> None:
+def test_gaps_in_journal_are_not_compared(tmp_path) -> None:
     world = World(settings(balancer(NAMES[0], *HOSTS[NAMES[0]])))
     record(world, tmp_path, "0").start()
     world.vote_all("up")
@@ -72,7 +72,7 @@ def test_what_the_journal_missed_is_not_compared(tmp_path) -> None:
 
 
 @pytest.mark.parametrize("drift", ["restore", "report"])
-def test_an_edit_by_hand_is_made_in_the_retelling_too(tmp_path, drift) -> None:
+def test_manual_dns_edit_is_reproduced_in_replay(tmp_path, drift) -> None:
     """With the same configuration it is put right again, with another one only if that says so."""
     name, hosts = NAMES[0], HOSTS[NAMES[0]]
     world = World(settings(balancer(name, *hosts)))
@@ -140,6 +140,6 @@ def made(wall: float, before: str, after: str) -> Made:
         ([(7, "a", "ab"), (8, "ab", "abc")], [(9, "a", "abc")], [2, 1]),
     ],
 )
-def test_the_nearest_of_the_same_changes_are_paired(real, retold, differences) -> None:
+def test_identical_changes_are_paired_by_nearest_time(real, retold, differences) -> None:
     rows = compare([change(*one) for one in real], [made(*one) for one in retold])
     assert [row.later_s for row in rows] == differences

@@ -64,7 +64,7 @@ def run(tmp_path, world, monkeypatch, capsys):
     logger.setLevel(level)  # commands silence it, and this process runs other tests, too
 
 
-def test_the_same_configuration_would_have_done_the_same(tmp_path, world, run) -> None:
+def test_replay_with_same_configuration_yields_same_changes(tmp_path, world, run) -> None:
     """Whatever became of the process, of its lease and of the answers of the DNS server."""
     began_wall = world.now.wall
     directory = tmp_path / "state" / DIRECTORY
@@ -78,7 +78,7 @@ def test_the_same_configuration_would_have_done_the_same(tmp_path, world, run) -
     assert code == 0
 
 
-def test_a_slower_one_would_have_kept_short_outages_in_dns(world, run) -> None:
+def test_replay_with_longer_down_after_skips_short_outage(world, run) -> None:
     world.vote_all({"192.0.2.11": "down"})
     world.wait(5)
     world.vote_all("up")
@@ -90,7 +90,7 @@ def test_a_slower_one_would_have_kept_short_outages_in_dns(world, run) -> None:
     assert gone["replayed_at"] is None
 
 
-def test_an_outage_is_shown_with_what_the_guard_would_hold(run) -> None:
+def test_simulated_outage_shows_withdrawals_and_held_changes(run) -> None:
     code, text = run(simulate, "--down", "192.0.2.11")
     assert code == 2
     assert "after 0.05 to 2.05 s  w1.example.org A: withdraws 192.0.2.11: 2 of 3" in text
@@ -109,7 +109,7 @@ class Impatient(Controller):
         return self.status.at.mono + 1e-9
 
 
-def test_time_goes_on_however_soon_something_is_due(world, run, monkeypatch) -> None:
+def test_simulated_time_advances_even_if_deadline_is_always_due(world, run, monkeypatch) -> None:
     monkeypatch.setattr(simulation_module, "Controller", Impatient)
     monkeypatch.setattr(outage_module, "LOOK_S", 0.5)
     monkeypatch.setattr(outage_module, "SETTLE_S", 0.5)
@@ -117,7 +117,7 @@ def test_time_goes_on_however_soon_something_is_due(world, run, monkeypatch) -> 
     assert code == 0
 
 
-def test_agents_that_fall_silent_change_nothing(run) -> None:
+def test_simulated_agent_outage_does_not_change_dns(run) -> None:
     code, text = run(simulate, "--down", "agent:a1", "--down=agent:a2")
     assert code == 0
     assert "DNS would not change" in text
@@ -134,12 +134,12 @@ def test_agents_that_fall_silent_change_nothing(run) -> None:
         (["--down", "site:x"], "unknown site x; none is configured"),
     ],
 )
-def test_wrong_words_get_one_sentence(run, words, sentence) -> None:
+def test_invalid_simulate_arguments_give_one_error(run, words, sentence) -> None:
     with pytest.raises(DnslbError, match=sentence):
         run(simulate, *words)
 
 
-def test_a_replay_begins_with_the_journal_at_the_earliest(world, run) -> None:
+def test_replay_start_is_clamped_to_journal_start(world, run) -> None:
     world.vote_all({"192.0.2.11": "down"})
     world.wait(5)
     code, text = run(replay, "--since", "30d")
@@ -148,13 +148,13 @@ def test_a_replay_begins_with_the_journal_at_the_earliest(world, run) -> None:
 
 
 @pytest.mark.parametrize("command", [replay, simulate, plan])
-def test_without_a_configuration_the_flag_for_it_is_named(command, monkeypatch) -> None:
+def test_missing_configuration_error_names_the_flag(command, monkeypatch) -> None:
     for name in ("CFG", "ELECTION"):
         monkeypatch.delenv(name, raising=False)
     with pytest.raises(DnslbError, match="--config FILE is required"):
         command.run(["--down", "x"] if command is simulate else [])
 
 
-def test_a_time_that_is_none_is_refused(run) -> None:
+def test_invalid_since_time_is_rejected(run) -> None:
     with pytest.raises(DnslbError, match="--since: invalid time 'soon'"):
         run(replay, "--since", "soon")

@@ -53,7 +53,7 @@ def www(state="up", **given) -> LoadBalancerView:
     return lb(NAME, ep(f"tcp://{LIVING}:80"), ep(f"tcp://{DEAD}:80", state), **given)
 
 
-async def test_outages_are_counted_with_the_time_until_dns_follows(daemon) -> None:
+async def test_outages_and_failover_time_are_counted(daemon) -> None:
     gone = replace(change("gone"), before=(LIVING, DEAD), after=(LIVING,), cause="health")
     gone = replace(gone, applied_wall=NOW.wall + 13, state="applied")
     await daemon.show(10, www())
@@ -78,7 +78,7 @@ async def test_an_endpoint_that_left_the_configuration_has_no_metrics(daemon) ->
     assert daemon.shown("down_seconds_total") == {DEAD: 20}
 
 
-async def test_of_too_many_endpoints_nothing_is_kept(daemon) -> None:
+async def test_counters_are_dropped_above_endpoint_limit(daemon) -> None:
     await daemon.show(10, www("down"))
     await daemon.show(10, www("down", total=ENDPOINTS_MAX + 1))
     assert not daemon.shown("outages_total")

@@ -14,7 +14,7 @@ TEXT = st.text()
 
 
 @given(st.dictionaries(TEXT, st.floats(allow_nan=False)), TEXT)
-def test_what_is_written_can_be_read(samples: dict[str, float], help_: str) -> None:
+def test_output_is_parsed_by_prometheus_client(samples: dict[str, float], help_: str) -> None:
     family = Family("some_name", "gauge", help_, ("label",), {(k,): v for k, v in samples.items()})
     (found,) = text_string_to_metric_families(family.text())
     assert (found.name, found.type) == ("some_name", "gauge")
@@ -22,13 +22,13 @@ def test_what_is_written_can_be_read(samples: dict[str, float], help_: str) -> N
 
 
 @given(TEXT, TEXT)
-def test_two_labels(one: str, two: str) -> None:
+def test_two_labels_survive_round_trip(one: str, two: str) -> None:
     family = Family("some_name", "gauge", "", ("a", "b"), {(one, two): 1})
     (found,) = text_string_to_metric_families(family.text())
     assert found.samples[0].labels == {"a": one, "b": two}
 
 
-def test_a_metric_as_it_looks() -> None:
+def test_counter_is_rendered_with_help_type_and_sample() -> None:
     counter = Family("dnscontroller_errors_dns", "counter", "Errors.", (), {(): 3.0})
     assert counter.text() == (
         "# HELP dnscontroller_errors_dns Errors.\n"
@@ -38,7 +38,7 @@ def test_a_metric_as_it_looks() -> None:
 
 
 @pytest.mark.parametrize("name", ["", "1a", "a b", "a-b", 'a"b', "a\nb", "é"])
-def test_a_name_that_the_format_does_not_know_is_refused(name: str) -> None:
+def test_invalid_metric_or_label_name_is_rejected(name: str) -> None:
     with pytest.raises(ValueError, match="invalid metric or label name"):
         Family(name, "gauge", "")
     with pytest.raises(ValueError, match="invalid metric or label name"):
@@ -47,7 +47,7 @@ def test_a_name_that_the_format_does_not_know_is_refused(name: str) -> None:
         Histogram(name, "", (1.0,))
 
 
-def test_numbers() -> None:
+def test_numbers_are_formatted_in_prometheus_syntax() -> None:
     assert [number(v) for v in (0, 1.0, True, 1.5, 1e300, math.inf, -math.inf)] == [
         *("0", "1", "1", "1.5", "1e+300", "+Inf", "-Inf"),
     ]

@@ -90,7 +90,7 @@ def samples_of(text: str) -> Samples:
 
 
 @pytest.mark.parametrize("name", ORIGINAL)
-def test_the_original_s_metrics_keep_name_type_and_label(name: str) -> None:
+def test_legacy_metrics_keep_name_type_and_label(name: str) -> None:
     kind, label = ORIGINAL[name]
     lines = text_of().splitlines()
     assert f"# TYPE {name} {kind}" in lines
@@ -103,17 +103,17 @@ def test_the_original_s_metrics_keep_name_type_and_label(name: str) -> None:
         assert len(own) == 1
 
 
-def test_the_original_s_buckets() -> None:
+def test_legacy_histogram_keeps_its_buckets() -> None:
     assert SYNC_MS_BOUNDS == (20, 40, 80, 160, 320, 640, 1280, 2560, 5120, 10240)
 
 
-def test_no_name_comes_twice_and_all_others_are_ours() -> None:
+def test_names_are_unique_and_new_metrics_have_dnslb_prefix() -> None:
     types = [line.split()[2] for line in text_of().splitlines() if line.startswith("# TYPE")]
     assert len(types) == len(set(types))
     assert all(name.startswith("dnslb_") for name in set(types) - set(ORIGINAL))
 
 
-def test_their_values() -> None:
+def test_legacy_metrics_have_expected_values() -> None:
     found = samples_of(text_of(etcd_errors=2, faults=1))
     assert found["general_errors_total"] == {(): 3 + 1 + 5 + 2 + 1}
     assert found["dnscontroller_errors_dns"] == {(): 4}
@@ -129,7 +129,7 @@ def test_their_values() -> None:
     assert found["etcdcontroller_agent_healthy_endpoints"][("a1",)] == 1
 
 
-def test_silent_agents_are_down_and_age() -> None:
+def test_agents_that_stop_reporting_count_as_down() -> None:
     first, second, third = STATUS.agents
     silent = replace(first, fresh=False, seen_mono=NOW.mono - 100)
     never = replace(second, fresh=False, seen_mono=None, report=None)
@@ -142,7 +142,7 @@ def test_silent_agents_are_down_and_age() -> None:
     assert {agent for agent, _ in found["dnslb_votes"]} == {"a3"}
 
 
-def test_decisions() -> None:
+def test_decision_metrics_reflect_status() -> None:
     found = samples_of(text_of())
     assert found["dnslb_loadbalancers"] == {
         ("healthy",): 1,
@@ -161,7 +161,7 @@ def test_decisions() -> None:
     assert found["dnslb_zone_last_success_timestamp_seconds"] == {("example.org",): WALL - 90}
 
 
-def test_endpoints_are_lines_only_while_there_are_few_or_somebody_wants_them() -> None:
+def test_per_endpoint_series_appear_only_below_limit_or_if_enabled() -> None:
     status = picture(
         lb("www.example.org", ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down"))
     )
@@ -196,7 +196,7 @@ def test_what_is_not_known_is_absent_and_not_zero() -> None:
     assert found["dnslb_zone_failures"] == {("example.org",): 3}
 
 
-def test_servers_that_lag_are_labels_and_others_are_not() -> None:
+def test_only_lagging_servers_have_series() -> None:
     lag = Lag("ns2 (192.0.2.53)", False, "answers 192.0.2.1", ("x A",), 7, WALL - 12, True)
     zone = ZoneView("example.org", WALL, WALL, False, 0, None, None, lagging=(lag,))
     blind = replace(zone, name="example.net", lagging=(), unverified="nobody is known")
@@ -224,7 +224,7 @@ def test_a_zone_is_down_when_all_of_its_names_fail() -> None:
     }
 
 
-def test_what_a_person_dropped_waits_for_nobody() -> None:
+def test_rejected_change_is_not_counted_as_held() -> None:
     held = change("h", state="held")
     older = replace(held, id="older", created_wall=held.created_wall - 60)
     left = replace(held, id="left", created_wall=held.created_wall - 90, dropped=True)
@@ -233,7 +233,7 @@ def test_what_a_person_dropped_waits_for_nobody() -> None:
     assert found["dnslb_change_oldest_timestamp_seconds"] == {("held",): older.created_wall}
 
 
-def test_authority() -> None:
+def test_leader_lease_and_term_metrics_reflect_role() -> None:
     found = samples_of(text_of())
     assert found["dnslb_leader"] == found["dnslb_leader_known"] == {(): 1}
     assert found["dnslb_lease_held"] == {(): 1}
@@ -247,13 +247,13 @@ def test_authority() -> None:
     assert found["dnslb_term"] == {(): 3}
 
 
-def test_what_people_did_shows() -> None:
+def test_pause_and_closed_gate_are_exported() -> None:
     operator = OperatorState(pauses={"": Pause("", "r", "kim", WALL)})
     found = samples_of(text_of(replace(STATUS, operator=operator, gate="cold start")))
     assert found["dnslb_paused"] == found["dnslb_gate_closed"] == {(): 1}
 
 
-def test_the_daemon_s_own_counters() -> None:
+def test_daemon_counters_are_exported() -> None:
     counters = Counters()
     counters.count_stall(0.5)
     counters.count_stall(0.2)
@@ -274,7 +274,7 @@ def test_the_daemon_s_own_counters() -> None:
     assert found["dnslb_build_info"] == {("0.1.0", "singleton", "file", "here"): 1}
 
 
-def test_the_controller_s_totals_by_label() -> None:
+def test_controller_counters_are_grouped_and_summed_by_label() -> None:
     counters = {"writes:a": 1.0, "writes:b": 2.0, "writes": 4.0, "writes_lost:a": 8.0}
     assert by_label(counters, "writes") == {"a": 1.0, "b": 2.0}
     assert total(counters, "writes") == 7.0

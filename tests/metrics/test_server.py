@@ -57,18 +57,18 @@ async def test_ready_only_between_start_and_stop() -> None:
     assert await daemon.ask("/readyz") == (503, b"stopping\n")
 
 
-async def test_alive_whatever_else_is_wrong() -> None:
+async def test_healthz_returns_200_even_if_not_ready() -> None:
     assert await Daemon().ask("/healthz") == (200, b"ok\n")
 
 
-async def test_metrics() -> None:
+async def test_metrics_route_returns_prometheus_text() -> None:
     response = await Daemon().handler(Request("GET", "/metrics", "name[]=ignored"))
     assert response.content_type == CONTENT_TYPE
     assert isinstance(response.body, bytes)
     assert b'etcdcontroller_lb_healthy_endpoints{lb="a.example.org"} 1\n' in response.body
 
 
-async def test_the_lease_is_told_as_it_stands_and_not_as_the_status_has_it(
+async def test_lease_metrics_use_live_lease_instead_of_status_snapshot(
     mock_clock: MockClock,
 ) -> None:
     daemon = Daemon()
@@ -93,15 +93,13 @@ async def test_the_lease_is_told_as_it_stands_and_not_as_the_status_has_it(
         ("DELETE", "/healthz", 405),
     ],
 )
-async def test_there_is_nothing_else_and_nothing_to_change(
-    method: str, path: str, status: int
-) -> None:
+async def test_other_paths_and_methods_are_rejected(method: str, path: str, status: int) -> None:
     with pytest.raises(HttpError) as refused:
         await Daemon().handler(Request(method, path))
     assert refused.value.status == status
 
 
-async def test_on_a_real_port() -> None:
+async def test_metrics_and_healthz_are_served_over_tcp() -> None:
     daemon = Daemon()
     errors: list[Exception] = []
     server = HttpServer(daemon.handler, limits=LIMITS, on_error=errors.append)

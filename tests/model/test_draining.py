@@ -21,5 +21,7 @@ from dnslb.model.draining import rest_of
         ("", "c", "", 1, "enough"),
     ],
 )
-def test_rest(living: str, leaving: str, desired: str, least: int, rest: str) -> None:
+def test_addresses_remaining_after_drain_are_checked_against_minimum(
+    living: str, leaving: str, desired: str, least: int, rest: str
+) -> None:
     assert rest_of({*living}, {*leaving}, desired, least) == rest

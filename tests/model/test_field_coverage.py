@@ -184,7 +184,7 @@ def test_every_field_has_an_example_that_changes_it() -> None:
 
 
 @pytest.mark.parametrize("place", PLACES)
-def test_every_field_reaches_the_place_or_is_exempt(place: str) -> None:
+def test_every_field_reaches_each_consumer_or_is_exempt(place: str) -> None:
     lost = {field for field in EXAMPLES if not PLACES[place](example_pair(field))}
     exempt = {field for field in FIELDS if {field, field.split(".")[0]} & EXEMPT[place].keys()}
     assert not lost - exempt, f"missing from the {place}: {sorted(lost - exempt)}"

@@ -32,7 +32,7 @@ from dnslb.model.names import to_name
         ("xn--no-punycode99.example", "xn--no-punycode99.example"),
     ],
 )
-def test_letters_beyond_ascii_go_by_idna_2008(text: str, name: str) -> None:
+def test_non_ascii_names_are_encoded_with_idna_2008(text: str, name: str) -> None:
     assert to_name(text) == name
     assert to_name(name) == name
 
@@ -50,14 +50,14 @@ def test_letters_beyond_ascii_go_by_idna_2008(text: str, name: str) -> None:
         ("。", "this is empty"),
     ],
 )
-def test_what_has_no_one_form_in_dns_is_refused(text: str, why: str) -> None:
+def test_name_without_unambiguous_dns_form_is_rejected(text: str, why: str) -> None:
     with pytest.raises(InvalidValue) as refused:
         to_name(text)
     assert why in str(refused.value)
     assert len(str(refused.value).splitlines()) == 1
 
 
-def test_the_tables_are_loaded_only_for_names_that_need_them() -> None:
+def test_idna_is_imported_only_for_non_ascii_names() -> None:
     """They take 13 MB, and more than all the rest of this module to import."""
     script = "import sys; from dnslb.model.names import to_name; to_name('a.example'); "
     script += "print('idna' in sys.modules); to_name('ß.example'); print('idna' in sys.modules)"

@@ -46,7 +46,7 @@ def test_votes_hold_until_they_change() -> None:
     assert recent.at(HOUR + 86_400).levels(0).run == (minute + 1440 - 14, "0")
 
 
-def test_nothing_new_makes_no_new_value() -> None:
+def test_unchanged_votes_return_same_object() -> None:
     recent = told({"a": bytes([UP, UP])})
     assert recent.after({"a": bytes([UP, UP])}, MONITORS, HOUR + 59) is recent
 
@@ -57,7 +57,7 @@ def test_a_clock_that_is_set_back_loses_no_minute() -> None:
     assert recent.at(HOUR - 7140).levels(1).together == "?" * 12 + "950"
 
 
-def test_a_reload_keeps_what_both_lists_have() -> None:
+def test_reload_keeps_history_of_monitors_in_both_lists() -> None:
     recent = told({"a": bytes([UP, DOWN]), "gone": bytes([UP, UP])})
     other = MonitorList((THIRD, SECOND))
     recent = recent.after({"a": bytes([UP, DOWN]), "new": b""}, other, HOUR + 60)

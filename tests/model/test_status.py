@@ -15,7 +15,7 @@ NEW = {name: lb(name, ENDPOINT) for name in ("a", "b", "c", "d")}
 
 
 @pytest.mark.parametrize("count", range(5))
-def test_views_that_are_other_objects_are_found_whatever_the_order(count: int) -> None:
+def test_changed_views_are_detected_by_identity_in_any_order(count: int) -> None:
     for names in permutations(NEW, count):
         for changed in ({"d"}, {"a", "d"}, {"b", "c", "d"}, NEW.keys()):
             views = {name: NEW[name] if name in changed else OLD[name] for name in names}

@@ -52,7 +52,7 @@ def checks(server: Endpoint, way: Way) -> list[str]:
     return [one.monitor.url for one in endpoints_of(server, way)]
 
 
-def test_servers_are_asked_as_visitors_ask() -> None:
+def test_detection_requests_use_https_and_http_with_host_header() -> None:
     https, http = questions([to_visit(NAME, "192.0.2.1")])
     assert (https.monitor.url, http.monitor.url) == (
         "https://192.0.2.1:443/",
@@ -96,13 +96,13 @@ def test_servers_are_asked_as_visitors_ask() -> None:
         ([(REFUSED, NO_SITE), (REFUSED, UNMATCHED)], Way("http", 80, 404)),
     ],
 )
-def test_the_way_is_the_one_by_which_most_servers_live(
+def test_detected_check_is_the_one_most_servers_pass(
     answers: list[tuple[str, str]], way: Way | None
 ) -> None:
     assert learn(seen(**{f"s{i}": pair for i, pair in enumerate(answers)})) == way
 
 
-def test_a_page_that_is_gone_is_an_outage_where_there_was_one() -> None:
+def test_missing_page_fails_check_only_if_page_existed_at_detection() -> None:
     server = to_visit(NAME, "192.0.2.1")
     page, port = endpoints_of(server, Way("https", 443))
     assert page.monitor.expect == PAGE
@@ -126,14 +126,14 @@ def test_names_on_one_server_share_the_check_of_its_port() -> None:
     assert first == second
 
 
-def test_what_is_configured_comes_before_what_is_learned() -> None:
+def test_configured_settings_override_detected_ones() -> None:
     server = to_visit(NAME, "192.0.2.1", expect=(200, 204), interval_s=5.0, timeout_s=3.0)
     page, port = endpoints_of(server, Way("https", 443, 404))
     assert (page.monitor.expect, page.monitor.interval_s) == ((200, 204), 5.0)
     assert page.monitor.timeout_s == port.monitor.timeout_s == 3.0
 
 
-def test_a_port_is_all_that_is_checked_where_nothing_can_be_judged() -> None:
+def test_detected_tcp_check_probes_only_the_port() -> None:
     assert checks(to_visit(NAME, "2001:db8::1"), Way("tcp", 443)) == ["tcp://[2001:db8::1]:443"]
 
 
@@ -149,17 +149,17 @@ def test_a_port_is_all_that_is_checked_where_nothing_can_be_judged() -> None:
         (Way("https", 443), Way("https", 443, 404), False),
     ],
 )
-def test_what_turns_an_outage_into_health_is_weaker(new: Way, old: Way, weaker: bool) -> None:
+def test_check_that_accepts_a_former_failure_is_weaker(new: Way, old: Way, weaker: bool) -> None:
     assert is_weaker(new, old) is weaker
 
 
-def test_a_way_is_common_if_most_servers_live_by_it() -> None:
+def test_check_is_common_if_most_servers_pass_it() -> None:
     https = Way("https", 443)
     assert is_common(https, seen(a=("200", "200"), b=("200", "200"), c=(REFUSED, "200")))
     assert not is_common(https, seen(a=("200", "200"), b=(REFUSED, "200")))
 
 
-def test_people_read_what_each_server_answers_and_what_helps() -> None:
+def test_detection_failure_lists_each_response_and_next_step() -> None:
     refused = seen(a=(REFUSED, REFUSED), b=("421", REFUSED))
     assert told(NAME, refused) == (
         "no server returns a working page for www.example.org "
@@ -186,7 +186,7 @@ def test_each_problem_has_a_next_step(answer: str, helps: str) -> None:
     assert helps in next_step(seen(a=(answer, REFUSED)))
 
 
-def test_a_password_is_asked_for_by_https_only() -> None:
+def test_credentials_are_sent_only_over_https() -> None:
     header = ("Authorization", Sourced("token", "Bearer 1234"))
     server = to_visit(NAME, "192.0.2.1", http=HttpOptions(headers=(header,)))
     (asked,) = questions([server])

@@ -69,7 +69,9 @@ async def explained(monitor: Monitor, trust: Trust | None = None, **options: boo
         ),
     ],
 )
-async def test_the_setting_that_helps(is_good: Callable[[str, str], bool], help_: str) -> None:
+async def test_advice_names_setting_that_makes_check_pass(
+    is_good: Callable[[str, str], bool], help_: str
+) -> None:
     serve = serving(lambda *asked: GOOD if is_good(*asked) else answer("404 Not Found"))
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
@@ -80,7 +82,7 @@ async def test_the_setting_that_helps(is_good: Callable[[str, str], bool], help_
 
 
 @pytest.mark.parametrize("protocol", ["https", "http"])
-async def test_a_certificate_for_a_name_and_a_check_without_tls(
+async def test_advice_suggests_https_and_host_header_from_certificate(
     protocol: str, tmp_path: Path
 ) -> None:
     authority = trustme.CA()
@@ -93,7 +95,7 @@ async def test_a_certificate_for_a_name_and_a_check_without_tls(
     assert said.endswith(f'; it succeeds with {place}host-header = "www.example.org"')
 
 
-async def test_tls_where_there_is_none() -> None:
+async def test_advice_suggests_plain_http_unless_headers_are_configured() -> None:
     """With headers it is not tried: they would go over the network in the open."""
     options = HttpOptions(headers=(("Authorization", Sourced("env:TOKEN", "1234")),))
     async with endpoints.serving(serving(lambda *_: GOOD)) as port:
@@ -102,7 +104,7 @@ async def test_tls_where_there_is_none() -> None:
         assert "succeeds" not in await explained(replace(monitor, http=options))
 
 
-async def test_a_server_that_speaks_no_http() -> None:
+async def test_advice_suggests_tcp_check_for_non_http_server() -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.send_all(b"220 mail.example.org ESMTP\r\n")
         await stream.receive_some(4096)
@@ -124,14 +126,14 @@ async def test_a_server_that_speaks_no_http() -> None:
         ("", ""),
     ],
 )
-async def test_the_first_words_of_the_answer(body: str, words: str) -> None:
+async def test_failure_message_quotes_start_of_response_body(body: str, words: str) -> None:
     async with endpoints.serving(serving(lambda *_: answer("400 Bad Request", body))) as port:
         said = await explained(Monitor("http", "127.0.0.1", port))
         expected = f"status code is `400` at http://127.0.0.1:{port}/healthz"
         assert said == expected + (f", response body: {words}" if words else "")
 
 
-async def test_a_server_that_wants_a_login() -> None:
+async def test_advice_for_401_suggests_credentials_or_expected_status() -> None:
     serve = serving(lambda *_: answer("401 Unauthorized"))
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port)
@@ -143,7 +145,7 @@ async def test_a_server_that_wants_a_login() -> None:
         assert said.endswith("; it refuses the configured login")
 
 
-async def test_a_server_that_lived_is_asked_once_more() -> None:
+async def test_previously_healthy_server_gets_only_one_diagnostic_request() -> None:
     asked: list[tuple[str, str]] = []
 
     def answers(*what: str) -> bytes:

@@ -28,7 +28,7 @@ def response(asked: Question, *records: str, rcode: str = "NOERROR", aa: bool = 
     return read(wire, request)
 
 
-def test_addresses_are_told_in_canonical_form_with_their_ttl() -> None:
+def test_addresses_are_returned_in_canonical_form_with_ttl() -> None:
     found = answered(f"{NAME}. 60 IN A 192.0.2.2", f"{NAME}. 60 IN A 192.0.2.1")
     assert isinstance(found, Records)
     assert (sorted(found.values), found.ttl) == (["192.0.2.1", "192.0.2.2"], 60)
@@ -38,23 +38,23 @@ def test_addresses_are_told_in_canonical_form_with_their_ttl() -> None:
 
 
 @pytest.mark.parametrize("rcode", ["NOERROR", "NXDOMAIN"])
-def test_nothing_there_is_an_answer(rcode: str) -> None:
+def test_nxdomain_and_nodata_yield_empty_records(rcode: str) -> None:
     assert answered(rcode=rcode) == Records()
 
 
 @pytest.mark.parametrize("rcode", ["SERVFAIL", "REFUSED", "NOTIMP", "FORMERR"])
-def test_an_error_is_no_answer(rcode: str) -> None:
+def test_error_rcode_is_a_query_failure(rcode: str) -> None:
     assert answered(rcode=rcode) == Silence(f"answers {rcode}")
 
 
-def test_without_authority_it_is_no_answer() -> None:
+def test_non_authoritative_response_is_a_query_failure() -> None:
     found = answered(f"{NAME}. 60 IN A 192.0.2.1", aa=False)
     assert isinstance(found, Silence)
     assert "without authority" in found.sentence
     assert isinstance(answered(rcode="NXDOMAIN", aa=False), Silence)
 
 
-def test_a_cname_is_told_as_such() -> None:
+def test_cname_is_reported_as_alias() -> None:
     found = answered(
         f"{NAME}. 60 IN CNAME other.example.net.", "other.example.net. 60 IN A 1.2.3.4"
     )
@@ -62,7 +62,7 @@ def test_a_cname_is_told_as_such() -> None:
     assert str(found) == "answers a CNAME to other.example.net"
 
 
-def test_records_of_other_names_and_types_are_not_ours() -> None:
+def test_records_of_other_names_and_types_are_ignored() -> None:
     others = (f"{NAME}. 60 IN AAAA 2001:db8::1", "mail.example.org. 60 IN A 192.0.2.9")
     assert answered(*others) == Records()
 
@@ -71,14 +71,14 @@ def test_the_case_of_names_does_not_matter() -> None:
     assert answered("WWW.Example.ORG. 60 IN A 192.0.2.1") == Records(("192.0.2.1",), 60)
 
 
-def test_the_hosts_of_an_ns_rrset() -> None:
+def test_ns_targets_are_extracted_from_response() -> None:
     asked = Question("example.org", "NS")
     found = response(asked, "example.org. 60 IN NS ns2.example.net.", "example.org. 60 IN NS a.b.")
     assert sorted(to_targets(asked, found)) == ["a.b", "ns2.example.net"]
     assert to_targets(asked, response(asked)) == ()
 
 
-def test_answers_are_shown_in_few_words() -> None:
+def test_records_are_formatted_as_short_summary() -> None:
     assert str(Records(("192.0.2.2", "192.0.2.1"), 60)) == "answers 192.0.2.1, 192.0.2.2 (TTL 60)"
     many = tuple(f"192.0.2.{i}" for i in range(1, 9))
     assert str(Records(many, 60)).endswith("192.0.2.4 and 4 more (TTL 60)")

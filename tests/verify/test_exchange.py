@@ -48,12 +48,12 @@ def not_a_response(wire: bytes) -> bytes:
     return good(wire, flags="AA", record="60 IN A 192.0.2.66")
 
 
-async def test_an_answer_arrives(nursery: trio.Nursery) -> None:
+async def test_query_returns_records(nursery: trio.Nursery) -> None:
     server = await Hostile(lambda wire: [good(wire)]).start(nursery)
     assert await ask(server) == RECORDS
 
 
-async def test_only_a_response_to_our_question_counts(nursery: trio.Nursery) -> None:
+async def test_responses_that_do_not_match_query_are_ignored(nursery: trio.Nursery) -> None:
     """What a blind attacker could send before the server answers."""
     forged = (other_question, other_id, not_a_response, lambda _: b"", lambda wire: wire[:7])
     server = await Hostile(lambda wire: [*(f(wire) for f in forged), good(wire)]).start(nursery)
@@ -79,7 +79,7 @@ def signed(wire: bytes, key: TsigKey = KEY, rcode: int = 0) -> bytes:
     return reply
 
 
-async def test_a_signed_answer_counts_by_its_signature(nursery: trio.Nursery) -> None:
+async def test_signed_response_is_accepted_only_with_valid_signature(nursery: trio.Nursery) -> None:
     def changed(wire: bytes) -> bytes:
         return signed(wire).replace(b"\xc0\x00\x02\x01", b"\xc0\x00\x02\x42")
 
@@ -95,7 +95,7 @@ async def test_a_signed_answer_counts_by_its_signature(nursery: trio.Nursery) ->
         assert isinstance(await answer(forged), Silence)
 
 
-async def test_each_question_has_a_port_and_an_id_of_its_own(nursery: trio.Nursery) -> None:
+async def test_each_query_uses_random_source_port_and_id(nursery: trio.Nursery) -> None:
     hostile = Hostile(lambda wire: [good(wire)])
     server = await hostile.start(nursery)
     for _ in range(12):
@@ -104,12 +104,12 @@ async def test_each_question_has_a_port_and_an_id_of_its_own(nursery: trio.Nurse
     assert len(set(hostile.ids)) > 8
 
 
-async def test_what_was_cut_off_is_asked_for_by_tcp(nursery: trio.Nursery) -> None:
+async def test_truncated_response_is_retried_over_tcp(nursery: trio.Nursery) -> None:
     cut = Hostile(lambda wire: [good(wire, "QR AA TC", "")], lambda wire: [good(wire)])
     assert await ask(await cut.start(nursery)) == RECORDS
 
 
-async def test_by_tcp_only_our_question_counts_too(nursery: trio.Nursery) -> None:
+async def test_mismatched_tcp_response_is_rejected(nursery: trio.Nursery) -> None:
     cut = Hostile(lambda wire: [good(wire, "QR AA TC", "")], lambda wire: [other_id(wire)])
     assert await ask(await cut.start(nursery)) == Silence("returns an invalid response over TCP")
 
@@ -117,13 +117,13 @@ async def test_by_tcp_only_our_question_counts_too(nursery: trio.Nursery) -> Non
 NO_TCP = "sends a truncated response and does not answer over TCP"
 
 
-async def test_a_connection_that_breaks_off_is_silence(nursery: trio.Nursery) -> None:
+async def test_closed_tcp_connection_is_a_query_failure(nursery: trio.Nursery) -> None:
     cut = Hostile(lambda wire: [good(wire, "QR AA TC", "")], lambda _: [])
     assert await ask(await cut.start(nursery)) == Silence(f"{NO_TCP} (closes the connection)")
 
 
 @pytest.mark.parametrize("by_tcp", [False, True])
-async def test_silence_ends_in_time(
+async def test_query_without_response_times_out(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch, by_tcp: bool
 ) -> None:
     replies = (lambda wire: [good(wire, "QR AA TC", "")]) if by_tcp else (lambda _: [])
@@ -139,7 +139,7 @@ async def test_a_closed_port_is_noticed_at_once(nursery: trio.Nursery) -> None:
     assert await ask(Server("127.0.0.1", port)) == Silence("does not answer: connection refused")
 
 
-async def test_a_way_that_does_not_exist_is_no_fault_of_the_server(
+async def test_unreachable_network_is_not_blamed_on_server(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async def no_way(*_: object) -> None:
@@ -150,7 +150,7 @@ async def test_a_way_that_does_not_exist_is_no_fault_of_the_server(
     assert found == Silence("cannot be reached from here: network is unreachable", True)
 
 
-async def test_few_questions_are_open_at_one_server_at_a_time(nursery: trio.Nursery) -> None:
+async def test_concurrent_queries_per_server_are_limited(nursery: trio.Nursery) -> None:
     open_now, most = 0, 0
     gate = trio.Event()
 
@@ -175,7 +175,7 @@ async def test_few_questions_are_open_at_one_server_at_a_time(nursery: trio.Nurs
     assert most == 2 * SERVER_SOCKETS_MAX
 
 
-def test_servers_are_named_as_people_name_them() -> None:
+def test_server_is_formatted_with_name_address_and_non_default_port() -> None:
     assert str(Server("192.0.2.53", 53, "ns1.example.org")) == "ns1.example.org (192.0.2.53)"
     assert str(Server("192.0.2.53", 5353)) == "192.0.2.53:5353"
     assert str(Server("2001:db8::53", 5353, "ns1")) == "ns1 ([2001:db8::53]:5353)"

@@ -41,7 +41,7 @@ class World(Records):
         return response(asked, *([f"{WWW}. 60 IN HTTPS {self.hints}"] if self.hints else []))
 
 
-async def test_a_dead_address_is_told_until_it_lives_or_left_the_record(
+async def test_down_address_in_https_hint_alerts_until_recovered_or_removed(
     nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     world, board = World(), Board()

@@ -142,7 +142,7 @@ async def test_a_server_that_is_down_or_refuses_gives_no_answer(
     assert watching.seen == []
 
 
-async def test_the_primary_names_the_servers_and_their_addresses(
+async def test_name_servers_and_addresses_are_discovered_from_primary(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     """``ns9`` is delegated to and has no address anywhere: left out, and told."""
@@ -160,7 +160,7 @@ async def test_the_primary_names_the_servers_and_their_addresses(
     assert list(watching.lagging) == [f"ns1.example.org (127.0.0.1:{primary.port})"]
 
 
-async def test_a_delegation_without_any_address_leaves_nobody_to_ask(
+async def test_zone_without_known_name_servers_is_unverified(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     primary = named(NamedZone("example.net"))
@@ -196,7 +196,7 @@ async def test_an_answer_too_long_for_udp_comes_by_tcp(
     await watching.until(lambda: watching.seen == [KEY])
 
 
-async def test_a_name_that_was_removed_is_absent_whatever_a_wildcard_says(
+async def test_removed_name_counts_as_absent_despite_wildcard(
     nursery: trio.Nursery, named: StartNamed
 ) -> None:
     primary = named(NamedZone(ZONE, "www A 192.0.2.1\n* A 192.0.2.99\n"), zone_defaults=OPEN)

@@ -78,7 +78,7 @@ def world(nursery: trio.Nursery) -> World:
     return made
 
 
-async def test_a_zone_that_is_delegated_to_others_is_told_until_it_is_not(
+async def test_zone_delegated_elsewhere_alerts_until_delegation_is_fixed(
     world: World, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(FIRST_S + 1)
@@ -93,7 +93,7 @@ async def test_a_zone_that_is_delegated_to_others_is_told_until_it_is_not(
 
 
 @pytest.mark.parametrize("why", ["same answer", "resolver", "not delegated", "loopback"])
-async def test_other_name_servers_may_be_right(
+async def test_legitimate_other_name_servers_raise_no_alert(
     world: World, autojump_clock: MockClock, why: str
 ) -> None:
     """Secondaries of a hidden primary; an inner zone of the same name; one that nobody knows."""
@@ -113,7 +113,7 @@ async def test_other_name_servers_may_be_right(
 @pytest.mark.parametrize(
     ("ds", "days", "is_told"), [(DS, -1, True), (DS, 1, False), ("", -1, False)]
 )
-async def test_signatures_that_ended_are_told_where_somebody_checks_them(
+async def test_expired_signatures_alert_only_if_parent_has_ds_record(
     world: World, autojump_clock: MockClock, ds: str, days: int, is_told: bool
 ) -> None:
     world.parent = tuple(filter(None, (f"{ZONE}. 60 IN NS ns1.example.org.", ds)))

@@ -52,7 +52,7 @@ def stage(nursery: trio.Nursery, standing: Records) -> Stage:
     return made
 
 
-async def test_what_is_right_costs_a_question_a_round_and_no_word(
+async def test_correct_record_costs_one_query_per_round_and_no_report(
     stage: Stage, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(10 * ROUND_S + 1)
@@ -78,7 +78,7 @@ async def test_a_server_that_lost_a_record_lags_until_it_has_it(
     assert len(stage.told) == before
 
 
-async def test_the_server_from_which_zones_are_read_may_fall_silent_too(
+async def test_unresponsive_primary_is_reported(
     nursery: trio.Nursery, standing: Records, autojump_clock: MockClock
 ) -> None:
     primary = NS1._replace(has_key=True)
@@ -93,7 +93,7 @@ async def test_the_server_from_which_zones_are_read_may_fall_silent_too(
     assert stage.told[-1].silent
 
 
-async def test_a_change_by_others_is_noticed_within_seconds(
+async def test_external_change_is_detected_within_seconds(
     nursery: trio.Nursery, standing: Records, autojump_clock: MockClock
 ) -> None:
     """Where the provider cannot be asked that often. A server that lags costs it few readings."""
@@ -111,7 +111,9 @@ async def test_a_change_by_others_is_noticed_within_seconds(
     assert len(standing.doubted) < 20
 
 
-async def test_one_lost_answer_is_no_news(stage: Stage, autojump_clock: MockClock) -> None:
+async def test_single_lost_response_is_not_reported(
+    stage: Stage, autojump_clock: MockClock
+) -> None:
     await trio.sleep(ROUND_S - 0.5)
     stage.servers.always[NS1] = DOWN
     await trio.sleep(0.6)
@@ -121,7 +123,7 @@ async def test_one_lost_answer_is_no_news(stage: Stage, autojump_clock: MockCloc
 
 
 @pytest.mark.parametrize("how", ["changes", "is not known", "is written anew"])
-async def test_what_is_wanted_no_longer_is_not_missed(
+async def test_record_that_is_no_longer_desired_is_not_reported_missing(
     stage: Stage, standing: Records, autojump_clock: MockClock, how: str
 ) -> None:
     stage.servers.hold(OLD)
@@ -138,7 +140,7 @@ async def test_what_is_wanted_no_longer_is_not_missed(
     assert stage.lagging == ()
 
 
-async def test_a_doubt_outlives_what_else_is_told_of_the_zone(
+async def test_detected_lag_survives_other_updates_of_the_zone(
     stage: Stage, autojump_clock: MockClock
 ) -> None:
     stage.servers.hold(OLD)
@@ -153,7 +155,7 @@ async def test_a_doubt_outlives_what_else_is_told_of_the_zone(
     assert len(stage.lagging) == 2, "the controller forgot it, so it is told again"
 
 
-async def test_of_many_names_few_are_asked_for(
+async def test_query_rate_is_limited_for_many_names(
     stage: Stage, standing: Records, autojump_clock: MockClock
 ) -> None:
     names = [f"n{i}.{ZONE}" for i in range(1000)]

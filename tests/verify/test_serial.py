@@ -18,7 +18,7 @@ def asked(*servers: tuple[str, int]) -> ServedSerials:
     return ServedSerials(ServerFinder(exchange, named=servers), exchange)
 
 
-async def test_each_server_says_which_version_it_has(named: StartNamed) -> None:
+async def test_serial_or_failure_is_reported_for_each_server(named: StartNamed) -> None:
     server, other = named(NamedZone(ZONE)), named(NamedZone("example.net"))
     server.change(ZONE, lambda update: update.add(f"www.{ZONE}.", 60, "A", "192.0.2.1"))
     closed = ("127.0.0.1", free_port())
@@ -32,14 +32,14 @@ async def test_each_server_says_which_version_it_has(named: StartNamed) -> None:
     assert found[0].server == f"127.0.0.1:{server.port}"
 
 
-async def test_a_zone_above_is_not_the_zone(named: StartNamed) -> None:
+async def test_parent_zone_soa_is_not_used_as_serial(named: StartNamed) -> None:
     server = named(NamedZone(ZONE))
     (found,) = await asked(server.address).ask(f"inner.{ZONE}")
     assert found.serial is None
     assert "without the SOA of this zone" in found.sentence
 
 
-async def test_where_nobody_can_be_asked_nothing_is_said() -> None:
+async def test_serial_lookup_without_name_servers_raises_error() -> None:
     async def nobody(name: str) -> tuple[str, ...]:
         return ()
 

@@ -61,7 +61,7 @@ NS = Resolver(example_org=("ns2.example.net", "ns1.example.org"))
 ADDRESSES = Resolver(ns1_example_org=("10.0.0.1", "fd00::1"), ns2_example_net=("10.0.0.2",))
 
 
-async def test_servers_that_were_named_take_the_place_of_the_zones_own() -> None:
+async def test_configured_servers_replace_ns_records() -> None:
     named = (("10.0.0.53", 53), ("ns1.example.org", 54))
     finder = ServerFinder(Exchange(), named=named, name_servers=NS, addresses=ADDRESSES)
     assert await finder.find("example.org") == Found(
@@ -73,7 +73,7 @@ async def test_servers_that_were_named_take_the_place_of_the_zones_own() -> None
     )
 
 
-async def test_each_address_of_each_name_server_is_one() -> None:
+async def test_each_name_server_address_is_a_separate_server() -> None:
     finder = ServerFinder(Exchange(), name_servers=NS, addresses=ADDRESSES)
     assert await finder.find("example.org") == Found(
         (
@@ -101,14 +101,14 @@ async def test_the_primary_is_asked_first_and_the_resolver_for_the_rest() -> Non
     assert set(primary.asked) == {Server(*PRIMARY, has_key=True)}
 
 
-async def test_where_the_primary_does_not_tell_the_resolver_is_asked() -> None:
+async def test_resolver_is_used_if_primary_returns_nothing() -> None:
     finder = ServerFinder(
         Primary({}), primary=lambda: PRIMARY, name_servers=NS, addresses=ADDRESSES
     )
     assert len((await finder.find("example.org")).servers) == 3
 
 
-async def test_the_provider_may_know_the_name_servers_and_may_fail() -> None:
+async def test_provider_name_servers_are_used_with_fallback_to_resolver() -> None:
     async def fails(zone: str) -> tuple[str, ...]:
         await trio.lowlevel.checkpoint()
         raise ProviderTemporary("429")
@@ -119,7 +119,7 @@ async def test_the_provider_may_know_the_name_servers_and_may_fail() -> None:
         assert len((await finder.find("example.org")).servers) == count
 
 
-async def test_a_name_server_without_an_address_is_left_out_and_named() -> None:
+async def test_name_server_without_address_is_skipped_and_reported() -> None:
     addresses = Resolver(ns1_example_org=("10.0.0.1",))
     finder = ServerFinder(Exchange(), name_servers=NS, addresses=addresses)
     assert await finder.find("example.org") == Found(
@@ -127,20 +127,20 @@ async def test_a_name_server_without_an_address_is_left_out_and_named() -> None:
     )
 
 
-async def test_where_none_has_an_address_nobody_can_be_asked() -> None:
+async def test_discovery_fails_if_no_name_server_has_an_address() -> None:
     finder = ServerFinder(Exchange(), name_servers=NS, addresses=Resolver())
     with pytest.raises(NotKnown, match=r"^ns1.example.org has no address; ns2.example.net has no"):
         await finder.find("example.org")
 
 
-async def test_a_host_that_could_not_be_looked_up_is_not_one_without_an_address() -> None:
+async def test_failed_host_lookup_is_not_treated_as_no_address() -> None:
     addresses = Resolver("ns2.example.net", ns1_example_org=("10.0.0.1",))
     finder = ServerFinder(Exchange(), name_servers=NS, addresses=addresses)
     with pytest.raises(NotKnown, match=r"^ns2.example.net could not be looked up"):
         await finder.find("example.org")
 
 
-async def test_a_zone_that_is_not_delegated_has_nobody() -> None:
+async def test_discovery_fails_for_undelegated_zone() -> None:
     finder = ServerFinder(Exchange(), name_servers=Resolver(), addresses=ADDRESSES)
     with pytest.raises(NotKnown, match=r"^no name servers are known for example.org"):
         await finder.find("example.org")
@@ -175,7 +175,7 @@ async def test_addresses_come_from_the_system() -> None:
         (socket.gaierror(socket.EAI_FAIL, "Non-recoverable"), "Non-recoverable"),
     ],
 )
-async def test_what_the_resolver_cannot_say_is_not_said_to_be_nothing(
+async def test_resolver_failure_is_not_treated_as_empty_result(
     monkeypatch: pytest.MonkeyPatch, error: Exception, found: tuple[str, ...] | str
 ) -> None:
     async def fails(*_: object, **__: object) -> None:
@@ -211,7 +211,7 @@ def guessing(provider: Resolver, addresses: Resolver, here: str = "9.18.33") -> 
     return ServerFinder(Here(here), provider=provider, addresses=addresses, guesses=True)
 
 
-async def test_one_on_this_machine_is_asked_beside_the_zones_own() -> None:
+async def test_local_name_server_is_queried_in_addition_to_ns_records() -> None:
     assert await guessing(NS, ADDRESSES).find("example.org") == Found(
         (
             Server("10.0.0.1", 53, "ns1.example.org", guessed=True),
@@ -236,7 +236,7 @@ async def test_dnsmasq_on_this_machine_is_a_resolver() -> None:
     assert found == Found((), ("this machine (127.0.0.1) is a resolver",))
 
 
-async def test_who_cannot_be_found_or_is_an_example_is_left_out() -> None:
+async def test_unresolvable_hosts_and_documentation_addresses_are_skipped() -> None:
     addresses = Resolver("ns2.example.net", ns1_example_org=("192.0.2.53", "2001:db8::53"))
     example = "an address reserved for documentation"
     assert await guessing(NS, addresses).find("example.org") == Found(
@@ -249,7 +249,7 @@ async def test_who_cannot_be_found_or_is_an_example_is_left_out() -> None:
     )
 
 
-async def test_nothing_is_sent_to_examples_unless_they_are_named() -> None:
+async def test_documentation_addresses_are_queried_only_if_configured() -> None:
     addresses = Resolver(ns1_example_org=("192.0.2.53",), ns2_example_net=("10.0.0.2",))
     found = await ServerFinder(Exchange(), name_servers=NS, addresses=addresses).find("example.org")
     assert found.servers == (Server("10.0.0.2", 53, "ns2.example.net"),)

@@ -51,7 +51,7 @@ async def ask(exchange: Exchange, server: Server) -> Answer:
     return await exchange.ask(server, Question(WWW, "A"), 5.0)
 
 
-async def test_the_key_chooses_the_view_of_its_server(named: StartNamed) -> None:
+async def test_tsig_key_selects_the_view(named: StartNamed) -> None:
     server = serve_views(named(), outer=(BY_KEY, OUTER), inner=(BY_ADDRESS, INNER))
     own = server._replace(has_key=True)
     assert await ask(exchange_with(), own) == Records((OUTER,), 60)
@@ -59,7 +59,7 @@ async def test_the_key_chooses_the_view_of_its_server(named: StartNamed) -> None
     assert await ask(Exchange(), own) == Records((INNER,), 60)
 
 
-async def test_a_zone_that_the_keys_view_lacks_is_not_looked_for_in_another(
+async def test_zone_missing_from_key_view_is_not_queried_in_another_view(
     named: StartNamed,
 ) -> None:
     server = serve_views(named(), outer=(BY_KEY, None), inner=(BY_ADDRESS, INNER))
@@ -69,7 +69,7 @@ async def test_a_zone_that_the_keys_view_lacks_is_not_looked_for_in_another(
     assert await ask(exchange, server) == Records((INNER,), 60)
 
 
-async def test_a_server_that_does_not_know_the_key_is_asked_without(named: StartNamed) -> None:
+async def test_server_that_rejects_key_is_queried_unsigned(named: StartNamed) -> None:
     server = serve_views(named(), only=(BY_ADDRESS, STATIC))
     exchange = exchange_with(OTHERS)
     assert await ask(exchange, server) == Records((STATIC,), 60)
@@ -85,7 +85,7 @@ async def test_a_server_that_does_not_know_the_key_is_asked_without(named: Start
     assert "the same TSIG key" in way_to_the_newest(lag, "bind")
 
 
-async def test_a_key_that_is_replaced_counts_for_the_next_question(named: StartNamed) -> None:
+async def test_rotated_key_is_used_for_next_query(named: StartNamed) -> None:
     server = serve_views(named(), outer=(BY_KEY, OUTER), inner=(BY_ADDRESS, INNER))
     keys = [OTHERS.signer]
     exchange = Exchange(lambda: keys[0])
@@ -105,7 +105,7 @@ def plain(wire: bytes) -> bytes:
     return good(query.to_wire())
 
 
-async def test_who_ignores_signatures_is_believed_as_before_but_not_the_keys_own_server(
+async def test_unsigned_response_is_accepted_except_from_primary(
     nursery: trio.Nursery,
 ) -> None:
     server = await Hostile(lambda wire: [plain(wire)]).start(nursery)
@@ -125,7 +125,7 @@ async def test_a_server_that_refuses_the_key_is_not_asked_twice_each_time(
     assert len(hostile.ids) == 6
 
 
-async def test_a_server_that_drops_signed_questions_is_asked_without(
+async def test_server_that_drops_signed_queries_is_queried_unsigned(
     nursery: trio.Nursery,
 ) -> None:
     server = await Hostile(lambda wire: [] if is_signed(wire) else [plain(wire)]).start(nursery)
@@ -145,7 +145,7 @@ async def test_a_lost_packet_does_not_lead_to_another_view(
     assert await ask(exchange, server) == Records((OUTER,), 60)
 
 
-async def test_a_forged_signature_is_as_if_it_had_not_come(nursery: trio.Nursery) -> None:
+async def test_response_with_forged_signature_is_ignored(nursery: trio.Nursery) -> None:
     def forged(wire: bytes) -> list[bytes]:
         reply = dns.message.from_wire(plain(wire))
         reply.use_tsig(dns.tsig.Key(KEY.name, b"guessed", KEY.algorithm))
@@ -160,7 +160,7 @@ async def test_a_forged_signature_is_as_if_it_had_not_come(nursery: trio.Nursery
 
 
 @pytest.mark.parametrize(("second", "other_view"), [(INNER, True), (STATIC, False)])
-async def test_another_view_is_told_from_a_server_that_lags(
+async def test_different_view_is_distinguished_from_lagging_server(
     nursery: trio.Nursery,
     named: StartNamed,
     monkeypatch: pytest.MonkeyPatch,

@@ -10,7 +10,7 @@ from tests.verify.conftest import StartStage
 from tests.verify.stage import DOWN, NEW, NS1, NS2, NS3, OLD, ZONE, key
 
 
-async def test_what_every_server_answers_is_seen_at_once(
+async def test_change_served_by_all_servers_is_confirmed_immediately(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2, NS3)
@@ -24,7 +24,7 @@ async def test_what_every_server_answers_is_seen_at_once(
     assert stage.servers.asked == {NS1: 1, NS2: 1, NS3: 1}
 
 
-async def test_one_server_that_lags_is_enough_not_to_be_published(
+async def test_one_lagging_server_prevents_confirmation(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2, NS3)
@@ -53,7 +53,7 @@ async def test_a_server_that_catches_up_is_noticed_within_two_seconds(
     assert stage.lagging == ()
 
 
-async def test_soon_after_a_change_it_is_asked_quickly_and_later_slowly(
+async def test_polling_starts_fast_after_change_and_backs_off(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -68,7 +68,7 @@ async def test_soon_after_a_change_it_is_asked_quickly_and_later_slowly(
     assert 9 <= stage.servers.asked[NS1] - before <= 11
 
 
-async def test_after_the_timeout_it_is_overdue_until_it_catches_up(
+async def test_lagging_server_is_overdue_after_timeout_until_it_catches_up(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2, timeout_s=20)
@@ -89,7 +89,7 @@ async def test_after_the_timeout_it_is_overdue_until_it_catches_up(
     assert len(stage.told) == 3
 
 
-async def test_a_transfer_that_takes_a_moment_is_not_worth_a_word(
+async def test_brief_lag_is_not_reported(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -102,7 +102,7 @@ async def test_a_transfer_that_takes_a_moment_is_not_worth_a_word(
     assert [sighting.lagging for sighting in stage.told] == [()]
 
 
-async def test_silence_is_another_state_than_an_old_answer(
+async def test_no_response_is_distinguished_from_stale_response(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -121,7 +121,7 @@ async def test_silence_is_another_state_than_an_old_answer(
     )
 
 
-async def test_the_ttl_must_not_be_above_ours(
+async def test_ttl_above_expected_prevents_confirmation(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -148,7 +148,7 @@ async def test_a_cname_to_the_same_addresses_is_not_what_was_applied(
 # --------------------------------------------------------------------------- newer plans, absence
 
 
-async def test_a_newer_rrset_takes_the_place_of_the_older(
+async def test_newer_expected_rrset_replaces_older(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2)
@@ -165,7 +165,7 @@ async def test_a_newer_rrset_takes_the_place_of_the_older(
     assert [seen.expected for seen in stage.told[-1].seen] == [expected[key()]]
 
 
-async def test_an_answer_under_way_to_an_older_question_says_nothing_of_the_newer(
+async def test_in_flight_response_for_older_change_does_not_confirm_newer(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     """The server answers what was applied before: the same values, asked before they changed."""
@@ -182,7 +182,7 @@ async def test_an_answer_under_way_to_an_older_question_says_nothing_of_the_newe
     assert [seen.expected for seen in stage.told[-1].seen] == [expected[key()]]
 
 
-async def test_what_is_expected_no_longer_is_not_asked_any_more(
+async def test_record_that_is_no_longer_expected_is_not_queried(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -199,7 +199,7 @@ async def test_what_is_expected_no_longer_is_not_asked_any_more(
     assert stage.seen == [key()]
 
 
-async def test_what_was_removed_must_be_absent(
+async def test_removal_is_confirmed_only_when_record_is_absent(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -212,7 +212,7 @@ async def test_what_was_removed_must_be_absent(
     assert stage.seen == [key()]
 
 
-async def test_a_wildcard_that_answers_for_a_removed_name_is_not_the_name(
+async def test_wildcard_response_for_removed_name_confirms_removal(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -230,7 +230,7 @@ async def test_a_wildcard_that_answers_for_a_removed_name_is_not_the_name(
 # --------------------------------------------------------------------------------- many, bounded
 
 
-async def test_a_server_that_lags_costs_one_question_a_round_however_much_is_missing(
+async def test_lagging_server_gets_one_query_per_round_for_any_backlog(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2)
@@ -248,7 +248,7 @@ async def test_a_server_that_lags_costs_one_question_a_round_however_much_is_mis
     assert len(stage.told) <= 5
 
 
-async def test_what_stood_when_the_lease_began_is_asked_for_without_hurry(
+async def test_records_that_predate_the_lease_are_verified_at_low_rate(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -266,7 +266,7 @@ async def test_what_stood_when_the_lease_began_is_asked_for_without_hurry(
     assert set(stage.seen) == {*keys, key("new")}
 
 
-async def test_what_stood_when_the_lease_began_is_not_asked_of_where_it_was_read(
+async def test_records_that_predate_the_lease_are_not_queried_at_primary(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     """But what is written afterwards is, and of several addresses nobody knows which was read."""
@@ -288,7 +288,7 @@ async def test_what_stood_when_the_lease_began_is_not_asked_of_where_it_was_read
         assert stage.servers.asked[primary] == asked.get(primary, 0) + 1
 
 
-async def test_of_very_many_what_was_seen_is_told_meanwhile(
+async def test_large_batch_is_confirmed_incrementally(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -316,7 +316,7 @@ async def test_one_name_that_is_never_answered_does_not_hide_the_others(
     assert stage.lagging[0].names == (str(keys[0]),)
 
 
-async def test_something_new_is_asked_at_once_even_where_a_server_is_overdue(
+async def test_new_change_is_queried_immediately_on_overdue_server(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -329,7 +329,7 @@ async def test_something_new_is_asked_at_once_even_where_a_server_is_overdue(
     assert stage.seen == [key("new")]
 
 
-async def test_something_new_that_lags_is_asked_quickly_where_a_server_is_overdue(
+async def test_new_lagging_change_is_polled_quickly_on_overdue_server(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -342,7 +342,7 @@ async def test_something_new_that_lags_is_asked_quickly_where_a_server_is_overdu
     assert stage.seen == [key("new")]
 
 
-async def test_of_several_what_is_expected_no_longer_is_not_asked(
+async def test_only_still_expected_records_are_queried(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -355,7 +355,7 @@ async def test_of_several_what_is_expected_no_longer_is_not_asked(
     assert set(stage.servers.names) == {(NS1, "b.example.org")}
 
 
-async def test_a_server_that_falls_silent_is_no_longer_said_to_answer(
+async def test_lagging_server_that_stops_responding_is_reported_as_unresponsive(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -369,7 +369,7 @@ async def test_a_server_that_falls_silent_is_no_longer_said_to_answer(
         assert stage.told[-1].silent, "nobody knows what people get"
 
 
-async def test_a_secondary_that_answers_says_what_people_get(
+async def test_responding_secondary_determines_served_addresses(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2)
@@ -381,7 +381,7 @@ async def test_a_secondary_that_answers_says_what_people_get(
     assert not stage.told[-1].silent
 
 
-async def test_a_server_that_never_follows_is_overdue_although_changes_go_on(
+async def test_server_that_never_catches_up_is_overdue_despite_new_changes(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     """One that follows slowly is not."""
@@ -402,7 +402,7 @@ async def test_a_server_that_never_follows_is_overdue_although_changes_go_on(
     assert (stage.seen, stage.lagging) == ([key()], ())
 
 
-async def test_a_silent_server_stays_overdue_while_changes_go_on(
+async def test_unresponsive_server_stays_overdue_despite_new_changes(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2, timeout_s=20)

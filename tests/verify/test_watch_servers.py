@@ -14,7 +14,7 @@ from tests.verify.conftest import StartStage
 from tests.verify.stage import DOWN, NEW, NO_ROUTE, NS1, NS2, OLD, ZONE, key
 
 
-async def test_an_address_that_cannot_be_reached_from_here_is_named_and_left_out(
+async def test_server_without_route_is_reported_and_skipped(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2)
@@ -33,7 +33,7 @@ async def test_an_address_that_cannot_be_reached_from_here_is_named_and_left_out
     assert [lag.server for lag in stage.lagging] == [str(NS2)]
 
 
-async def test_an_address_that_could_not_be_reached_is_asked_for_whatever_is_new(
+async def test_server_without_route_is_retried_for_each_new_change(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2)
@@ -63,7 +63,7 @@ async def test_where_no_server_can_be_reached_nothing_is_published(
     assert stage.told[-1].unverified is None
 
 
-async def test_where_no_server_is_known_it_is_said_and_searched_on(
+async def test_failed_server_discovery_is_reported_and_retried(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -77,7 +77,7 @@ async def test_where_no_server_is_known_it_is_said_and_searched_on(
     assert [sighting.unverified for sighting in stage.told[1:]] == [None, None]
 
 
-async def test_the_servers_are_searched_anew_from_time_to_time(
+async def test_servers_are_rediscovered_periodically(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2)
@@ -93,7 +93,7 @@ async def test_the_servers_are_searched_anew_from_time_to_time(
     assert stage.told[-1].unasked == ("ns4.example.org has no address",)
 
 
-async def test_servers_that_were_known_are_asked_on_while_a_search_fails(
+async def test_known_servers_are_still_queried_while_discovery_fails(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -107,7 +107,7 @@ async def test_servers_that_were_known_are_asked_on_while_a_search_fails(
     assert (stage.seen, stage.told[-1].unverified) == ([key()], None)
 
 
-async def test_what_was_expected_before_it_runs_is_watched(
+async def test_expectation_set_before_start_is_verified(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1)
@@ -133,7 +133,7 @@ async def test_guessed_server_that_refuses_is_reported_as_not_serving(
     assert stage.told[-1].not_serving == stage.told[-1].unasked == (f"{OTHER} any text",)
 
 
-async def test_a_guessed_server_that_never_answers_is_none_of_the_zones(
+async def test_guessed_server_that_never_responds_is_skipped(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(GUESSED, OTHER)
@@ -157,7 +157,7 @@ async def test_a_guessed_server_that_never_answers_is_none_of_the_zones(
 @pytest.mark.parametrize(
     ("rcode", "is_asked"), [("REFUSED", False), ("NOERROR", False), ("SERVFAIL", True)]
 )
-async def test_a_guessed_server_may_not_serve_the_zone_but_must_not_fail(
+async def test_guessed_server_is_skipped_if_it_refuses_but_not_if_it_fails(
     start_stage: StartStage, autojump_clock: MockClock, rcode: str, is_asked: bool
 ) -> None:
     stage = start_stage(GUESSED)
@@ -204,7 +204,7 @@ async def test_only_an_older_version_of_our_zone_is_a_fault(
     assert stage.lagging[0].is_fault == is_fault
 
 
-async def test_a_server_that_lags_is_compared_with_one_that_does_not(
+async def test_lagging_server_serial_is_compared_with_up_to_date_server(
     start_stage: StartStage, autojump_clock: MockClock
 ) -> None:
     stage = start_stage(NS1, NS2)
