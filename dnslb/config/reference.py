@@ -107,7 +107,7 @@ def loadbalancer_table() -> str:
     )
     lines.append(
         "| `endpoints-from` | a file, `srv://NAME`, or a list of them | none | [service "
-        "discovery sources](#endpoints-from-elsewhere) that list more endpoints |"
+        "discovery sources](../guides/discovery.md) that list more endpoints |"
     )
     for key, option in LB_KEYS.items():
         several = "a list of: " if option.kind.split and not option.kind.is_table else ""

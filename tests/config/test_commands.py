@@ -7,7 +7,7 @@ import re
 import pytest
 
 from tests.config.loading import MINIMAL, Loader
-from tests.config.test_reference import REFERENCE
+from tests.tidy import ROOT
 
 PLACE = 'dnslb.toml:2: lb."a.example"[0]: '
 
@@ -16,8 +16,9 @@ def lb_of(endpoint: str) -> str:
     return f'[lb]\n"a.example" = [{endpoint}]\n'
 
 
-def test_the_example_of_the_reference(loader: Loader) -> None:
-    examples = re.findall(r"```toml\n(.*?)```", REFERENCE.read_text(), re.DOTALL)
+def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
+    guide = (ROOT / "docs/guides/health-checks.md").read_text()
+    examples = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)
     (example,) = (text for text in examples if "check_smtp" in text)
     first, second = loader.load(example).loadbalancers[0].endpoints
     assert first.address == "192.0.2.1"

@@ -10,15 +10,16 @@ import trustme
 from dnslb.config.http_options import HEADERS
 from dnslb.model.http_options import HttpOptions, Sourced
 from tests.config.loading import Loader
-from tests.config.test_reference import REFERENCE
+from tests.tidy import ROOT
 
 LB = '[lb."www.example.org"]\nendpoints = ["https://192.0.2.1"]\n'
 PLACE = 'dnslb.toml:3: lb."www.example.org"'
 TOKEN = {"TOKEN": "Bearer 1234"}
 
 
-def test_the_example_of_the_reference(loader: Loader) -> None:
-    examples = re.findall(r"```toml\n(.*?)```", REFERENCE.read_text(), re.DOTALL)
+def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
+    guide = (ROOT / "docs/guides/health-checks.md").read_text()
+    examples = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)
     (example,) = (text for text in examples if "backend-ca.pem" in text)
     pem = trustme.CA().cert_pem.bytes().decode()
     (loader.directory / "backend-ca.pem").write_text(f"# Für uns\n{pem}")

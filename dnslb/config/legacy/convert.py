@@ -129,7 +129,7 @@ LEASE = (
 INSECURE = (
     "The Go program ran Raft without TLS, and this setting keeps that behavior. To enable "
     "TLS, create certificates with dnslb pki and replace this line with raft-ca, raft-crt and "
-    "raft-key (docs/operations/tls.md)."
+    "raft-key (docs/operations/security.md)."
 )
 LB = (
     "Health checks, thresholds and the all-down policy can now be set per name. If all "

@@ -140,7 +140,8 @@ class Coordinator:
         Raises `CommandRefused`.
         """
         raise CommandRefused(
-            "only a raft cluster has snapshots; see docs/upgrading.md for backups of this instance"
+            "only a raft cluster has snapshots; see docs/operations/upgrading.md for backups of "
+            "this instance"
         )
 
     def share_report(self, report: Report) -> None:
