@@ -83,6 +83,11 @@ def test_each_scenario_of_the_dangerous_cases_is_played() -> None:
     assert [name for name in named if not any(scenarios.glob(f"{name}.txt"))] == []
 
 
-def test_the_readme_leads_to_every_page() -> None:
-    listed = set(LINK.findall((ROOT / "README.md").read_text()))
-    assert {ids(page) for page in DOCUMENTS} - listed == {"README.md"}
+def test_the_readme_or_the_index_links_to_every_page() -> None:
+    readme, index = ROOT / "README.md", ROOT / "docs/README.md"
+    linked = {
+        (page.parent / link).resolve()
+        for page in (readme, index)
+        for link in LINK.findall(page.read_text())
+    }
+    assert [ids(page) for page in DOCUMENTS if page.resolve() not in linked | {readme}] == []

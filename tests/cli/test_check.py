@@ -46,9 +46,9 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return Path("dnslb.toml")
 
 
-def test_the_example_of_the_readme_has_no_warning(file: Path, capsys: Captured) -> None:
-    readme = (Path(__file__).parents[2] / "README.md").read_text()
-    file.write_text(readme.partition("cat > dnslb.toml <<'END'\n")[2].partition("END\n")[0])
+def test_tutorial_example_has_no_warning(file: Path, capsys: Captured) -> None:
+    page = (Path(__file__).parents[2] / "docs/getting-started.md").read_text()
+    file.write_text(page.partition("cat > dnslb.toml <<'END'\n")[2].partition("END\n")[0])
     Path("zones").mkdir()
     Path("zones/example.org.zone").write_text("@ IN SOA ns hostmaster 1 3600 600 86400 300\n")
     places = [f"-state-dir={Path.cwd()}", f"-control-socket={Path.cwd()}/sock"]

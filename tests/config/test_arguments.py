@@ -222,7 +222,7 @@ def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
 
 def test_a_pod_of_the_go_program_s_chart_starts_with_what_the_guide_adds() -> None:
     """Its probe asks the pod's own address at port 8080."""
-    added = ("-listen 0.0.0.0", "-election k8s", "-owner-id")
+    added = ("--listen 0.0.0.0", "--election k8s", "--owner-id")
     guide = (ROOT / "docs/migrating-from-go.md").read_text()
     assert [flag for flag in added if f"`{flag}`" not in guide] == []
     etcd = ("-etcd", "http://etcd-0:2379", "-etcd", "http://etcd-1:2379")

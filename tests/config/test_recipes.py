@@ -1,4 +1,4 @@
-"""The recipes in docs/guides/recipes.md and the configuration in the README are valid.
+"""The recipes in docs/guides/recipes.md and the configuration in the tutorial are valid.
 
 The commands in the recipes produce files that dnslb can read.
 """
@@ -33,8 +33,9 @@ def test_a_recipe_is_a_whole_configuration(loader: Loader, recipe: str) -> None:
     assert [one for one in warnings if not any(text in one for text in OF_THIS_MACHINE)] == []
 
 
-def test_the_configuration_of_the_readme(loader: Loader) -> None:
-    found = re.findall(r"```toml\n(.*?)```", (ROOT / "README.md").read_text(), re.DOTALL)
+def test_tutorial_configuration_is_valid(loader: Loader) -> None:
+    page = (ROOT / "docs/getting-started.md").read_text()
+    found = re.findall(r"```toml\n(.*?)```", page, re.DOTALL)
     (whole,) = (one for one in found if "provider" in one)
     key = 'key "dnslb-key" { algorithm hmac-sha256; secret "c2VjcmV0"; };'
     (loader.directory / "dnslb.key").write_text(key)

@@ -92,7 +92,7 @@ class Guided:
                 "NAME=fra-1 ADDRESS=10.0.0.1", f"NAME={name} ADDRESS={MEMBERS.get(name)}"
             )
             # The same file again, which takes the time of a whole start.
-            script = re.sub(r"(?m)^\S*dnslb check -cfg \S+", "true", script)
+            script = re.sub(r"(?m)^\S*dnslb check --config \S+", "true", script)
         host = self.hosts[BESIDE.get(name, name)]
         if "dnslbctl raft" in script:
             # Whoever is told that there is no leader at this moment does it once more.

@@ -1,4 +1,4 @@
-"""The examples of the README and of the page on BIND, run as written but for paths and ports."""
+"""The examples in the tutorial and the BIND guide, run as written but for paths and ports."""
 
 from __future__ import annotations
 
@@ -58,11 +58,11 @@ def free_port() -> int:
         return int(probe.getsockname()[1])
 
 
-(README,) = [text for text in blocks("README.md", "sh") if "mkdir zones" in text]
+(FIRST_ZONE,) = [text for text in blocks("docs/getting-started.md", "sh") if "mkdir zones" in text]
 
 
 class Newcomer:
-    """Somebody who types what the README says, and goes on. Close it. ``place``: on which host."""
+    """A user who follows the tutorial on the host ``place``. Call `close` afterwards."""
 
     def __init__(self, tmp_path: Path, script: str, place: Place = HERE) -> None:
         programs, self.here, self.log = tmp_path / "bin", tmp_path / "here", tmp_path / "log"
@@ -120,8 +120,8 @@ class Newcomer:
         self._shell.wait()
 
 
-def test_the_example_of_the_readme_and_the_page_on_endpoints(tmp_path: Path) -> None:
-    script, steps = README, blocks("docs/guides/discovery.md", "sh")
+def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path: Path) -> None:
+    script, steps = FIRST_ZONE, blocks("docs/guides/discovery.md", "sh")
     for port in ("8001", "8002", "8003", "8004"):
         assert port in "".join((script, *steps))
         free = str(free_port())
@@ -140,14 +140,14 @@ def test_the_example_of_the_readme_and_the_page_on_endpoints(tmp_path: Path) -> 
 def test_beside_a_named_that_reads_other_files_nothing_is_called_healthy(
     named: StartNamed, network: MakeNetwork, tmp_path: Path
 ) -> None:
-    """The README, then the tutorial. A reload command for the file that is written ends it."""
+    """The status becomes HEALTHY only once named serves the file that the tutorial writes."""
     host = network("host").places["host"]
     copy = tmp_path / "copy.zone"
-    zone = re.search(r"example\.org\.zone <<'END'\n(.*?)END\n", README, re.DOTALL)
+    zone = re.search(r"example\.org\.zone <<'END'\n(.*?)END\n", FIRST_ZONE, re.DOTALL)
     assert zone is not None
     copy.write_text(zone[1])
     server = Resident(host, copy)
-    newcomer = Newcomer(tmp_path, README, host)
+    newcomer = Newcomer(tmp_path, FIRST_ZONE, host)
     words: list[str] = []
 
     def word() -> str:

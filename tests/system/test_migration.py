@@ -148,7 +148,7 @@ def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: Migration) -> 
     assert done.returncode == 0, done.stderr
     assert "0 errors" in done.stdout
     assert "built-in checks: off" in done.stdout
-    (ask,) = commands("3. Ask the provider")
+    (ask,) = commands("3. Check the provider")
     done = m.run(ask)
     assert done.returncode == 0, done.stdout + done.stderr
     assert ZONE in done.stdout
@@ -163,7 +163,7 @@ def test_a_reader_of_the_guide_reaches_a_running_dnslb(migration: Migration) -> 
 
 
 def rehearse(m: Migration) -> None:
-    dry, *looks = commands("4. Let it run beside")
+    dry, *looks = commands("4. Do a dry run")
     m.start(dry)
     m.wait(lambda: STALE in m.shown("changes"))
     for words in looks:
@@ -194,7 +194,7 @@ def switch(m: Migration) -> None:
 
 
 def go_back(m: Migration) -> None:
-    (reset,) = commands("Going back")
+    (reset,) = commands("Rolling back")
     assert m.autodns.markers()
     done = m.run(reset)
     assert done.returncode == 0, done.stderr

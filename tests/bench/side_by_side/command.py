@@ -322,7 +322,7 @@ def as_page(found: dict[str, Any], table: Callable[[Sequence[Sequence[str]]], st
     for interval in found["intervals"]:
         seconds = interval["interval_s"]
         often = "every second" if seconds == 1 else f"every {seconds} seconds"
-        parts.append(f"Checks {often}, {interval['deaths_of_each_kind']} deaths of each kind:")
+        parts.append(f"Checks {often}, {interval['deaths_of_each_kind']} failures of each kind:")
         parts.append(table(list(rows(interval["programs"]))))
     return "\n\n".join(parts)
 

@@ -73,23 +73,23 @@ def rows(programs: Mapping[str, Mapping[str, Any]]) -> Iterator[list[str]]:
         if any(kind in each["out_of_dns"] for each in found):
             taken = [each["out_of_dns"].get(kind, {}) for each in found]
             yield [f"{kind}: out of DNS after", *_times(taken)]
-    yield ["returning endpoint: in DNS after", *_times([each["back_in_dns"] for each in found])]
+    yield ["recovered endpoint: in DNS after", *_times([each["back_in_dns"] for each in found])]
     unnoticed = [f"{each['never_left_dns']} of {each['deaths']}" for each in found]
-    yield ["dead endpoints that never left DNS", *unnoticed]
+    yield ["failed endpoints that never left DNS", *unnoticed]
     for label, key in (
         ("answers that lack a healthy address", "answers_without_a_healthy_address"),
-        ("answers with a dead address again", "answers_with_a_dead_address_again"),
+        ("answers with a failed address again", "answers_with_a_dead_address_again"),
     ):
         yield [label, *(f"{each[key]:,} of {each['answers']:,}" for each in found)]
     for label, key in (
         ("restart: no answer for", "unanswered_s"),
         ("restart: healthy addresses missing for", "healthy_missing_s"),
-        ("restart: dead addresses in answers for", "dead_again_s"),
+        ("restart: failed addresses in answers for", "dead_again_s"),
     ):
         yield [label, *(_seconds(each["restart"][key]) for each in found)]
     cores, memory = [e["cores"] for e in found], [e["resident_mb"] for e in found]
     yield [
-        "processor at rest",
+        "idle CPU",
         *_ratios(cores, [f"{used * 100:.1f} % of a core" for used in cores]),
     ]
     yield ["memory", *_ratios(memory, [f"{used} MB" for used in memory])]
