@@ -22,7 +22,7 @@ def picture() -> Status:
     return controller.status
 
 
-def test_a_row_keeps_its_age_while_it_lasts() -> None:
+def test_active_alert_keeps_its_start_time() -> None:
     wall, told = 100.0, 0
 
     def changed() -> None:
@@ -47,7 +47,7 @@ def test_a_row_keeps_its_age_while_it_lasts() -> None:
     assert [row.kind for row in alerts.added_to(picture()).attention] == ["calls"]
 
 
-def test_what_the_controller_shows_itself_is_not_shown_twice() -> None:
+def test_alert_also_raised_by_controller_is_not_duplicated() -> None:
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     alerts.put("critical", "held", "h1", "the leader's words", "approve")
     own = Attention("critical", "held", "h1", 50.0, "our own words", "approve")
@@ -55,7 +55,7 @@ def test_what_the_controller_shows_itself_is_not_shown_twice() -> None:
     assert alerts.added_to(status).attention == (own,)
 
 
-def test_others_are_not_told_what_concerns_this_instance_alone() -> None:
+def test_instance_local_alerts_are_not_shared_with_other_members() -> None:
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     alerts.put("critical", "server-silent", "the DNS server", "it does not answer", "start it")
     alerts.put("warning", "config-refused", "fra-1", "a typing error", "correct it")
@@ -65,7 +65,7 @@ def test_others_are_not_told_what_concerns_this_instance_alone() -> None:
     assert kinds == {"server-silent", "released"}
 
 
-def test_of_an_outage_the_leader_knows_more() -> None:
+def test_leader_outage_alert_replaces_local_one() -> None:
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     alerts.put("critical", "outage", "192.0.2.1", "2 withdrawn, 1 held", "approve")
     own = Attention("info", "outage", "192.0.2.1", 50.0, "2 withdrawn, 1 in DNS", "endpoints")
@@ -78,7 +78,7 @@ def test_of_an_outage_the_leader_knows_more() -> None:
     assert {row.subject for row in rows} == {"192.0.2.1", "192.0.2.9"}, "the leader will tell"
 
 
-async def test_a_silent_server_is_a_row_until_it_answers() -> None:
+async def test_unresponsive_dns_server_alerts_until_it_responds() -> None:
     fine = ZoneView("example.org", None, None, False, 0, None, None)
     failing = replace(fine, name="example.net", failures=6)
     status = Watchable(replace(picture(), zones={zone.name: zone for zone in (fine, failing)}))
@@ -95,7 +95,7 @@ async def test_a_silent_server_is_a_row_until_it_answers() -> None:
         assert told == [ZonesTouched(("example.net",))], "it need not wait for its next try"
 
 
-def test_who_asks_no_server_keeps_what_the_leader_says_of_it() -> None:
+def test_follower_keeps_leader_alert_about_unresponsive_server() -> None:
     status = Watchable(picture())
     alerts = ActiveAlerts(lambda: 100.0, lambda: None)
     news = StatusZoneNews(status, lambda: False, lambda event: None, alerts)

@@ -28,7 +28,7 @@ def report(agent: str, expiring: dict[int, float], *, complete: bool = True) -> 
     return Report(agent, MONITORS, votes, 0.0, 0.0, complete=complete, expiring=expiring)
 
 
-def test_from_the_first_sight_to_the_renewal() -> None:
+def test_expiry_alerts_are_grouped_by_day_and_resolve_on_renewal() -> None:
     board = Board()
     certificates = ExpiringCertificates(board)
     agents = ["a", "b"]

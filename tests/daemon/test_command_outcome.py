@@ -31,7 +31,7 @@ def told(*zones: ZoneView, command: Command = sync()) -> tuple[str, ...]:  # noq
     return sentences({}, picture(zones={z.name: z for z in zones}), command, DONE)
 
 
-def test_a_comparison_waits_for_an_answer_of_its_own() -> None:
+def test_sync_waits_for_result_newer_than_the_command() -> None:
     assert not settled(OLD), "what failed before says nothing of what is asked now"
     assert settled(replace(OLD, failed_wall=WALL + 1))
     read = replace(OLD, last_read_wall=WALL + 1)
@@ -42,7 +42,7 @@ def test_a_comparison_waits_for_an_answer_of_its_own() -> None:
     assert settled(replace(read, error=None, failed_wall=None))
 
 
-def test_of_one_zone_only_that_one_is_told() -> None:
+def test_sync_of_one_zone_reports_only_that_zone() -> None:
     read = replace(OTHER, last_read_wall=WALL + 1)
     compared = "zone example.net was read and compared"
     assert settled(OLD, read, command=sync("example.net"))

@@ -158,7 +158,7 @@ async def test_previously_healthy_server_gets_only_one_diagnostic_request() -> N
     assert len(asked) == 2
 
 
-async def test_a_report_says_it_and_goes_on_saying_it() -> None:
+async def test_advice_is_included_in_report_and_repeated_unchanged() -> None:
     serve = serving(lambda path, _: GOOD if path == "/" else answer("404 Not Found"))
     messages: list[str] = []
     is_repeated = trio.Event()

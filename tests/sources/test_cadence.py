@@ -9,33 +9,33 @@ from dnslb.sources.prober.monitor_state import Cadence, phase
 
 
 @pytest.mark.parametrize("count", [2, 3, 7, 10, 100, 1000, 5000])
-def test_turns_lie_evenly_however_many_there_are(count: int) -> None:
+def test_phases_are_evenly_spread_for_any_count(count: int) -> None:
     turns = sorted(phase(index) for index in range(count))
     gaps = [b - a for a, b in zip(turns, [*turns[1:], turns[0] + 1], strict=True)]
     assert max(gaps) < 2.7 / count
     assert all(0 <= turn < 1 for turn in turns)
 
 
-def test_turns_do_not_drift() -> None:
+def test_scheduled_times_do_not_drift() -> None:
     cadence = Cadence(0.7, 0.1)
     for number in range(100_000):
         assert cadence.next_at == 0.7 + number * 0.1
         cadence.take(cadence.next_at)
 
 
-def test_a_late_start_delays_no_later_turn() -> None:
+def test_late_start_does_not_delay_later_runs() -> None:
     cadence = Cadence(10.0, 1.0)
     assert cadence.take(10.9) == 0
     assert cadence.next_at == 11.0
 
 
-def test_turns_that_passed_are_skipped_and_counted() -> None:
+def test_missed_runs_are_skipped_and_counted() -> None:
     cadence = Cadence(10.0, 1.0)
     assert cadence.take(13.5) == 3
     assert cadence.next_at == 14.0
 
 
-def test_before_its_time_a_turn_is_not_used_up() -> None:
+def test_early_call_does_not_consume_next_run() -> None:
     cadence = Cadence(10.0, 1.0)
     assert cadence.take(9.999) == 0
     assert cadence.next_at == 10.0
@@ -46,7 +46,7 @@ def test_before_its_time_a_turn_is_not_used_up() -> None:
     interval=st.floats(0.1, 3600),
     waits=st.lists(st.floats(0, 10_000), max_size=20),
 )
-def test_the_next_turn_is_always_ahead_and_less_than_one_interval_away(
+def test_next_run_is_always_in_the_future_and_within_one_interval(
     origin: float, interval: float, waits: list[float]
 ) -> None:
     cadence, now = Cadence(origin, interval), origin

@@ -87,7 +87,7 @@ async def test_http_checks_are_collected_by_key() -> None:
         assert outcome(result) == expected
 
 
-async def test_a_good_http_check_is_repeated_once_beside_the_connection_that_it_left() -> None:
+async def test_passing_http_check_is_repeated_once_while_its_connection_is_kept() -> None:
     async with endpoints.serving(endpoints.answering(OK)) as port, checking() as (checker, _):
         told: list[tuple[str, CheckResult | None]] = []
         checker.start("a", monitor("http", port))
@@ -123,13 +123,13 @@ async def woken(checker: Checker[str], waker: Waker) -> None:
             nursery.cancel_scope.cancel()
 
 
-async def test_protocol_none_needs_nothing() -> None:
+async def test_protocol_none_passes_immediately() -> None:
     async with checking() as (checker, _):
         assert checker.start("a", monitor("none", 80)) == NOTHING_ASKED
     assert outcome(NOTHING_ASKED) == (True, "unknown")
 
 
-async def test_a_cancelled_tcp_check_is_never_heard_of_again() -> None:
+async def test_cancelled_tcp_check_yields_no_result() -> None:
     with endpoints.listening() as port:
         async with checking() as (checker, _):
             before = descriptors()
@@ -142,7 +142,7 @@ async def test_a_cancelled_tcp_check_is_never_heard_of_again() -> None:
             assert descriptors() == before
 
 
-async def test_a_check_ends_while_a_starting_program_holds_its_socket() -> None:
+async def test_check_completes_while_forked_child_holds_its_socket() -> None:
     """Between fork and exec a child process has a copy of each descriptor."""
     with endpoints.listening() as port:
         async with checking() as (checker, _):
@@ -168,7 +168,7 @@ def sockets() -> set[int]:
     return found
 
 
-async def test_a_cancelled_http_check_is_never_heard_of_again() -> None:
+async def test_cancelled_http_check_yields_no_result() -> None:
     async with endpoints.serving(endpoints.answering(REDIRECT)) as port:
         async with checking() as (checker, waker):
             before = descriptors()
@@ -212,7 +212,9 @@ async def test_nothing_is_left_open_at_the_end() -> None:
         assert descriptors() == before
 
 
-async def test_an_epoll_set_that_is_full_is_not_down(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_full_epoll_set_yields_unknown_instead_of_down(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     class Full:
         def register(self, *_: object) -> None:
             raise OSError(28, "No space left on device")
@@ -228,7 +230,7 @@ async def test_an_epoll_set_that_is_full_is_not_down(monkeypatch: pytest.MonkeyP
             assert descriptors() == before
 
 
-async def test_no_epoll_set_at_all(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_epoll_creation_failure_raises_local_error(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse() -> None:
         raise OSError(24, "Too many open files")
 
@@ -249,7 +251,7 @@ async def test_a_whole_check_is_bounded_by_its_time_out(
 
 
 @pytest.mark.parametrize("protocol", ["http", "https"])
-async def test_an_endpoint_that_connects_and_hangs(
+async def test_endpoint_that_accepts_and_hangs_times_out(
     protocol: str, autojump_clock: MockClock
 ) -> None:
     async with endpoints.serving(endpoints.hang) as port:
@@ -272,7 +274,7 @@ async def test_an_endpoint_that_trickles_cannot_outlast_the_time_out(
     assert outcome(result) == (False, "timed out after 1 s")
 
 
-async def test_one_check_of_each_protocol_by_itself() -> None:
+async def test_check_once_passes_for_tcp_http_and_none() -> None:
     async with endpoints.serving(endpoints.answering(OK)) as port:
         for protocol in ("tcp", "http", "none"):
             result = await check_once(monitor(protocol, port), CheckContext(Trust()))

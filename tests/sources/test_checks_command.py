@@ -44,7 +44,7 @@ def monitor(text: str) -> Monitor:
         (77, None, "not checked: {} ended with code 77: STATE - 192.0.2.1 25 a"),
     ],
 )
-async def test_exit_codes(
+async def test_exit_code_determines_health_and_message(
     plugin: Path, code: int, healthy: bool | None, message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TOKEN", "s3cret")
@@ -53,25 +53,27 @@ async def test_exit_codes(
     assert outcome(result) == (healthy, message.format(plugin))
 
 
-async def test_more_exit_codes_can_mean_dead(plugin: Path) -> None:
+async def test_additional_exit_codes_can_be_configured_as_down(plugin: Path) -> None:
     """Debian's check_dig says WARNING and its check_time UNKNOWN when nothing answers."""
     for code, healthy in ((0, True), (1, False), (2, False), (3, False), (4, None)):
         one = replace(monitor(f"exec://192.0.2.1{plugin} a b {code}"), dead_codes=(1, 3))
         assert (await check_once(one, CheckContext(Trust()))).healthy is healthy
 
 
-async def test_a_command_that_is_not_there_proves_nothing(tmp_path: Path) -> None:
+async def test_missing_command_yields_unknown(tmp_path: Path) -> None:
     result = await exec_check.check(monitor(f"exec://192.0.2.1{tmp_path}/none"))
     assert result.healthy is None
     assert "none cannot be started: No such file or directory" in result.message
 
 
-async def test_it_ends_with_its_time_out() -> None:
+async def test_slow_command_times_out() -> None:
     one = Monitor.from_url("exec://192.0.2.1/bin/sleep 1000", may_run=True, timeout_s=0.5)
     assert (await check_once(one, CheckContext(Trust()))).message == "timed out after 0.5 s"
 
 
-async def test_only_some_run_at_once(plugin: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_concurrent_commands_are_limited(
+    plugin: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     running = most = 0
 
     async def run(_: Monitor) -> exec_check.CheckResult:
@@ -88,7 +90,7 @@ async def test_only_some_run_at_once(plugin: Path, monkeypatch: pytest.MonkeyPat
     assert most == exec_check.AT_ONCE_MAX
 
 
-def test_how_a_command_is_called() -> None:
+def test_exec_url_yields_label_id_and_expanded_arguments() -> None:
     for url in (
         "exec://192.0.2.1:25/usr/lib/check_x -H {host} -p {port} --url=/a",
         "exec://[2001:db8::1]/usr/lib/check_x -H {host}",
@@ -100,7 +102,7 @@ def test_how_a_command_is_called() -> None:
     assert monitor(url).arguments == ("/usr/lib/check_x", "-H", "2001:db8::1")
 
 
-def test_nothing_that_came_over_the_network_is_run() -> None:
+def test_exec_checks_are_never_sent_or_accepted_over_network() -> None:
     """Safety rule 4.13."""
     url = "exec://192.0.2.1/bin/true"
     with pytest.raises(InvalidValue, match="only the configuration of a machine"):

@@ -31,12 +31,12 @@ async def test_an_expected_code_is_healthy(status: int) -> None:
 
 
 @pytest.mark.parametrize("status", [300, 301, 304, 404, 503, 999])
-async def test_any_other_code_is_named_as_healthagent_does(status: int) -> None:
+async def test_unexpected_status_is_reported_in_healthagent_wording(status: int) -> None:
     head = b"HTTP/1.1 %d Bad\r\nContent-Length: 0\r\n\r\n" % status
     assert outcome(await answered(head)) == (False, f"status code is `{status}`")
 
 
-async def test_expected_codes_are_the_monitors() -> None:
+async def test_expected_status_codes_come_from_monitor() -> None:
     assert (await answered(b"HTTP/1.1 401 No\r\n\r\n", expect=(401, 403))).healthy
     assert not (await answered(OK, expect=(401, 403))).healthy
 
@@ -49,7 +49,9 @@ async def test_expected_codes_are_the_monitors() -> None:
         ({"host_header": "www.example.org"}, b"GET /healthz HTTP/1.1", b"www.example.org"),
     ],
 )
-async def test_what_is_asked(options: dict[str, str], line: bytes, host: bytes | None) -> None:
+async def test_request_line_and_headers_follow_monitor_settings(
+    options: dict[str, str], line: bytes, host: bytes | None
+) -> None:
     asked: list[bytes] = []
     async with endpoints.serving(endpoints.answering(OK, asked=asked)) as port:
         monitor = Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
@@ -65,7 +67,7 @@ async def test_what_is_asked(options: dict[str, str], line: bytes, host: bytes |
     }
 
 
-async def test_an_answer_in_single_bytes() -> None:
+async def test_response_delivered_byte_by_byte_is_parsed() -> None:
     assert (await answered(*(bytes([byte]) for byte in OK))).healthy
 
 
@@ -73,7 +75,7 @@ async def test_the_body_is_not_waited_for() -> None:
     assert (await answered(b"HTTP/1.1 200 OK\r\nContent-Length: 1000000000\r\n\r\n")).healthy
 
 
-async def test_interim_answers_are_passed_over() -> None:
+async def test_interim_responses_are_skipped() -> None:
     for count in (3, 100):
         assert (await answered(b"HTTP/1.1 103 Early Hints\r\n\r\n" * count, OK)).healthy
 
@@ -102,7 +104,7 @@ async def test_interim_answers_are_passed_over() -> None:
         b"http/1.1 200 ok\r\n\r\n",
     ],
 )
-async def test_the_status_line_decides_whatever_is_odd_behind_it(head: bytes) -> None:
+async def test_status_line_decides_despite_malformed_headers(head: bytes) -> None:
     """curl takes most of these for 200 as well."""
     assert outcome(await answered(head)) == (True, "success")
     assert outcome(await answered(head.replace(b"200", b"503"))) == (False, "status code is `503`")
@@ -110,7 +112,7 @@ async def test_the_status_line_decides_whatever_is_odd_behind_it(head: bytes) ->
     assert outcome(await answered(interim, head)) == (True, "success")
 
 
-async def test_a_head_may_end_with_the_connection() -> None:
+async def test_response_headers_may_end_at_connection_close() -> None:
     serve = endpoints.answering(b"HTTP/1.0 200 OK\r\n", closing=True)
     async with endpoints.serving(serve) as port:
         assert (await both_ways.check(Monitor("http", "127.0.0.1", port))).healthy
@@ -146,7 +148,7 @@ async def test_what_is_not_http_is_a_failed_check(answer: bytes) -> None:
         b"HTTP/1.1 302 Found\r\n" + b"X-Filler: 0123456789abcdef\r\n" * 20_000,
     ],
 )
-async def test_what_is_read_is_bounded(endless: bytes) -> None:
+async def test_oversized_response_head_fails_check(endless: bytes) -> None:
     result = await answered(endless)
     assert outcome(result) == (False, "the answer's head is longer than 307200 bytes")
 
@@ -160,7 +162,7 @@ async def test_what_is_read_is_bounded(endless: bytes) -> None:
         b"HTTP/1.1 103 Early Hints\r\nLi",
     ],
 )
-async def test_an_endpoint_that_hangs_up(begun: bytes) -> None:
+async def test_disconnect_before_complete_status_line_fails_check(begun: bytes) -> None:
     assert outcome(await broken_off(begun)) == (False, "hung up before answering")
 
 
@@ -176,13 +178,13 @@ async def test_a_complete_status_line_is_the_answer(rest: bytes) -> None:
     assert await broken_off(b"HTTP/1.1 503 No\r\n" + rest) == failed
 
 
-async def test_a_location_that_breaks_off_leads_nowhere() -> None:
+async def test_truncated_location_header_is_not_followed() -> None:
     for rest in (b"", b"Loca", b"Location: /hea"):
         result = await broken_off(b"HTTP/1.1 302 Found\r\n" + rest)
         assert outcome(result) == (False, "status code is `302`")
 
 
-async def test_an_endpoint_that_resets() -> None:
+async def test_connection_reset_fails_check() -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         assert isinstance(stream, trio.SocketStream)
         await stream.receive_some(4096)
@@ -193,7 +195,7 @@ async def test_an_endpoint_that_resets() -> None:
     assert outcome(result) == (False, "hung up before answering")
 
 
-async def test_a_closed_port() -> None:
+async def test_closed_port_fails_with_connection_refused() -> None:
     with endpoints.refusing() as port:
         result = await both_ways.check(Monitor("http", "127.0.0.1", port))
     assert outcome(result) == (False, "connection refused")
@@ -207,7 +209,7 @@ async def test_a_closed_port() -> None:
         )
     ).map(b"".join)
 )
-def test_whatever_is_answered_is_a_verdict(answer: bytes) -> None:
+def test_arbitrary_response_yields_up_or_down(answer: bytes) -> None:
     async def ask() -> None:
         async with endpoints.serving(endpoints.answering(answer, closing=True)) as port:
             told.append((await both_ways.check(Monitor("http", "127.0.0.1", port))).healthy)
@@ -230,7 +232,9 @@ def test_whatever_is_answered_is_a_verdict(answer: bytes) -> None:
         ("192.0.2.1", "192.0.2.1"),
     ],
 )
-def test_whom_a_certificate_must_be_for(header: str | None, name: str) -> None:
+def test_tls_server_name_is_derived_from_host_header_or_address(
+    header: str | None, name: str
+) -> None:
     monitor = Monitor("https", "2001:db8::1", 443, host_header=header)
     assert server_name(monitor) == name
 

@@ -41,12 +41,12 @@ async def checked(
         return await http.check(monitor, trust)
 
 
-async def test_a_certificate_for_the_address(trust: Trust) -> None:
+async def test_certificate_for_ip_address_is_accepted(trust: Trust) -> None:
     result = await checked(trust, AUTHORITY.issue_cert("127.0.0.1"))
     assert outcome(result) == (True, "success")
 
 
-async def test_a_certificate_for_the_host_header(trust: Trust) -> None:
+async def test_certificate_for_host_header_is_accepted(trust: Trust) -> None:
     certificate = AUTHORITY.issue_cert("www.example.org")
     assert (await checked(trust, certificate, "www.example.org")).healthy
     assert (await checked(trust, certificate, "www.example.org:8443")).healthy
@@ -83,14 +83,14 @@ async def test_the_host_header_is_the_server_name_sent(trust: Trust) -> None:
         ),
     ],
 )
-async def test_a_certificate_that_is_refused(
+async def test_invalid_certificate_fails_check_with_reason(
     trust: Trust, certificate: trustme.LeafCert, host_header: str | None, why: str
 ) -> None:
     assert outcome(await checked(trust, certificate, host_header)) == (False, f"certificate: {why}")
 
 
 @pytest.mark.parametrize("wall", [0.0, 2e9])
-async def test_a_clock_that_is_years_behind_proves_nothing_of_a_certificate(
+async def test_certificate_error_with_clock_years_behind_yields_unknown(
     trust: Trust, wall: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """After a boot with an empty battery, every https endpoint would be dead."""
@@ -104,7 +104,7 @@ async def test_a_clock_that_is_years_behind_proves_nothing_of_a_certificate(
     ("lasted_days", "left_days", "is_soon"),
     [(60, 30, False), (80, 10, True), (3, 3, False), (5.5, 0.5, True)],
 )
-async def test_a_certificate_that_ends_soon_is_noted(
+async def test_certificate_that_expires_soon_is_recorded(
     trust: Trust, lasted_days: float, left_days: float, is_soon: bool
 ) -> None:
     now = datetime.datetime.now(datetime.UTC)
@@ -118,7 +118,7 @@ async def test_a_certificate_that_ends_soon_is_noted(
     assert not trust.expiring
 
 
-async def test_an_endpoint_without_tls(trust: Trust) -> None:
+async def test_endpoint_without_tls_fails_check(trust: Trust) -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.receive_some(10)
         await stream.send_all(b"HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -129,7 +129,7 @@ async def test_an_endpoint_without_tls(trust: Trust) -> None:
 
 
 @pytest.mark.parametrize("before_handshake", [True, False])
-async def test_an_endpoint_that_hangs_up(trust: Trust, before_handshake: bool) -> None:
+async def test_disconnect_before_response_fails_check(trust: Trust, before_handshake: bool) -> None:
     certificate = AUTHORITY.issue_cert("127.0.0.1")
 
     async def leave(stream: trio.abc.Stream) -> None:
@@ -140,20 +140,20 @@ async def test_an_endpoint_that_hangs_up(trust: Trust, before_handshake: bool) -
     assert outcome(result) == (False, "hung up before answering")
 
 
-async def test_a_host_header_that_cannot_be_a_server_name_is_our_mistake(trust: Trust) -> None:
+async def test_host_header_invalid_as_server_name_yields_unknown(trust: Trust) -> None:
     result = await checked(trust, AUTHORITY.issue_cert("127.0.0.1"), ".example.org")
     assert result.healthy is None
     assert result.message == "not checked: '.example.org' cannot be a TLS server name"
 
 
-def test_a_ca_file_that_cannot_be_read_proves_nothing_of_any_endpoint(tmp_path: Path) -> None:
+def test_unreadable_ca_file_yields_unknown(tmp_path: Path) -> None:
     with pytest.raises(CheckFailed) as caught:
         Trust(TlsFiles(ca=tmp_path / "missing.pem")).context()
     assert caught.value.result.healthy is None
     assert "missing.pem cannot be read" in caught.value.result.message
 
 
-def test_a_machine_that_trusts_nobody_proves_nothing(
+def test_empty_system_trust_store_yields_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "none"))
@@ -167,7 +167,7 @@ def test_a_machine_that_trusts_nobody_proves_nothing(
     )
 
 
-async def test_to_prepare_reads_the_files_again(tmp_path: Path) -> None:
+async def test_prepare_reloads_ca_files(tmp_path: Path) -> None:
     path = tmp_path / "ca.pem"
     trust = Trust(TlsFiles(ca=path))
     await trust.prepare()

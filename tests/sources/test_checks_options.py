@@ -19,7 +19,7 @@ CHUNKED = OK + b"Transfer-Encoding: chunked\r\n\r\n"
 TOKEN = Sourced("env:TOKEN", "Bearer 1234")
 
 
-async def test_what_is_sent() -> None:
+async def test_configured_method_and_headers_are_sent() -> None:
     options = HttpOptions("POST", (("Authorization", TOKEN), ("user-agent", Sourced("x", "x"))))
     asked: list[bytes] = []
     async with endpoints.serving(endpoints.answering(OK + b"\r\n", asked=asked)) as port:
@@ -38,7 +38,7 @@ async def test_what_is_sent() -> None:
     ]
 
 
-async def test_several_ranges_of_status_codes() -> None:
+async def test_status_may_match_any_of_several_ranges() -> None:
     for status, is_healthy in ((204, True), (401, True), (300, False), (402, False)):
         serve = endpoints.answering(b"HTTP/1.1 %d X\r\n\r\n" % status)
         async with endpoints.serving(serve) as port:
@@ -59,7 +59,9 @@ async def test_several_ranges_of_status_codes() -> None:
         ((b"HTTP/1.1 204 No Content\r\n\r\n",), False),
     ],
 )
-async def test_a_text_in_the_first_64_kib(pieces: tuple[bytes, ...], is_healthy: bool) -> None:
+async def test_expected_text_must_appear_in_first_64_kib(
+    pieces: tuple[bytes, ...], is_healthy: bool
+) -> None:
     async with endpoints.serving(endpoints.answering(*pieces)) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
         result = await both_ways.check(monitor)
@@ -67,7 +69,7 @@ async def test_a_text_in_the_first_64_kib(pieces: tuple[bytes, ...], is_healthy:
     assert result.message == ("success" if is_healthy else "the answer lacks 'all ok'")
 
 
-async def test_an_answer_that_ends_with_its_connection() -> None:
+async def test_body_delimited_by_connection_close_is_matched() -> None:
     serve = endpoints.answering(OK + b"\r\nall", b" ok", closing=True)
     async with endpoints.serving(serve) as port:
         monitor = Monitor("http", "127.0.0.1", port, http=HttpOptions(body="all ok"))
@@ -82,7 +84,9 @@ async def test_an_answer_that_ends_with_its_connection() -> None:
         ("(a*)*b", b"a" * 50, None),  # would take longer than the universe has lasted
     ],
 )
-async def test_an_expression(expression: str, body: bytes, healthy: bool | None) -> None:
+async def test_body_regex_decides_health_and_timeout_yields_unknown(
+    expression: str, body: bytes, healthy: bool | None
+) -> None:
     head = OK + b"Content-Length: %d\r\n\r\n" % len(body)
     async with endpoints.serving(endpoints.answering(head + body)) as port:
         options = HttpOptions(body=f"regex:{expression}")
@@ -93,7 +97,7 @@ async def test_an_expression(expression: str, body: bytes, healthy: bool | None)
 
 
 @pytest.mark.parametrize("title", ["Welcome to nginx!", "Our shop"])
-async def test_the_first_page_of_a_server_is_no_site(title: str) -> None:
+async def test_web_server_default_page_fails_check(title: str) -> None:
     body = f"<!DOCTYPE html>\n<html><head>\n<title>{title}</title>".encode()
     head = OK + b"Content-Length: %d\r\n\r\n" % len(body)
     async with endpoints.serving(endpoints.answering(head + body)) as port:
@@ -104,7 +108,7 @@ async def test_the_first_page_of_a_server_is_no_site(title: str) -> None:
     assert result.message == ("success" if title == "Our shop" else str(NO_SITE))
 
 
-async def test_a_private_ca_and_another_name() -> None:
+async def test_private_ca_and_custom_server_name_are_used_for_verification() -> None:
     authority = trustme.CA()
     context = endpoints.shown(authority.issue_cert("inside.example.org"))
     ca = Sourced("ca.pem", authority.cert_pem.bytes().decode())
@@ -121,7 +125,7 @@ async def test_a_private_ca_and_another_name() -> None:
             assert (await http.check(monitor, Trust())).message == why
 
 
-async def test_headers_are_not_sent_in_the_open_behind_a_redirect() -> None:
+async def test_headers_are_not_sent_after_redirect_to_plain_http() -> None:
     authority = trustme.CA()
     asked: list[bytes] = []
     async with endpoints.serving(endpoints.answering(OK + b"\r\n", asked=asked)) as plain:
@@ -134,7 +138,7 @@ async def test_headers_are_not_sent_in_the_open_behind_a_redirect() -> None:
     assert [b"Bearer" in request for request in asked] == [True, False]
 
 
-def test_nothing_that_is_shown_or_compared_holds_a_secret() -> None:
+def test_id_fingerprint_and_repr_exclude_secret_values() -> None:
     here, there = (
         Monitor("http", "192.0.2.1", 80, http=HttpOptions(headers=(("A", Sourced("env:T", v)),)))
         for v in ("1234", "5678")

@@ -81,7 +81,7 @@ async def checked(site: Site, trust: Trust | None = None, **options: object) -> 
 
 
 @pytest.mark.parametrize("redirect", [301, 302, 303, 307, 308])
-async def test_a_redirect_is_judged_by_where_it_leads(redirect: int) -> None:
+async def test_redirect_target_determines_result(redirect: int) -> None:
     async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
         assert (await checked(site)).healthy
         site.paths = {"/healthz": "/ready?token=1", "/ready?token=1": 503}
@@ -104,7 +104,9 @@ async def test_a_redirect_is_judged_by_where_it_leads(redirect: int) -> None:
         ("HEAD", 303, "HEAD"),
     ],
 )
-async def test_the_method_behind_a_redirect(method: Method, redirect: int, then: str) -> None:
+async def test_method_after_redirect_follows_rfc_9110(
+    method: Method, redirect: int, then: str
+) -> None:
     """RFC 9110, 15.4."""
     async with open_site({"/healthz": "/ready", "/ready": 204}, redirect=redirect) as site:
         assert (await checked(site, http=HttpOptions(method=method))).healthy
@@ -117,7 +119,7 @@ async def test_other_codes_are_no_redirects(redirect: int) -> None:
         assert (await checked(site)).message == f"status code is `{redirect}`"
 
 
-async def test_an_expected_code_is_final() -> None:
+async def test_redirect_with_expected_status_is_not_followed() -> None:
     async with open_site({"/healthz": "/ready", "/ready": 503}) as site:
         assert (await checked(site, expect=(200, 399))).healthy
         assert len(site.asked) == 1
@@ -139,13 +141,13 @@ async def test_an_expected_code_is_final() -> None:
         ("HTTP://user:secret@127.0.0.1:PORT/ready?x=1", "/ready?x=1"),
     ],
 )
-async def test_any_form_of_location(location: str, target: str) -> None:
+async def test_relative_and_absolute_locations_are_followed(location: str, target: str) -> None:
     async with open_site({"/a/healthz": location, target: 200}) as site:
         assert outcome(await checked(site, path="/a/healthz")) == (True, "success")
         assert site.asked[1] == (target, f"127.0.0.1:{site.port}")
 
 
-async def test_another_port_of_the_same_address() -> None:
+async def test_redirect_to_another_port_of_same_address_is_followed() -> None:
     async with open_site({"/ready": 200}) as other:
         there = f"http://127.0.0.1:{other.port}/ready"
         async with open_site({"/healthz": there}) as site:
@@ -154,7 +156,7 @@ async def test_another_port_of_the_same_address() -> None:
 
 
 @pytest.mark.parametrize("host", ["www.example.org", "WWW.Example.Org.", "a.apps.example.org"])
-async def test_a_published_name_is_asked_at_the_endpoint_itself(host: str) -> None:
+async def test_redirect_to_published_name_is_requested_from_same_endpoint(host: str) -> None:
     """Nobody resolves it: the port is that of a listener on loopback."""
     async with open_site({"/healthz": f"http://{host}:PORT/ready", "/ready": 200}) as site:
         assert (await checked(site)).healthy
@@ -162,7 +164,7 @@ async def test_a_published_name_is_asked_at_the_endpoint_itself(host: str) -> No
         assert site.asked[1] == ("/ready", f"{asked}:{site.port}")
 
 
-async def test_a_path_without_its_slash_behind_another_port() -> None:
+async def test_trailing_slash_redirect_is_followed_behind_port_forwarding() -> None:
     """The server knows itself as www.example.net at port 80, whichever port is forwarded to it."""
     paths = {"/ready": "http://www.example.net/ready/", "/ready/": 200}
     async with open_site(paths) as site:
@@ -191,13 +193,13 @@ async def test_a_redirect_elsewhere_is_not_followed(location: str, shown: str) -
 
 
 @pytest.mark.parametrize("location", ["http://", "http://[::1/", "http://127.0.0.1:port/", "a:b"])
-async def test_a_location_that_cannot_be_read(location: str) -> None:
+async def test_unparsable_location_fails_check(location: str) -> None:
     async with open_site({"/healthz": location}) as site:
         result = await checked(site)
     assert outcome(result) == (False, "status code is `301`: its Location cannot be read")
 
 
-async def test_the_number_of_requests_is_that_of_go() -> None:
+async def test_redirect_limit_matches_go_http_client() -> None:
     """net/http stops when a tenth answer redirects again."""
     chain: dict[str, int | str] = {f"/{number}": f"/{number + 1}" for number in range(12)}
     async with open_site({**chain, "/9": 200}) as site:
@@ -209,7 +211,7 @@ async def test_the_number_of_requests_is_that_of_go() -> None:
         assert len(site.asked) == 10
 
 
-async def test_from_http_to_https(trust: Trust) -> None:
+async def test_redirect_to_https_verifies_certificate_for_target_host(trust: Trust) -> None:
     """The certificate has to be for the host that the redirect names, as for any https check."""
     async with open_site({"/": 200}, "www.example.org", "127.0.0.1") as secure:
         for host in ("127.0.0.1", "www.example.org"):
@@ -224,7 +226,7 @@ async def test_from_http_to_https(trust: Trust) -> None:
             )
 
 
-async def test_a_machine_that_trusts_nobody_cannot_judge_a_redirect_to_https(
+async def test_redirect_to_https_without_ca_certificates_yields_unknown(
     tmp_path: Path,
 ) -> None:
     nobody = Trust(TlsFiles(ca=tmp_path / "missing.pem"))
@@ -234,7 +236,7 @@ async def test_a_machine_that_trusts_nobody_cannot_judge_a_redirect_to_https(
     assert result.message.startswith("not checked: ")
 
 
-async def test_a_redirect_to_a_closed_port() -> None:
+async def test_redirect_to_closed_port_fails_check() -> None:
     with endpoints.refusing() as port:
         async with open_site({"/healthz": f"http://127.0.0.1:{port}/"}) as site:
             assert outcome(await checked(site)) == (
@@ -243,7 +245,7 @@ async def test_a_redirect_to_a_closed_port() -> None:
             )
 
 
-def test_what_endpoints_are_published_under() -> None:
+def test_monitor_list_records_published_names_and_addresses() -> None:
     web, mail = Monitor("http", "10.0.0.1", 80), Monitor("tcp", "10.0.0.1", 25)
     listing = MonitorList.of(
         [

@@ -19,7 +19,7 @@ from tests.reasons import outcome
         (errno.ECONNRESET, "connection reset"),
     ],
 )
-def test_what_the_endpoint_says_is_its_answer_at_any_time(code: int, message: str) -> None:
+def test_endpoint_error_means_down_whether_immediate_or_later(code: int, message: str) -> None:
     assert outcome(failed_at_once(code)) == outcome(failed_later(code)) == (False, message)
 
 
@@ -34,7 +34,7 @@ def test_what_the_endpoint_says_is_its_answer_at_any_time(code: int, message: st
         errno.ENETDOWN,
     ],
 )
-def test_what_this_machine_lacks_is_never_down(code: int) -> None:
+def test_local_resource_shortage_yields_unknown(code: int) -> None:
     for result in (failed_at_once(code), failed_later(code)):
         assert result.healthy is None
         assert result.message.startswith("not checked: this ")
@@ -49,7 +49,7 @@ def test_what_this_machine_lacks_is_never_down(code: int) -> None:
         (errno.EACCES, "refused by a firewall on the way"),
     ],
 )
-def test_who_says_that_there_is_no_way_decides(code: int, message: str) -> None:
+def test_no_route_is_down_if_remote_and_unknown_if_local(code: int, message: str) -> None:
     assert outcome(failed_later(code)) == (False, message)
     assert failed_at_once(code).healthy is None
 
@@ -57,15 +57,15 @@ def test_who_says_that_there_is_no_way_decides(code: int, message: str) -> None:
 @pytest.mark.parametrize(
     "code", [errno.EAFNOSUPPORT, errno.EPERM, errno.EINVAL, errno.EAGAIN, errno.EADDRINUSE, 9999]
 )
-def test_what_fails_before_anything_was_sent_is_ours(code: int) -> None:
+def test_error_before_sending_yields_unknown(code: int) -> None:
     assert failed_at_once(code).healthy is None
 
 
-def test_an_unheard_of_error_later_is_the_endpoints() -> None:
+def test_unrecognized_error_after_sending_means_down() -> None:
     assert outcome(failed_later(errno.EPROTO)) == (False, "protocol error")
 
 
-def test_sentences_are_short_and_steady() -> None:
+def test_messages_are_stable_and_limited_in_length() -> None:
     assert timed_out(1.0).message == "timed out after 1 s"
     assert timed_out(0.25).message == "timed out after 0.25 s"
     assert len(not_checked("x" * 1000).message) <= MESSAGE_LENGTH_MAX

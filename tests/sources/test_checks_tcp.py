@@ -45,7 +45,7 @@ async def test_a_closed_port_is_refused() -> None:
     assert outcome(result) == (False, "connection refused")
 
 
-async def test_ipv6() -> None:
+async def test_ipv6_listener_is_healthy() -> None:
     with socket.socket(socket.AF_INET6) as listener:
         try:
             listener.bind(("::1", 0))
@@ -58,7 +58,7 @@ async def test_ipv6() -> None:
         assert (await tcp.check_tcp(monitor)).healthy
 
 
-async def test_a_check_ends_in_order() -> None:
+async def test_connection_is_closed_gracefully_without_reset() -> None:
     """Many servers log a reset as an error."""
     with socket.socket() as listener:
         listener.bind((LOOPBACK, 0))
@@ -70,7 +70,7 @@ async def test_a_check_ends_in_order() -> None:
 
 
 @pytest.mark.parametrize("leaves_port", [True, False])
-def test_where_there_are_many_checks_they_leave_no_port_occupied(leaves_port: bool) -> None:
+def test_checks_at_high_volume_leave_no_port_in_time_wait(leaves_port: bool) -> None:
     with socket.socket() as listener, socket.socket() as sock, socket.socket() as successor:
         listener.bind((LOOPBACK, 0))
         listener.listen()
@@ -96,19 +96,19 @@ async def test_a_cancelled_check_closes_its_socket() -> None:
     assert set(os.listdir("/proc/self/fd")) == before
 
 
-async def test_no_descriptor_left_is_not_down() -> None:
+async def test_file_descriptor_exhaustion_yields_unknown() -> None:
     with no_descriptor_left():
         result = await tcp.check_tcp(Monitor("tcp", LOOPBACK, 80))
     assert outcome(result) == (None, "not checked: this process has no file descriptor left")
 
 
-async def test_what_our_own_routes_refuse_is_not_down() -> None:
+async def test_local_routing_error_yields_unknown() -> None:
     # No TCP goes to the broadcast address: connect(2) says so before anything is sent.
     result = await tcp.check_tcp(Monitor("tcp", "255.255.255.255", 80))
     assert result.healthy is None
 
 
-def test_a_socket_connected_to_itself_is_nobodys_answer() -> None:
+def test_self_connected_socket_counts_as_refused() -> None:
     with socket.socket() as sock:
         sock.bind((LOOPBACK, 0))
         port = sock.getsockname()[1]
@@ -116,7 +116,7 @@ def test_a_socket_connected_to_itself_is_nobodys_answer() -> None:
         assert outcome(tcp.finish(sock, port)) == (False, "connection refused")
 
 
-def test_a_connection_that_was_made_then_reset_was_made() -> None:
+def test_connection_reset_after_accept_counts_as_success() -> None:
     with socket.socket() as listener:
         listener.bind((LOOPBACK, 0))
         listener.listen()
@@ -128,7 +128,7 @@ def test_a_connection_that_was_made_then_reset_was_made() -> None:
             assert outcome(tcp.finish(sock, port)) == (True, "success")
 
 
-def test_a_refusal_of_connect_itself_is_the_endpoints(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_immediate_connection_refusal_means_down(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(socket.socket, "connect_ex", lambda *_: errno.ECONNREFUSED)
     with pytest.raises(CheckFailed) as caught:
         tcp.begin(LOOPBACK, 80)

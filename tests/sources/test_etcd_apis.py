@@ -95,7 +95,7 @@ def v2_value(value: str, index: int = 9) -> HttpAnswer:
     return HttpAnswer(200, HEAD, json.dumps(body).encode())
 
 
-async def test_what_a_poll_tells_as_it_changes_is_the_value() -> None:
+async def test_long_poll_returns_value_only_for_change_during_the_poll() -> None:
     async def poll() -> HttpAnswer:
         await trio.lowlevel.checkpoint()
         return v2_value("new", changed_at)
@@ -109,7 +109,7 @@ async def test_what_a_poll_tells_as_it_changes_is_the_value() -> None:
     assert await api.wait(URL, "ams", 7) is None
 
 
-async def test_of_a_poll_that_is_too_large_only_that_it_changed_is_known() -> None:
+async def test_oversized_long_poll_response_signals_change_without_value() -> None:
     async def poll() -> HttpAnswer:
         await trio.lowlevel.checkpoint()
         raise AnswerTooLarge("too large", HEAD)
@@ -133,7 +133,7 @@ async def test_a_poll_that_ends_without_an_event_is_a_failure() -> None:
         await EtcdV2(as_http(http), NOBODY).wait(URL, "ams", 7)
 
 
-async def test_reads_are_what_a_majority_agrees_on() -> None:
+async def test_v2_reads_request_quorum() -> None:
     asked: list[str] = []
 
     def answer(method: str, path: str, content: bytes | None) -> HttpAnswer:
@@ -167,7 +167,7 @@ class Giant:
         return HttpAnswer(200, {}, json.dumps(body).encode())
 
 
-async def test_a_giant_is_read_as_empty_and_what_takes_its_place_meanwhile_is_read() -> None:
+async def test_oversized_value_reads_as_empty_unless_replaced_meanwhile() -> None:
     api = EtcdV3(as_http(Scripted(Giant())), NOBODY)
     assert await api.read(URL, "ams") == Reading(Held("ams", b"", 3), 9, "7")
     api = EtcdV3(as_http(Scripted(Giant(well_at=2))), NOBODY)
@@ -216,7 +216,7 @@ async def waited(api: EtcdV3, **indices: int) -> dict[str, Held | None]:
     return told
 
 
-async def test_a_watch_tells_each_key_its_own_changes(autojump_clock: MockClock) -> None:
+async def test_watch_delivers_changes_per_key(autojump_clock: MockClock) -> None:
     begun = news(9, created=True)
     # The watches of fra and waw begin later, which is told after the change of ams.
     stream = Stream(begun, begun, put("ams", 11), news(10, created=True), put("fra", 12))
@@ -229,7 +229,7 @@ async def test_a_watch_tells_each_key_its_own_changes(autojump_clock: MockClock)
     assert await waited(api, ams=0) == {}
 
 
-async def test_what_may_have_changed_before_has_to_be_read(autojump_clock: MockClock) -> None:
+async def test_change_that_may_predate_the_wait_requires_a_read(autojump_clock: MockClock) -> None:
     api = EtcdV3(as_http(Stream(news(9, created=True)).http), NOBODY)
     assert await waited(api, ams=8) == {"ams": None}
     api = EtcdV3(as_http(Stream(news(9, created=True), put("ams", 11)).http), NOBODY)
@@ -274,7 +274,7 @@ class Locked:
 
 
 @pytest.mark.parametrize("sentence", LOGIN_HELPS)
-async def test_a_login_follows_when_etcd_wants_another_token_or_none(sentence: str) -> None:
+async def test_client_logs_in_again_when_token_is_rejected(sentence: str) -> None:
     etcd = Locked(sentence)
     dialect = EtcdV3(as_http(etcd.http), Login("dnslb", lambda: "geheim-1"))
     for token in ("first", "after a change of users", "", "login needed again"):
@@ -285,7 +285,7 @@ async def test_a_login_follows_when_etcd_wants_another_token_or_none(sentence: s
 # ------------------------------------------------------------------------------ the monitor list
 
 
-async def test_a_list_that_etcd_would_not_take_is_not_sent(
+async def test_monitor_list_above_etcd_size_limit_is_not_sent(
     autojump_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     alerts = ActiveAlerts(float, lambda: None)
@@ -300,7 +300,7 @@ async def test_a_list_that_etcd_would_not_take_is_not_sent(
 
 
 @pytest.mark.parametrize("severity", ["warning", "info"])
-async def test_what_is_left_out_is_as_bad_as_it_is_said_to_be(
+async def test_omitted_monitors_alert_has_configured_severity(
     autojump_clock: MockClock, severity: Any
 ) -> None:
     alerts = ActiveAlerts(float, lambda: None)

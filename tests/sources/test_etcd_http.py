@@ -55,7 +55,7 @@ async def http() -> AsyncIterator[EtcdHttp]:
     await made.aclose()
 
 
-async def test_credentials_follow_no_redirection(http: EtcdHttp, serve: Serve) -> None:
+async def test_redirect_is_not_followed_with_credentials(http: EtcdHttp, serve: Serve) -> None:
     elsewhere = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
     moved = f"HTTP/1.1 302 Found\r\nLocation: {elsewhere.url}/\r\nContent-Length: 0\r\n\r\n"
     first = await serve(moved.encode())
@@ -65,7 +65,7 @@ async def test_credentials_follow_no_redirection(http: EtcdHttp, serve: Serve) -
     assert elsewhere.requests == []
 
 
-async def test_no_proxy_of_the_environment_gets_them(
+async def test_environment_proxy_is_not_used(
     http: EtcdHttp, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     proxy = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
@@ -81,7 +81,7 @@ async def test_no_proxy_of_the_environment_gets_them(
     assert proxy.requests == []
 
 
-async def test_an_answer_without_end_is_cut_off(
+async def test_oversized_response_is_aborted(
     http: EtcdHttp, serve: Serve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "ANSWER_BYTES_MAX", 100_000)
@@ -94,7 +94,9 @@ async def test_an_answer_without_end_is_cut_off(
             await watch.line()
 
 
-async def test_lines_come_one_by_one_and_half_a_line_is_none(http: EtcdHttp, serve: Serve) -> None:
+async def test_stream_is_read_by_line_and_partial_line_is_dropped(
+    http: EtcdHttp, serve: Serve
+) -> None:
     server = await serve(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\none\n\ntwo\n")
     async with http.open(server.url, "POST", "/v3/watch", content=b"{}") as watch:
         assert [await watch.line() for _ in range(3)] == [b"one", b"", b"two"]
@@ -111,7 +113,7 @@ async def test_lines_come_one_by_one_and_half_a_line_is_none(http: EtcdHttp, ser
         (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", "no complete response within 10 s"),
     ],
 )
-async def test_whoever_says_nothing_is_waited_for_not_forever(
+async def test_unresponsive_server_times_out_without_leaking_credentials(
     http: EtcdHttp, serve: Serve, answer: bytes, told: str, autojump_clock: MockClock
 ) -> None:
     autojump_clock.autojump_threshold = 0.2  # sockets take their time
@@ -123,9 +125,7 @@ async def test_whoever_says_nothing_is_waited_for_not_forever(
     assert "c2VjcmV0" not in str(caught.value)
 
 
-async def test_few_requests_wait_for_an_answer_at_once(
-    http: EtcdHttp, nursery: trio.Nursery
-) -> None:
+async def test_concurrent_requests_are_limited(http: EtcdHttp, nursery: trio.Nursery) -> None:
     """With a handshake for each of a hundred agents at once, all were too late on a busy host."""
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"

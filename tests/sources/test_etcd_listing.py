@@ -28,7 +28,9 @@ async def made() -> Listing:
     return one
 
 
-async def test_positions_count_once_the_list_has_stood_for_long(autojump_clock: MockClock) -> None:
+async def test_positions_are_trusted_after_list_is_stable_for_settle_time(
+    autojump_clock: MockClock,
+) -> None:
     one = await made()
     await trio.sleep(POSITION_SETTLES_S * 2)
     assert not one.wire_of()[1], "nobody has seen yet what stands there"
@@ -40,7 +42,7 @@ async def test_positions_count_once_the_list_has_stood_for_long(autojump_clock: 
     assert one.wire_of()[1]
 
 
-async def test_another_list_in_between_begins_the_wait_anew(autojump_clock: MockClock) -> None:
+async def test_intervening_list_restarts_settle_time(autojump_clock: MockClock) -> None:
     one = await made()
     one.see(Held("monitors", BODY, 1))
     await trio.sleep(POSITION_SETTLES_S)
@@ -54,7 +56,7 @@ async def test_another_list_in_between_begins_the_wait_anew(autojump_clock: Mock
     assert one.wire_of()[1]
 
 
-async def test_a_reload_begins_the_wait_anew(autojump_clock: MockClock) -> None:
+async def test_reload_restarts_settle_time(autojump_clock: MockClock) -> None:
     one = await made()
     one.see(Held("monitors", BODY, 1))
     await trio.sleep(POSITION_SETTLES_S)

@@ -44,7 +44,7 @@ async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
 # ------------------------------------------------------------------------------- what is answered
 
 
-async def test_the_old_list_is_for_all_that_do_not_ask_for_more(stage: Stage) -> None:
+async def test_legacy_monitor_list_is_served_by_default(stage: Stage) -> None:
     async with stage.client() as client:
         for accept in ("*/*", "application/json", ""):
             answer = await client.get("any/path", headers={"Accept": accept})
@@ -52,7 +52,7 @@ async def test_the_old_list_is_for_all_that_do_not_ask_for_more(stage: Stage) ->
             assert answer.json() == ["http://10.0.0.1:80", "tcp://10.0.0.1:80"]
 
 
-async def test_the_rich_list_is_for_those_that_ask(stage: Stage) -> None:
+async def test_rich_monitor_list_is_served_if_accepted(stage: Stage) -> None:
     async with stage.client() as client:
         accept = f"application/json;q=0.5, {MONITORS_TYPE}"
         answer = await client.get("", headers={"Accept": accept})
@@ -61,7 +61,7 @@ async def test_the_rich_list_is_for_those_that_ask(stage: Stage) -> None:
     assert [one["id"] for one in answer.json()] == [HTTP.id, TCP.id, SIX.id]
 
 
-async def test_an_agent_is_told_what_others_see_fail(stage: Stage) -> None:
+async def test_agent_receives_failures_seen_by_other_agents(stage: Stage) -> None:
     async with stage.client() as client:
         lists = await client.get("", headers={"Accept": MONITORS_TYPE})
         assert DOUBTS_HEADER in lists.headers
@@ -72,7 +72,7 @@ async def test_an_agent_is_told_what_others_see_fail(stage: Stage) -> None:
     assert answer.json() == [HTTP.id, TCP.id]
 
 
-async def test_a_newer_question_for_doubts_gets_the_answer(stage: Stage) -> None:
+async def test_newer_recheck_poll_supersedes_older(stage: Stage) -> None:
     queue, clock, never = DoubtQueue(), Clock(), trio.Event()
     answers: dict[int, list[str]] = {}
 
@@ -92,7 +92,7 @@ async def test_a_newer_question_for_doubts_gets_the_answer(stage: Stage) -> None
     assert await queue.wait(never, clock) == [str(i) for i in range(DOUBTS_MAX)]
 
 
-async def test_what_old_agents_never_see_is_named_once(
+async def test_monitors_omitted_for_legacy_agent_are_logged_once(
     stage: Stage, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with stage.client() as client:
@@ -125,7 +125,7 @@ async def test_a_post_becomes_a_report_stamped_when_it_arrived(stage: Stage) -> 
     assert (report.age_s, report.sent_wall, report.stored) == (0.0, None, False)
 
 
-async def test_a_rich_post_goes_by_id(stage: Stage) -> None:
+async def test_rich_post_is_matched_by_monitor_id(stage: Stage) -> None:
     async with stage.client() as client:
         body = [status(SIX, True, id=SIX.id), {**BLANK, "id": HTTP.id}]
         headers = {"Content-Type": f"{MONITORS_TYPE}; charset=utf-8"}
@@ -147,7 +147,9 @@ async def test_an_unchanged_post_is_a_fresh_report_with_the_same_votes(stage: St
     assert stage.receiver.counters["unchanged"] == 2
 
 
-async def test_order_means_something_only_to_those_that_fetched_this_list(stage: Stage) -> None:
+async def test_positions_are_trusted_only_from_agents_that_fetched_current_list(
+    stage: Stage,
+) -> None:
     """HTTP and TCP share an address. After the two change places in the configuration, an agent
     that has not fetched the new list must not have its votes swapped."""
     async with stage.client() as client:
@@ -168,7 +170,7 @@ async def test_order_means_something_only_to_those_that_fetched_this_list(stage:
         assert stage.reports[-1].votes == bytes([UP, DOWN])
 
 
-async def test_a_reload_without_a_change_keeps_what_is_known(stage: Stage) -> None:
+async def test_reload_with_same_list_keeps_position_trust(stage: Stage) -> None:
     async with stage.client() as client:
         await client.get("")
         stage.monitors.set(monitor_list(HTTP, TCP, SIX))
@@ -188,14 +190,14 @@ async def test_other_methods_are_answered_400(stage: Stage, method: str) -> None
 
 
 @pytest.mark.parametrize("size", [0, BODY_BYTES_MAX + 1])
-async def test_the_length_has_bounds(stage: Stage, size: int) -> None:
+async def test_empty_or_oversized_body_returns_400(stage: Stage, size: int) -> None:
     async with stage.client() as client:
         answer = await client.post("", content=b"[" + b" " * (size - 2) + b"]" if size else b"")
     assert answer.status_code == 400
     assert answer.text == f"Expected a body of 1 to {BODY_BYTES_MAX} bytes.\n"
 
 
-async def test_a_mass_failure_is_heard_with_all_its_reasons(stage: Stage) -> None:
+async def test_mass_failure_report_with_long_messages_is_accepted(stage: Stage) -> None:
     reason = "Get http://10.0.0.1:80: ".ljust(MESSAGE_LENGTH_MAX, "x")
     async with stage.client() as client:
         body = [status(HTTP, False, Message=reason)] * 10_000
@@ -203,13 +205,13 @@ async def test_a_mass_failure_is_heard_with_all_its_reasons(stage: Stage) -> Non
     assert stage.reports[-1].votes == bytes([DOWN, DOWN, UNKNOWN])
 
 
-async def test_the_longest_body_is_taken(stage: Stage) -> None:
+async def test_body_of_maximum_size_is_accepted(stage: Stage) -> None:
     async with stage.client() as client:
         body = b"[" + b" " * (BODY_BYTES_MAX - 2) + b"]"
         assert (await client.post("", content=body)).status_code == 200
 
 
-async def test_what_is_longer_by_far_is_not_even_read(stage: Stage) -> None:
+async def test_far_oversized_body_returns_413(stage: Stage) -> None:
     async with stage.client() as client:
         answer = await client.post("", content=b" " * 2 * BODY_BYTES_MAX)
     assert answer.status_code == 413
@@ -232,7 +234,7 @@ async def test_a_malformed_post_changes_nothing(
     assert record.levelno == logging.WARNING
 
 
-async def test_an_agent_that_asks_too_often_is_put_off(stage: Stage) -> None:
+async def test_agent_that_fetches_too_often_gets_429(stage: Stage) -> None:
     async with stage.client() as client:
         answers = [(await client.get("")).status_code for _ in range(20)]
         assert answers == [200] * 20
@@ -276,7 +278,7 @@ async def test_a_burst_of_posts_ends_with_the_newest(stage: Stage) -> None:
 # ------------------------------------------------------------------------------- start and end
 
 
-async def test_a_taken_port_is_a_sentence(stage: Stage, tmp_path: Path) -> None:
+async def test_port_in_use_raises_listen_error(stage: Stage, tmp_path: Path) -> None:
     other = HealthdReceiver(
         host="127.0.0.1",
         port=stage.receiver.port,
@@ -289,14 +291,14 @@ async def test_a_taken_port_is_a_sentence(stage: Stage, tmp_path: Path) -> None:
         await other.open()
 
 
-async def test_a_missing_certificate_is_a_sentence(tmp_path: Path) -> None:
+async def test_missing_certificate_raises_tls_error(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     stage.server_files.cert.unlink()  # type: ignore[union-attr]
     with pytest.raises(TlsError, match=r"server\.crt cannot be read: No such file"):
         await stage.receiver.open()
 
 
-async def test_the_port_is_free_after_the_end(tmp_path: Path) -> None:
+async def test_port_is_released_on_shutdown(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     async with running(stage):
         address = ("127.0.0.1", stage.receiver.port)
@@ -310,6 +312,6 @@ async def test_a_receiver_that_never_ran_can_be_closed(tmp_path: Path) -> None:
     await stage.receiver.aclose()
 
 
-def test_agents_post_well_within_the_idle_time() -> None:
+def test_idle_timeout_and_settle_time_exceed_agent_intervals() -> None:
     assert LIMITS.idle_s >= 75
     assert POSITION_SETTLES_S > 2 * 30

@@ -49,19 +49,19 @@ def test_the_legacy_list_has_one_entry_per_endpoint_in_order() -> None:
     ],
     ids=["IPv6", "path", "host header", "expected codes"],
 )
-def test_what_old_agents_would_not_check_alike_is_left_out_and_named(monitor: Monitor) -> None:
+def test_monitors_unsupported_by_legacy_agents_are_omitted_and_listed(monitor: Monitor) -> None:
     monitors = wire(HTTP, monitor, OTHER)
     assert json.loads(monitors.legacy_body) == ["http://10.0.0.1:80", "tcp://10.0.0.2:443"]
     assert monitors.left_out == (monitor.url,)
 
 
-def test_the_path_that_old_agents_ask_for_anyway_is_not_written() -> None:
+def test_default_healthz_path_is_omitted_from_legacy_list() -> None:
     monitors = wire(Monitor("http", "10.0.0.1", 80, path="/healthz"))
     assert monitors.legacy_body == b'["http://10.0.0.1:80"]'
     assert monitors.left_out == ()
 
 
-def test_the_rich_list_holds_everything_each_monitor_once() -> None:
+def test_rich_list_has_each_monitor_once_with_all_settings() -> None:
     monitor = Monitor(
         "https",
         "2001:db8::1",
@@ -95,7 +95,7 @@ def test_an_empty_configuration_is_an_empty_list() -> None:
 # -------------------------------------------------------------------------- legacy statuses
 
 
-def test_a_report_in_the_order_of_the_list() -> None:
+def test_report_in_list_order_is_matched_by_position() -> None:
     found = legacy(wire(HTTP, OTHER), status(HTTP, True, "success"), status(OTHER, False, "no"))
     assert found == Matched(bytes([UP, DOWN]), decoded({1: "no"}), True, "position")
 
@@ -122,7 +122,7 @@ def test_without_position_statuses_of_one_address_count_where_they_agree(healthy
     assert found == Matched(bytes([vote, vote, UNKNOWN]), {}, True, "address")
 
 
-def test_one_address_out_of_place_makes_position_meaningless() -> None:
+def test_one_misplaced_status_falls_back_to_matching_by_address() -> None:
     found = legacy(
         wire(HTTP, TCP, OTHER), status(HTTP, False), status(OTHER, True), status(TCP, True)
     )
@@ -140,7 +140,7 @@ def test_a_blank_status_out_of_place_is_no_vote_either() -> None:
     assert found == Matched(bytes([UNKNOWN, UP]), {}, False, "address")
 
 
-def test_a_blank_status_says_nothing_even_when_it_says_healthy() -> None:
+def test_blank_status_marked_healthy_is_no_vote() -> None:
     found = legacy(wire(HTTP), {**BLANK, "Healthy": True})
     assert found == Matched(bytes([UNKNOWN]), {}, False, "position")
 
@@ -155,7 +155,7 @@ def test_statuses_of_what_we_do_not_monitor_are_counted_and_dropped() -> None:
     assert found == Matched(bytes([UP]), {}, True, "address", strangers=1)
 
 
-def test_an_old_agents_status_never_speaks_for_a_richer_monitor() -> None:
+def test_legacy_status_is_never_matched_to_rich_only_monitor() -> None:
     """READY has the ip:port of OTHER, but an old agent never asked for its path."""
     monitors = wire(OTHER, READY)
     assert legacy(monitors, status(OTHER, False)).votes == bytes([DOWN, UNKNOWN])
@@ -207,7 +207,7 @@ def test_position_and_address_agree_wherever_every_address_has_one_monitor(
 # ---------------------------------------------------------------------------- rich statuses
 
 
-def test_rich_statuses_go_by_id_in_any_order() -> None:
+def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
     monitors = wire(HTTP, TCP, SIX)
     statuses = [
         status(SIX, False, "refused", id=SIX.id),
@@ -219,12 +219,12 @@ def test_rich_statuses_go_by_id_in_any_order() -> None:
     assert rich(monitors, statuses[1], statuses[2], statuses[0]) == expected
 
 
-def test_rich_statuses_of_monitors_that_left_count_for_nothing() -> None:
+def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
     found = rich(wire(HTTP), status(OTHER, False, id=OTHER.id), status(HTTP, True, id=HTTP.id))
     assert found == Matched(bytes([UP]), {}, True, "id", strangers=1)
 
 
-def test_a_changed_monitor_is_another_monitor() -> None:
+def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
     slower = Monitor("http", "10.0.0.1", 80, timeout_s=2.0)
     assert rich(wire(slower), status(HTTP, False, id=HTTP.id)).votes == bytes([UNKNOWN])
 
@@ -235,7 +235,7 @@ def test_rich_blank_statuses_make_the_report_incomplete() -> None:
     assert found == Matched(bytes([UNKNOWN, UP]), {}, False, "id")
 
 
-def test_one_id_twice_is_one_vote_or_none() -> None:
+def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:
     up, down = status(HTTP, True, id=HTTP.id), status(HTTP, False, id=HTTP.id)
     assert rich(wire(HTTP), up, up).votes == bytes([UP])
     assert rich(wire(HTTP), up, down).votes == bytes([UNKNOWN])
@@ -258,11 +258,11 @@ def test_messages_are_bounded_and_printable(message: str, shown: str | None) -> 
     assert texts(found.reasons).get(0) == shown
 
 
-def test_what_is_well_keeps_no_message() -> None:
+def test_healthy_status_keeps_no_message() -> None:
     assert legacy(wire(HTTP), status(HTTP, True, "success")).reasons == {}
 
 
-def test_cleaning_messages_has_a_limit_of_its_own() -> None:
+def test_number_of_sanitized_messages_is_limited() -> None:
     monitors = [Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(1000)]
     found = legacy(wire(*monitors), *(status(monitor, False, "a\tb") for monitor in monitors))
     assert found.votes == bytes([DOWN]) * 1000
@@ -292,7 +292,7 @@ def test_cleaning_messages_has_a_limit_of_its_own() -> None:
         ),
     ],
 )
-def test_malformed_statuses_are_refused_with_the_place(body: bytes, sentence: str) -> None:
+def test_malformed_status_error_names_its_location(body: bytes, sentence: str) -> None:
     with pytest.raises(SourceError) as refused:
         wire(HTTP).match(body, rich=False)
     assert str(refused.value) == sentence
@@ -310,7 +310,7 @@ def test_rich_statuses_without_ids_are_refused() -> None:
 
 
 @given(BODIES, st.booleans())
-def test_any_bytes_are_votes_or_a_sentence(body: bytes, is_rich: bool) -> None:
+def test_arbitrary_bytes_yield_votes_or_printable_error(body: bytes, is_rich: bool) -> None:
     sentence = ""
     try:
         assert len(wire(HTTP, TCP).match(body, rich=is_rich).votes) == 2

@@ -29,7 +29,7 @@ def both_ends(monitors: WireMonitors, *, rich: bool) -> Announced:
 
 
 @pytest.mark.parametrize("is_rich", [True, False])
-def test_what_one_end_announces_and_posts_the_other_reads(is_rich: bool) -> None:
+def test_monitor_list_and_statuses_survive_round_trip(is_rich: bool) -> None:
     monitors = wire(HTTP, TCP, OTHER, slots=(0, 1, 0, 2))
     announced = both_ends(monitors, rich=is_rich)
     assert announced.monitors.monitors == (HTTP, TCP, OTHER)
@@ -42,12 +42,12 @@ def test_what_one_end_announces_and_posts_the_other_reads(is_rich: bool) -> None
     assert not found.complete
 
 
-def test_rich_monitors_come_across_whole() -> None:
+def test_rich_monitor_survives_round_trip() -> None:
     monitor = Monitor("https", "2001:db8::1", 443, "/r", 2.0, 0.3, "example.org", (204, 204), 1, 5)
     assert both_ends(wire(monitor), rich=True).monitors.monitors == (monitor,)
 
 
-def test_whether_a_connection_is_held_comes_across_and_parts_no_releases() -> None:
+def test_hold_setting_survives_round_trip_and_default_keeps_digests() -> None:
     """What is held by default is on the wire, and in digests, as before there was a choice."""
     plain = wire(Monitor("http", "192.0.2.1", 80), Monitor("tcp", "192.0.2.1", 80))
     assert b"hold" not in plain.rich_body
@@ -60,7 +60,7 @@ def test_whether_a_connection_is_held_comes_across_and_parts_no_releases() -> No
     assert not chosen.monitors.index_by_id.keys() & plain.monitors.index_by_id.keys()
 
 
-def test_options_of_http_come_across_and_older_agents_skip_such_checks() -> None:
+def test_http_options_survive_round_trip_and_older_agents_skip_such_checks() -> None:
     ca = Sourced("ca.pem", "-----BEGIN CERTIFICATE-----")
     token = Sourced("env:TOKEN", "1234")
     first, second = (
@@ -90,7 +90,7 @@ def test_options_of_http_come_across_and_older_agents_skip_such_checks() -> None
     assert ["url" in one and len(one["expect"]) == 2 for one in told] == [True, False, False, False]
 
 
-def test_when_certificates_end_comes_across() -> None:
+def test_certificate_expiry_survives_round_trip() -> None:
     monitors = wire(HTTP, TCP, OTHER)
     announced = both_ends(monitors, rich=True)
     body = write_statuses(announced, bytes([UP] * 3), {}, complete=True, expiring={1: 1.8e9})
@@ -100,7 +100,7 @@ def test_when_certificates_end_comes_across() -> None:
         assert not monitors.match(body.replace(b"1800000000", nonsense), rich=True).expiring
 
 
-def test_what_endpoints_are_published_under_comes_across() -> None:
+def test_published_names_survive_round_trip() -> None:
     names = (("www.example.org", "192.0.2.1"), ())
     listing = MonitorList((HTTP, TCP), (0, 1), names)
     assert both_ends(WireMonitors(listing), rich=True).monitors == listing
@@ -121,7 +121,7 @@ def test_legacy_statuses_have_exactly_the_form_of_the_go_agent() -> None:
     )
 
 
-def test_a_check_that_proves_nothing_does_not_look_like_one_to_come() -> None:
+def test_inconclusive_check_is_distinguished_from_pending_check() -> None:
     """An agent without IPv6 never knows of SIX; its reports are complete all the same."""
     monitors = wire(HTTP, SIX)
     announced = both_ends(monitors, rich=True)
@@ -132,7 +132,7 @@ def test_a_check_that_proves_nothing_does_not_look_like_one_to_come() -> None:
     assert (found.votes, found.complete) == (votes, False)
 
 
-def test_a_receiver_that_knows_reasons_hears_why_a_check_proves_nothing() -> None:
+def test_reason_for_unknown_is_sent_only_if_receiver_supports_it() -> None:
     monitors = wire(HTTP, SIX, TCP)
     announced = both_ends(monitors, rich=True)
     votes, said = bytes([UP, UNKNOWN, UNKNOWN]), decoded({1: "no route"})
@@ -151,7 +151,7 @@ def test_the_interval_is_for_legacy_lists_alone() -> None:
     assert rich_list.monitors.monitors[0].interval_s == 1.0
 
 
-def test_an_entry_that_is_not_understood_spoils_only_itself() -> None:
+def test_unsupported_entry_does_not_affect_other_entries() -> None:
     announced = read_monitors(b'["grpc://10.0.0.9:1","tcp://10.0.0.2:443"]', rich=False)
     assert announced.entries == (None, 0)
     (problem,) = announced.problems
@@ -174,14 +174,16 @@ def test_an_entry_that_is_not_understood_spoils_only_itself() -> None:
         (b'{"error":"x"}', True, "the list of monitor entries: expected array, got object"),
     ],
 )
-def test_what_is_no_list_is_refused_whole(body: bytes, is_rich: bool, sentence: str) -> None:
+def test_malformed_monitor_list_is_rejected_entirely(
+    body: bytes, is_rich: bool, sentence: str
+) -> None:
     with pytest.raises(SourceError) as refused:
         read_monitors(body, rich=is_rich)
     assert str(refused.value).lower().startswith(sentence.lower())
 
 
 @given(BODIES, st.booleans())
-def test_any_bytes_are_a_list_or_a_sentence(body: bytes, is_rich: bool) -> None:
+def test_arbitrary_bytes_yield_list_or_printable_error(body: bytes, is_rich: bool) -> None:
     sentence = ""
     try:
         announced = read_monitors(body, rich=is_rich)
@@ -191,7 +193,7 @@ def test_any_bytes_are_a_list_or_a_sentence(body: bytes, is_rich: bool) -> None:
     assert sentence.isprintable()
 
 
-def test_a_mass_failure_is_still_small_enough_to_be_told() -> None:
+def test_mass_failure_report_fits_size_limit() -> None:
     monitors = wire(*(Monitor("tcp", f"10.0.{n // 250}.{n % 250}", 80) for n in range(9000)))
     announced = both_ends(monitors, rich=False)
     messages = dict.fromkeys(range(9000), Reason("other", "m" * MESSAGE_LENGTH_MAX))

@@ -63,7 +63,7 @@ ENCRYPTED_HOSTILITY = {
 
 
 @pytest.mark.parametrize("kind", ENCRYPTED_HOSTILITY)
-async def test_hostile_agents_harm_nobody_else(
+async def test_malicious_agent_does_not_affect_other_agents(
     tmp_path: Path, kind: str, mock_clock: MockClock
 ) -> None:
     # Time stands still until the honest agent is served: its handshake may take long here.
@@ -88,7 +88,7 @@ async def test_hostile_agents_harm_nobody_else(
 @pytest.mark.parametrize(
     "sent", [b"", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"\x16\x03\x01\xff\xff"]
 )
-async def test_who_speaks_no_tls_is_let_go(
+async def test_non_tls_client_is_disconnected(
     tmp_path: Path, sent: bytes, mock_clock: MockClock
 ) -> None:
     async with running(Stage(tmp_path, HTTP, limits=HARSH)) as stage:
@@ -105,7 +105,7 @@ async def test_who_speaks_no_tls_is_let_go(
         assert refused[Refusal.HANDSHAKE_FAILED] + refused[Refusal.HANDSHAKE_TIMEOUT] == 1
 
 
-async def test_connections_that_only_sit_there_do_not_take_all_places(tmp_path: Path) -> None:
+async def test_idle_connections_do_not_exhaust_connection_limit(tmp_path: Path) -> None:
     limits = replace(LIMITS, connections_max=8, connections_per_peer_max=8)
     async with running(Stage(tmp_path, HTTP, limits=limits)) as stage:
         sitting = [await raw(stage) for _ in range(30)]

@@ -66,7 +66,7 @@ def stage() -> Stage:
     return Stage()
 
 
-async def test_posts_within_the_allowance_are_told_at_once(
+async def test_posts_within_rate_limit_are_delivered_immediately(
     stage: Stage, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     for _ in range(BURST):
@@ -75,7 +75,7 @@ async def test_posts_within_the_allowance_are_told_at_once(
     assert stage.told_at == [0.0] * BURST
 
 
-async def test_above_the_allowance_the_newest_is_told_when_its_turn_comes(
+async def test_posts_above_rate_limit_are_coalesced_to_latest(
     stage: Stage, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     for _ in range(BURST):
@@ -101,7 +101,7 @@ async def test_a_post_that_waited_keeps_the_instant_of_its_arrival(
     assert stage.told_at[-1] > 0.0
 
 
-async def test_the_newest_is_told_even_when_its_sender_has_hung_up(
+async def test_latest_post_is_delivered_after_sender_disconnects(
     stage: Stage, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     for _ in range(BURST):
@@ -113,7 +113,7 @@ async def test_the_newest_is_told_even_when_its_sender_has_hung_up(
     assert stage.reports[-1].votes == bytes([DOWN, DOWN])
 
 
-async def test_too_many_that_wait_are_put_off_but_the_newest_is_kept(
+async def test_post_beyond_queue_limit_is_throttled_but_latest_is_kept(
     stage: Stage, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     for _ in range(BURST):
@@ -128,7 +128,7 @@ async def test_too_many_that_wait_are_put_off_but_the_newest_is_kept(
     assert len(stage.reports) == BURST + 1
 
 
-async def test_who_keeps_posting_too_fast_is_told_at_the_allowed_rate(
+async def test_sustained_flood_is_delivered_at_allowed_rate(
     stage: Stage, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     async with trio.open_nursery() as flood:
@@ -163,7 +163,7 @@ async def test_a_malformed_post_that_waited_is_refused_too(
     assert stage.reports[-1].votes == bytes([DOWN, UP])
 
 
-async def test_an_unchanged_body_is_the_same_votes_later(
+async def test_unchanged_body_reuses_votes_with_new_timestamp(
     stage: Stage, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     await stage.take(nursery, stage.post(True, False))
@@ -176,7 +176,7 @@ async def test_an_unchanged_body_is_the_same_votes_later(
     assert second.arrived_wall - first.arrived_wall == 30.0
 
 
-async def test_an_unchanged_body_means_something_else_against_another_list(
+async def test_unchanged_body_is_reinterpreted_when_monitor_list_changes(
     stage: Stage, nursery: trio.Nursery, autojump_clock: MockClock
 ) -> None:
     await stage.take(nursery, stage.post(True, False))
@@ -203,7 +203,7 @@ async def test_an_unchanged_body_is_read_again_when_its_order_is_no_longer_trust
 
 
 @given(st.lists(st.floats(0, 1), max_size=200))
-def test_an_allowance_is_never_exceeded(gaps: list[float]) -> None:
+def test_rate_limit_is_never_exceeded(gaps: list[float]) -> None:
     allowance, now, taken = RateLimit(5.0, 10.0), 0.0, 0
     for gap in gaps:
         now += gap

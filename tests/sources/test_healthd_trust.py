@@ -29,14 +29,16 @@ async def stage(tmp_path: Path) -> AsyncIterator[Stage]:
 # ---------------------------------------------------------------------------------- who is heard
 
 
-async def test_a_name_in_the_certificates_dns_names_will_do(stage: Stage) -> None:
+async def test_agent_name_may_match_certificate_dns_name(stage: Stage) -> None:
     files = stage.authority.issue("ams-1.example.org", common_name="something else")
     async with stage.client(files, "ams-1.example.org") as client:
         assert (await client.post("", json=[])).status_code == 200
     assert stage.reports[0].agent == "ams-1.example.org"
 
 
-async def test_nobody_speaks_for_another(stage: Stage, caplog: pytest.LogCaptureFixture) -> None:
+async def test_agent_cannot_report_under_another_name(
+    stage: Stage, caplog: pytest.LogCaptureFixture
+) -> None:
     files = stage.authority.issue(common_name="ams-1.example.org")
     async with stage.client(files, "fra-1") as client:
         for _ in range(2):
@@ -51,7 +53,7 @@ async def test_nobody_speaks_for_another(stage: Stage, caplog: pytest.LogCapture
     assert caplog.records == [], "the alert is logged instead"
 
 
-async def test_status_says_who_is_refused_and_why(
+async def test_rejected_agent_raises_alert_with_reason(
     stage: Stage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def rows() -> dict[str, str]:
@@ -86,14 +88,14 @@ async def test_a_request_without_a_name_is_answered_400(stage: Stage) -> None:
     assert stage.receiver.counters["refused_no_name"] == 2
 
 
-async def test_two_names_are_no_name(stage: Stage) -> None:
+async def test_duplicate_agent_name_header_returns_403(stage: Stage) -> None:
     async with stage.client(name=None) as client:
         headers = [("X-Agent-Name", "fra-1"), ("X-Agent-Name", "fra-1")]
         assert (await client.post("", headers=headers, json=[])).status_code == 403
 
 
 @pytest.mark.parametrize("name", ["monitors", "fra-2"])
-async def test_only_configured_agents_are_heard(stage: Stage, name: str) -> None:
+async def test_unconfigured_agent_is_rejected(stage: Stage, name: str) -> None:
     """Not even the name under which healthd keeps its monitor list."""
     async with stage.client(stage.authority.issue(common_name=name), name) as client:
         for _ in range(3):
@@ -111,7 +113,9 @@ async def test_only_configured_agents_are_heard(stage: Stage, name: str) -> None
 
 
 @pytest.mark.parametrize("role", ["viewer", "operator", "member"])
-async def test_only_agents_vote_with_certificates_of_our_own_ca(tmp_path: Path, role: Role) -> None:
+async def test_certificate_from_dnslb_ca_needs_agent_role_to_vote(
+    tmp_path: Path, role: Role
+) -> None:
     """Each role has an owner who is called like a configured agent."""
     stage = Stage(tmp_path, HTTP)
     make_authority(tmp_path / "pki", 30, time.time())
@@ -159,7 +163,7 @@ def expired_certificate(stage: Stage) -> TlsFiles:
         (expired_certificate, "the peer's certificate was rejected: it has expired"),
     ],
 )
-async def test_without_a_good_certificate_there_is_no_request(
+async def test_invalid_client_certificate_fails_handshake(
     stage: Stage,
     caplog: pytest.LogCaptureFixture,
     files: Callable[[Stage], TlsFiles],

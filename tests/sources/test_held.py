@@ -122,7 +122,7 @@ def http(port: int, **options: object) -> Monitor:
     return Monitor("http", "127.0.0.1", port, **options)  # type: ignore[arg-type]
 
 
-async def test_the_end_of_a_process_is_noticed_at_once() -> None:
+async def test_server_process_exit_is_detected_immediately() -> None:
     with process("ThreadingHTTPServer") as (server, port):
         names = [http(port, host_header=f"{n}.example.org") for n in range(5)]
         async with watching(*names, Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S)) as it:
@@ -133,7 +133,7 @@ async def test_the_end_of_a_process_is_noticed_at_once() -> None:
             assert it.prober.counts.held == 0
 
 
-async def test_tcp_is_held_where_that_is_wanted() -> None:
+async def test_tcp_connection_is_kept_open_if_hold_is_set() -> None:
     with process("ThreadingHTTPServer") as (server, port):
         monitor = Monitor("tcp", "127.0.0.1", port, interval_s=NEVER_S, hold=True)
         async with watching(monitor) as it:
@@ -143,7 +143,7 @@ async def test_tcp_is_held_where_that_is_wanted() -> None:
             await it.wait_votes(DOWN)
 
 
-async def test_a_server_that_serves_one_at_a_time_is_left_alone() -> None:
+async def test_no_connection_is_kept_to_single_threaded_server() -> None:
     """It answers nobody while a connection is held."""
     with process("HTTPServer") as (_, port):
         monitors = [http(port, fall=1, path=path) for path in ("/one", "/other")]
@@ -190,7 +190,7 @@ class Server:
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 
 
-async def test_a_graceful_restart_costs_a_check_and_no_vote() -> None:
+async def test_graceful_restart_triggers_recheck_but_no_down_vote() -> None:
     server = Server(OK)
     # With `fall=1`, no other check begins beside one that a busy machine makes slow.
     async with endpoints.serving(server.serve) as port, watching(http(port, fall=1)) as it:
@@ -242,7 +242,9 @@ class SmallServer(Server):
 
 
 @pytest.mark.parametrize("protocol", ["http", "https"])
-async def test_a_server_keeps_its_last_place_for_others(protocol: str, tmp_path: Path) -> None:
+async def test_connection_is_not_kept_if_it_takes_last_server_slot(
+    protocol: str, tmp_path: Path
+) -> None:
     server = SmallServer(1)
     context, trust = certified(tmp_path)
     async with endpoints.serving(server.serve, context if protocol == "https" else None) as port:
@@ -259,7 +261,7 @@ async def test_a_server_keeps_its_last_place_for_others(protocol: str, tmp_path:
 
 
 @pytest.mark.parametrize(("places", "is_held"), [(SPARE + 1, False), (SPARE + 2, True)])
-async def test_a_connection_is_held_where_there_are_places_to_spare(
+async def test_connection_is_kept_only_if_server_has_spare_slots(
     places: int, is_held: bool
 ) -> None:
     server = SmallServer(places)
@@ -270,7 +272,7 @@ async def test_a_connection_is_held_where_there_are_places_to_spare(
         assert set(it.votes) <= {b"\0", bytes([UP])}
 
 
-async def test_a_server_that_stops_does_not_wait_for_us() -> None:
+async def test_idle_connection_does_not_block_graceful_server_shutdown() -> None:
     """It takes no more connections, and ends when its clients have gone."""
     server, accepting = Server(OK), trio.CancelScope()
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
@@ -301,7 +303,7 @@ async def test_a_server_that_closes_idle_connections_is_recognised() -> None:
 
 
 @pytest.mark.parametrize("protocol", ["http", "https"])
-async def test_a_server_can_write_the_rest_of_an_answer_that_has_decided(
+async def test_server_can_finish_response_after_check_is_decided(
     protocol: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It would log an error for each check."""
@@ -348,7 +350,7 @@ def certified(directory: Path) -> tuple[ssl.SSLContext, Trust]:
         (b"HTTP/1.1 200 OK\r\nConnection: close\r\n", False),
     ],
 )
-async def test_what_an_answer_says_of_its_connection(answer: bytes, is_held: bool) -> None:
+async def test_response_determines_whether_connection_is_kept(answer: bytes, is_held: bool) -> None:
     server = Server(answer)
     async with endpoints.serving(server.serve) as port, watching(http(port)) as it:
         await it.wait_votes(UP)
@@ -359,7 +361,7 @@ async def test_what_an_answer_says_of_its_connection(answer: bytes, is_held: boo
             assert (it.prober.counts.held, len(server.asked)) == (0, 1)
 
 
-async def test_https_is_held_as_well(tmp_path: Path) -> None:
+async def test_https_connection_is_kept_open(tmp_path: Path) -> None:
     context, trust = certified(tmp_path)
     server = Server(OK)
     async with endpoints.serving(server.serve, context) as port:
@@ -436,7 +438,7 @@ def test_the_next_check_replaces_the_connection(bench: Bench) -> None:
     assert len(bench.held) == 0
 
 
-def test_one_connection_for_all_who_check_an_address_and_port(bench: Bench) -> None:
+def test_checks_of_same_address_and_port_share_one_idle_connection(bench: Bench) -> None:
     monitor = http(80, interval_s=1.0)
     assert bench.check(monitor, "a")
     assert bench.check(monitor, "b") is None
@@ -450,7 +452,7 @@ def test_one_connection_for_all_who_check_an_address_and_port(bench: Bench) -> N
     assert len(bench.held) == 1
 
 
-def test_what_was_held_for_a_check_that_a_reload_changed_is_closed(bench: Bench) -> None:
+def test_reload_closes_idle_connection_of_changed_check(bench: Bench) -> None:
     """Its end would tell nobody; and `hold` may be off now."""
     changed, same = bench.check(http(80), "old"), bench.check(http(81), "same")
     assert changed is not None
@@ -461,7 +463,7 @@ def test_what_was_held_for_a_check_that_a_reload_changed_is_closed(bench: Bench)
     assert bench.check(http(80), "new")
 
 
-def test_the_number_is_bounded(
+def test_number_of_idle_connections_is_limited(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     with contextlib.closing(Bench(monkeypatch, count_max=3)) as bench:
@@ -471,7 +473,7 @@ def test_the_number_is_bounded(
         assert bench.check(http(2))
 
 
-def test_rests_grow_while_a_living_server_closes(bench: Bench) -> None:
+def test_backoff_grows_while_healthy_server_closes_idle_connections(bench: Bench) -> None:
     tried = []
     while bench.now < 50_000:
         if theirs := bench.check(http(80)):
@@ -484,7 +486,7 @@ def test_rests_grow_while_a_living_server_closes(bench: Bench) -> None:
     assert len(tried) < 15
 
 
-def test_a_server_that_died_is_held_again(bench: Bench) -> None:
+def test_connection_is_kept_again_after_server_recovers(bench: Bench) -> None:
     for _ in range(10):
         theirs = bench.check(http(80))
         assert theirs is not None
@@ -494,7 +496,7 @@ def test_a_server_that_died_is_held_again(bench: Bench) -> None:
         bench.now += 1
 
 
-def test_what_still_arrives_is_dropped_up_to_a_bound(bench: Bench) -> None:
+def test_data_on_idle_connection_is_discarded_up_to_a_limit(bench: Bench) -> None:
     theirs = bench.check(http(80))
     assert theirs is not None
     theirs.setblocking(False)
@@ -511,7 +513,7 @@ def test_what_still_arrives_is_dropped_up_to_a_bound(bench: Bench) -> None:
     assert sent <= DROPPED_MAX + 10_000
 
 
-def test_a_check_that_waits_gets_the_place_of_what_is_held(bench: Bench) -> None:
+def test_idle_connection_is_closed_to_unblock_waiting_check(bench: Bench) -> None:
     monitor = http(80)
     theirs = bench.check(monitor)
     assert theirs is not None
@@ -527,7 +529,7 @@ def test_a_check_that_waits_gets_the_place_of_what_is_held(bench: Bench) -> None
     assert bench.check(monitor)
 
 
-def test_a_server_that_is_slow_now_and_then_is_held_all_the_same(bench: Bench) -> None:
+def test_connection_is_kept_to_occasionally_slow_server(bench: Bench) -> None:
     """Several monitors ask it, and it has answered others while a connection was held."""
     monitor, held_s = http(80, interval_s=1.0), 0
     for second in range(1000):
@@ -543,7 +545,7 @@ def test_a_server_that_is_slow_now_and_then_is_held_all_the_same(bench: Bench) -
     assert held_s > 900
 
 
-def test_a_server_without_a_place_for_us_is_left_alone(bench: Bench) -> None:
+def test_no_connection_is_kept_to_server_with_all_slots_busy(bench: Bench) -> None:
     """It has several, but all are taken now."""
     monitor = http(80, interval_s=1.0)
     for second in range(10):
@@ -559,7 +561,7 @@ def test_a_server_without_a_place_for_us_is_left_alone(bench: Bench) -> None:
     assert len(bench.held) == 0
 
 
-def test_checks_that_wait_together_do_not_prove_that_a_server_serves_several(bench: Bench) -> None:
+def test_simultaneously_waiting_checks_do_not_prove_server_concurrency(bench: Bench) -> None:
     monitor = http(80)
     assert bench.check(monitor)
     visits = [bench.held.begin(key, monitor, 80) for key in "ab"]
@@ -574,7 +576,7 @@ def test_checks_that_wait_together_do_not_prove_that_a_server_serves_several(ben
     assert bench.held.keep(visit, "a", ours)  # It is asked again at once.
 
 
-def test_a_failure_counts_where_no_connection_was_held(bench: Bench) -> None:
+def test_failure_counts_only_if_no_idle_connection_was_open(bench: Bench) -> None:
     monitor = http(80)
     theirs = bench.check(monitor)
     assert theirs is not None
@@ -586,7 +588,7 @@ def test_a_failure_counts_where_no_connection_was_held(bench: Bench) -> None:
     assert not bench.held.end(bench.held.begin("a", monitor, 80), healthy=False)
 
 
-def test_a_server_that_refused_us_for_a_held_connection_is_left_alone(bench: Bench) -> None:
+def test_refusal_caused_by_idle_connection_suspends_keeping_one(bench: Bench) -> None:
     monitor = http(80)
     for _ in range(20):
         assert bench.check(monitor)
@@ -599,7 +601,7 @@ def test_a_server_that_refused_us_for_a_held_connection_is_left_alone(bench: Ben
     assert bench.check(monitor)
 
 
-def test_a_monitor_that_always_fails_costs_the_others_nothing(bench: Bench) -> None:
+def test_always_failing_monitor_does_not_close_shared_idle_connection(bench: Bench) -> None:
     monitor, failing = http(80), http(80, path="/404")
     bench.check(failing, "b", healthy=False)
     assert bench.check(monitor)
@@ -609,7 +611,7 @@ def test_a_monitor_that_always_fails_costs_the_others_nothing(bench: Bench) -> N
         assert len(bench.held) == 1
 
 
-def test_rests_grow_where_a_second_check_is_given_up(bench: Bench) -> None:
+def test_backoff_grows_when_second_check_is_cancelled(bench: Bench) -> None:
     """It began while the first one waited, whose answer decides for both."""
     monitor, tried = http(80), []
     while bench.now < 50_000:
@@ -623,7 +625,7 @@ def test_rests_grow_where_a_second_check_is_given_up(bench: Bench) -> None:
     assert 5 < len(tried) < 15
 
 
-def test_a_server_is_not_blamed_for_a_stall_of_our_own(bench: Bench) -> None:
+def test_local_stall_does_not_close_idle_connection(bench: Bench) -> None:
     monitor = http(80)
     assert bench.check(monitor)
     bench.held.make_room()
@@ -636,7 +638,7 @@ def test_a_server_is_not_blamed_for_a_stall_of_our_own(bench: Bench) -> None:
     assert len(bench.held) == 1
 
 
-def test_a_stall_of_our_own_does_not_prove_that_a_server_has_places_to_spare(bench: Bench) -> None:
+def test_local_stall_does_not_prove_that_server_has_spare_slots(bench: Bench) -> None:
     monitor = http(80)
     assert bench.check(monitor)
     bench.held.make_room()

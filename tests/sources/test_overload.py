@@ -28,7 +28,7 @@ HANDSHAKE_S = 0.05
 
 
 @pytest.mark.parametrize(("servers", "hold"), [(COUNT, True), (COUNT, False), (1, True)])
-async def test_rule_3_2_more_https_checks_than_there_is_time_for(
+async def test_rule_3_2_cpu_overload_from_https_checks_causes_no_down_votes(
     servers: int, hold: bool, tmp_path: Path, mock_clock: MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """All of them take 3 s of each second. What all at once would make time out is done in turn."""

@@ -39,7 +39,9 @@ async def ask_for_ever(pace: Pace, server: Server) -> None:
 
 
 @pytest.mark.parametrize("rate", [80, 200, pytest.param(1000, marks=pytest.mark.long)])
-async def test_an_overloaded_server_answers_in_time(rate: int, autojump_clock: MockClock) -> None:
+async def test_pacing_prevents_timeouts_on_overloaded_server(
+    rate: int, autojump_clock: MockClock
+) -> None:
     """All at once would wait for 2 to 25 s, and time out."""
     pace, server = Pace(), Server(1 / rate)
     async with trio.open_nursery() as nursery:
@@ -52,7 +54,7 @@ async def test_an_overloaded_server_answers_in_time(rate: int, autojump_clock: M
     assert pace.backlog == 0
 
 
-async def test_servers_that_are_far_away_are_asked_together(autojump_clock: MockClock) -> None:
+async def test_high_latency_servers_are_requested_concurrently(autojump_clock: MockClock) -> None:
     pace, answers = Pace(), 0
 
     async def ask() -> None:
@@ -92,7 +94,7 @@ async def test_endpoints_that_always_take_long_are_not_held_up(autojump_clock: M
         nursery.cancel_scope.cancel()
 
 
-async def test_each_turn_of_the_event_loop_lets_one_by(autojump_clock: MockClock) -> None:
+async def test_one_request_is_admitted_per_event_loop_iteration(autojump_clock: MockClock) -> None:
     pace, turns, passed = Pace(), 0, []
 
     async def take() -> None:

@@ -32,7 +32,7 @@ def checked(it: Probe, result: CheckResult, at: float, took_s: float = 0.0) -> N
     it.judge(result, at + took_s)
 
 
-def test_its_first_turn_is_its_place_in_the_interval() -> None:
+def test_first_check_is_scheduled_at_its_phase_in_the_interval() -> None:
     """On the grid on which checks start together."""
     assert 105.0 - GRID_S <= probe(interval_s=10).next_at <= 105.0
 
@@ -68,7 +68,7 @@ def test_failures_that_lie_close_together_count_as_one() -> None:
     assert it.streak.vote == DOWN
 
 
-def test_a_turn_that_comes_too_soon_after_a_failure_delays_no_follow_up() -> None:
+def test_regular_check_soon_after_failure_does_not_delay_follow_up() -> None:
     it = probe()
     checked(it, SUCCESS, 100.0)
     checked(it, BAD, 100.5)
@@ -76,7 +76,7 @@ def test_a_turn_that_comes_too_soon_after_a_failure_delays_no_follow_up() -> Non
     assert it.next_at == pytest.approx(100.5 + FOLLOW_UP_S)
 
 
-def test_good_checks_after_down_do_not_hurry() -> None:
+def test_passing_checks_after_down_keep_regular_interval() -> None:
     it = probe(rise=3)
     at = it.next_at
     checked(it, BAD, at)
@@ -85,14 +85,14 @@ def test_good_checks_after_down_do_not_hurry() -> None:
     assert it.next_at == pytest.approx(at + 2.0)
 
 
-def test_a_follow_up_does_not_come_after_the_next_turn() -> None:
+def test_follow_up_is_never_later_than_next_regular_check() -> None:
     it = probe(timeout_s=0.95)
     at = it.next_at
     checked(it, BAD, at, took_s=0.95)
     assert it.next_at == pytest.approx(at + 1.0)
 
 
-def test_what_proves_nothing_is_not_followed_up() -> None:
+def test_inconclusive_check_gets_no_follow_up() -> None:
     it = probe()
     at = it.next_at
     checked(it, LOCAL, at)
@@ -100,7 +100,7 @@ def test_what_proves_nothing_is_not_followed_up() -> None:
     assert (it.streak.vote, str(it.reason)) == (UNKNOWN, "not checked: no file descriptor left")
 
 
-def test_a_turn_that_comes_during_a_check_is_taken_when_that_ends() -> None:
+def test_check_due_during_running_check_starts_when_that_ends() -> None:
     it = probe(timeout_s=3.0)
     at = it.next_at
     it.start(at, at)
@@ -112,7 +112,7 @@ def test_a_turn_that_comes_during_a_check_is_taken_when_that_ends() -> None:
     assert it.next_at == pytest.approx(at + 3.0)
 
 
-def test_in_flight_from_start_to_landing() -> None:
+def test_probe_is_in_flight_with_deadline_until_result() -> None:
     it = probe(timeout_s=2.0)
     told = [(it.in_flight, it.deadline_at)]
     it.start(100.5, 100.5)
@@ -140,7 +140,7 @@ def test_messages_say_why_the_vote_is_not_up_or_may_soon_not_be() -> None:
     ]
 
 
-def test_a_vote_that_nothing_renews_is_given_up() -> None:
+def test_stale_vote_becomes_unknown() -> None:
     it = probe(interval_s=10, timeout_s=2)
     checked(it, SUCCESS, 105.0)
     assert not it.forget_if_older(45.0, 105.0 + 57.0)

@@ -147,7 +147,9 @@ class FakeChecks:
         return ended
 
 
-async def test_the_first_reports(autojump_clock: MockClock) -> None:
+async def test_reports_are_incomplete_until_every_monitor_is_checked(
+    autojump_clock: MockClock,
+) -> None:
     scene = Scene(tcp(1), tcp(2), tcp(3))
     scene.takes_s = 0.01
     scene.answers[tcp(3)] = REFUSED
@@ -176,7 +178,9 @@ async def test_reports_are_stamped_by_the_clock(autojump_clock: MockClock) -> No
         assert report.arrived_wall - report.arrived_mono == pytest.approx(1_767_225_600.0)
 
 
-async def test_silence_is_bounded_by_keep_alives(autojump_clock: MockClock) -> None:
+async def test_unchanged_votes_are_reported_every_keep_alive_interval(
+    autojump_clock: MockClock,
+) -> None:
     scene = Scene(tcp(1))
     async with scene.probed():
         await trio.sleep(1)
@@ -189,7 +193,7 @@ async def test_silence_is_bounded_by_keep_alives(autojump_clock: MockClock) -> N
     assert {report.votes for report in scene.reports} == {bytes([UP])}
 
 
-async def test_reports_follow_each_other_before_they_count_no_more(
+async def test_reports_are_renewed_before_they_expire(
     autojump_clock: MockClock,
 ) -> None:
     """However short a report counts, and also after a reload has changed that."""
@@ -205,7 +209,7 @@ async def test_reports_follow_each_other_before_they_count_no_more(
             assert max(gaps) < age_s_max / 2
 
 
-async def test_changed_votes_and_first_failures_are_news(autojump_clock: MockClock) -> None:
+async def test_changed_vote_or_first_failure_triggers_report(autojump_clock: MockClock) -> None:
     monitor = tcp(1, fall=3)
     scene = Scene(monitor)
     async with scene.probed(keep_alive_s=1000, age_s_max=3000):
@@ -239,7 +243,9 @@ async def test_lost_packets_cost_few_reports(autojump_clock: MockClock) -> None:
     assert len(doubts) <= DOUBTS_AT_ONCE + 41 * DOUBTED_VOTES_RATE / len(monitors)
 
 
-async def test_what_others_doubt_is_checked_at_once(autojump_clock: MockClock) -> None:
+async def test_failure_seen_by_other_agent_triggers_immediate_recheck(
+    autojump_clock: MockClock,
+) -> None:
     monitors = [tcp(n, interval_s=60) for n in range(1, 1001)]
     scene = Scene(*monitors)
     async with scene.probed() as prober:
@@ -259,7 +265,7 @@ async def test_what_others_doubt_is_checked_at_once(autojump_clock: MockClock) -
 
 
 @pytest.mark.parametrize(("vote", "answer"), [(UP, REFUSED), (DOWN, SUCCESS)])
-async def test_a_look_returns_when_new_checks_have_decided(
+async def test_requested_recheck_returns_when_new_checks_have_decided(
     vote: int, answer: CheckResult, autojump_clock: MockClock
 ) -> None:
     monitor = tcp(1, interval_s=60)
@@ -277,7 +283,7 @@ async def test_a_look_returns_when_new_checks_have_decided(
                 await scene.told.wait()
 
 
-async def test_a_mass_failure_is_told_at_a_bounded_rate(autojump_clock: MockClock) -> None:
+async def test_mass_failure_is_reported_at_limited_rate(autojump_clock: MockClock) -> None:
     monitors = [tcp(n, fall=1) for n in range(1, 1001)]
     scene = Scene(*monitors)
     async with scene.probed():
@@ -289,7 +295,7 @@ async def test_a_mass_failure_is_told_at_a_bounded_rate(autojump_clock: MockCloc
     assert 10 < len(scene.reports) <= NEWS_RATE * 1.1
 
 
-async def test_another_list_is_answered_at_once(autojump_clock: MockClock) -> None:
+async def test_changed_monitor_list_triggers_immediate_report(autojump_clock: MockClock) -> None:
     scene = Scene(tcp(1), tcp(2))
     scene.takes_s = 0.01
     async with scene.probed():
@@ -323,7 +329,7 @@ async def test_a_hanging_endpoint_is_down_after_two_time_outs(autojump_clock: Mo
         assert scene.cancelled == 2
 
 
-async def test_local_trouble_is_not_down(autojump_clock: MockClock) -> None:
+async def test_local_error_yields_unknown_instead_of_down(autojump_clock: MockClock) -> None:
     scene = Scene(tcp(1), tcp(2))
     async with scene.probed():
         await trio.sleep(5)
@@ -338,7 +344,7 @@ async def test_local_trouble_is_not_down(autojump_clock: MockClock) -> None:
         assert scene.last.votes == bytes([UP, UP])
 
 
-async def test_a_stall_that_is_told_voids_what_is_in_flight(autojump_clock: MockClock) -> None:
+async def test_reported_stall_discards_checks_in_flight(autojump_clock: MockClock) -> None:
     monitor = tcp(1, interval_s=10, timeout_s=5)
     scene = Scene(monitor, tcp(2, interval_s=100))
     scene.takes_s = 3.0
@@ -360,7 +366,7 @@ async def test_a_stall_that_is_told_voids_what_is_in_flight(autojump_clock: Mock
         assert set(since_stall) == set(scene.monitors.value.monitors)
 
 
-async def test_a_stall_that_nobody_tells_is_noticed(mock_clock: MockClock) -> None:
+async def test_unreported_stall_is_detected(mock_clock: MockClock) -> None:
     mock_clock.autojump_threshold = 0
     monitor = tcp(1, fall=1)
     scene = Scene(monitor)
@@ -426,7 +432,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
         nursery.cancel_scope.cancel()
 
 
-async def test_votes_do_not_outlive_what_they_rest_on(autojump_clock: MockClock) -> None:
+async def test_votes_become_unknown_without_recent_check(autojump_clock: MockClock) -> None:
     scene = Scene(*(tcp(n, timeout_s=60) for n in range(1, 4)))
     prober = Prober(
         "fra-1",
@@ -466,7 +472,7 @@ async def test_certificates_are_read_when_https_is_in_the_list(
         assert len(prepared) == 1
 
 
-async def test_death_and_return_on_real_sockets() -> None:
+async def test_failure_and_recovery_are_detected_on_real_sockets() -> None:
     opened: list[Checker[Probe]] = []
 
     def opening(nursery: trio.Nursery, trust: Trust, wake: Callable[[], None]) -> Checker[Probe]:

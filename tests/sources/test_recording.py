@@ -26,7 +26,7 @@ def line(**changes: object) -> str:
     return json.dumps({**LINE, **changes})
 
 
-def test_a_recording_reads() -> None:
+def test_recording_is_parsed_into_reports() -> None:
     text = f"""# what happened on Tuesday
 
 {line()}
@@ -52,11 +52,11 @@ def test_a_recording_reads() -> None:
     )
 
 
-def test_an_empty_recording_is_one() -> None:
+def test_empty_recording_is_valid() -> None:
     assert read_recording("", "nothing") == ()
 
 
-def test_votes_take_the_positions_of_a_list() -> None:
+def test_recorded_votes_are_mapped_to_monitor_list_positions() -> None:
     entry = RecordedReport(0, "a", {MAIL.url: DOWN, WEB.url: UP}, {MAIL.url: "gone"})
     monitors = MonitorList((WEB, OTHER, MAIL))
     assert entry.positioned(monitors) == (bytes([UP, UNKNOWN, DOWN]), decoded({2: "gone"}))
@@ -94,7 +94,7 @@ def test_votes_take_the_positions_of_a_list() -> None:
         (line(complete=1), '"complete" is neither true nor false'),
     ],
 )
-def test_what_is_wrong_is_named_by_its_line(wrong: str, sentence: str) -> None:
+def test_parse_error_names_the_line(wrong: str, sentence: str) -> None:
     with pytest.raises(ConfigError) as caught:
         read_recording(f"{line(at=1)}\n\n{wrong}\n", "rec.jsonl")
     assert str(caught.value).startswith(f"rec.jsonl, line 3: {sentence}")
@@ -107,7 +107,7 @@ def test_the_number_of_reports_is_bounded(monkeypatch: pytest.MonkeyPatch) -> No
         read_recording("\n".join([line()] * 3), "rec")
 
 
-def test_messages_are_made_safe() -> None:
+def test_messages_are_sanitized_and_truncated() -> None:
     (entry,) = read_recording(line(messages={WEB.url: "a\x1b[2J\n" + "x" * 1000}), "rec")
     message = entry.messages[WEB.url]
     assert message.startswith("a [2J x")
@@ -132,7 +132,7 @@ def test_any_text_reads_or_is_refused(text: str) -> None:
         assert all(isinstance(entry, RecordedReport) for entry in read_recording(text, "any"))
 
 
-def test_what_is_written_reads_as_it_was() -> None:
+def test_report_survives_recording_round_trip() -> None:
     report = Report(
         "fra-1",
         MonitorList((WEB, MAIL, OTHER)),

@@ -40,7 +40,7 @@ async def replayed(
         nursery.cancel_scope.cancel()
 
 
-async def test_reports_are_told_at_their_times(autojump_clock: MockClock) -> None:
+async def test_reports_are_delivered_at_recorded_times(autojump_clock: MockClock) -> None:
     await trio.sleep(100)
     entries = (
         RecordedReport(0.0, "a", {WEB.url: UP}, complete=False),
@@ -62,7 +62,7 @@ async def test_reports_are_told_at_their_times(autojump_clock: MockClock) -> Non
     assert told[0].arrived_wall == 1_767_225_700.0
 
 
-async def test_another_list_is_answered_with_the_newest_reports_and_their_age(
+async def test_changed_monitor_list_redelivers_latest_reports_with_their_age(
     autojump_clock: MockClock,
 ) -> None:
     monitors = Watchable(BOTH)
@@ -88,7 +88,7 @@ async def test_another_list_is_answered_with_the_newest_reports_and_their_age(
     assert (told[-1].votes, told[-1].age_s) == (bytes([UNKNOWN, DOWN]), 0.0)
 
 
-async def test_a_change_while_reports_are_told_is_not_missed(autojump_clock: MockClock) -> None:
+async def test_list_change_during_delivery_is_not_missed(autojump_clock: MockClock) -> None:
     monitors = Watchable(BOTH)
     told: list[Report] = []
 
@@ -110,7 +110,7 @@ async def test_a_change_while_reports_are_told_is_not_missed(autojump_clock: Moc
     assert {report.monitors for report in newest.values()} == {MonitorList((WEB,))}
 
 
-async def test_a_file(tmp_path: Path, autojump_clock: MockClock) -> None:
+async def test_recording_is_replayed_from_file(tmp_path: Path, autojump_clock: MockClock) -> None:
     path = tmp_path / "rec.jsonl"
     path.write_text('{"at": 1, "agent": "a", "votes": {"http://192.0.2.1:80": "up"}}\n')
     told: list[Report] = []
@@ -123,7 +123,9 @@ async def test_a_file(tmp_path: Path, autojump_clock: MockClock) -> None:
     assert [report.votes for report in told] == [bytes([UP, UNKNOWN])]
 
 
-def test_files_that_are_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_malformed_or_oversized_file_is_rejected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     path = tmp_path / "rec.jsonl"
     with pytest.raises(ConfigError, match=r"rec.jsonl cannot be read: No such file"):
         Replay.from_file(path)

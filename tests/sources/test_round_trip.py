@@ -13,7 +13,7 @@ from tests.sources.test_prober import REFUSED, Scene, tcp
 from tests.sources.test_schedule import World, good, monitor_list
 
 
-def test_the_last_answer_is_timed_and_silence_has_no_time() -> None:
+def test_round_trip_is_that_of_last_response_and_none_after_timeout() -> None:
     slow, refusing, hanging = tcp(1), tcp(2), tcp(3)
     answers: dict[Monitor, tuple[CheckResult, float] | None] = {
         slow: (SUCCESS, 0.3),
@@ -35,7 +35,7 @@ def test_the_last_answer_is_timed_and_silence_has_no_time() -> None:
     assert trip_s(tcp(4)) is None
 
 
-def test_what_asked_nobody_and_what_failed_here_has_no_round_trip() -> None:
+def test_instant_result_or_local_error_has_no_round_trip() -> None:
     answers = {tcp(1): (SUCCESS, 0.0), tcp(2): (not_checked("no memory"), 0.01)}
     world = World(monitor_list(*answers), lambda monitor, at: answers[monitor])
     world.run_until(3.0)
@@ -43,7 +43,7 @@ def test_what_asked_nobody_and_what_failed_here_has_no_round_trip() -> None:
     assert [world.schedule.round_trip_s(monitor) for monitor in answers] == [None, None]
 
 
-def test_a_round_trip_is_kept_through_a_void_and_forgotten_with_the_vote() -> None:
+def test_round_trip_survives_stall_and_expires_with_vote() -> None:
     schedule: Schedule = (world := World(monitor_list(tcp(1)), good)).schedule
     world.run_until(3.0)
     schedule.void(world.now)
@@ -52,7 +52,7 @@ def test_a_round_trip_is_kept_through_a_void_and_forgotten_with_the_vote() -> No
     assert schedule.round_trip_s(tcp(1)) is None
 
 
-async def test_another_round_trip_is_no_news(autojump_clock: MockClock) -> None:
+async def test_changed_round_trip_triggers_no_report(autojump_clock: MockClock) -> None:
     scene = Scene(tcp(1))
     scene.takes_s = 0.01
     async with scene.probed(keep_alive_s=1000, age_s_max=3000) as prober:

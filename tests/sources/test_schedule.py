@@ -141,7 +141,7 @@ def silent(monitor: Monitor, at: float) -> None:
     return None
 
 
-def test_every_endpoint_keeps_its_cadence_and_turns_are_spread() -> None:
+def test_checks_keep_their_interval_and_are_evenly_spread() -> None:
     monitors = [tcp(n) for n in range(1, 101)]
     world = World(monitor_list(*monitors), good)
     world.run_until(20.5)
@@ -180,7 +180,7 @@ def test_few_checks_of_one_server_stay_spread() -> None:
 
 
 @pytest.mark.parametrize("interval_s", [1.0, 5.0])
-def test_agents_check_each_endpoint_one_after_the_other(interval_s: float) -> None:
+def test_agents_stagger_their_checks_of_each_endpoint(interval_s: float) -> None:
     """Their own clocks have nothing in common, and one of them began alone."""
     monitors = [tcp(n, interval_s=interval_s) for n in range(1, 21)]
     starts: dict[Monitor, list[float]] = {monitor: [] for monitor in monitors}
@@ -246,7 +246,7 @@ def test_a_silent_endpoint_is_down_in_time(timeout_s: float, died_after: float) 
 
 @pytest.mark.parametrize("reset_first", [False, True])
 @pytest.mark.parametrize("began_after", PHASES)
-def test_a_server_that_loads_its_application_anew_stays_up(
+def test_server_that_pauses_for_application_reload_stays_up(
     began_after: float, reset_first: bool
 ) -> None:
     """Its clients wait for 2.5 s, and none fails. The first of them may lose its connection."""
@@ -297,7 +297,7 @@ def test_a_server_that_answers_too_late_each_time_is_down() -> None:
 
 
 @pytest.mark.parametrize(("is_dead", "vote"), [(True, DOWN), (False, UP)])
-def test_a_check_that_is_to_be_made_again_is_made_soon_and_does_not_count(
+def test_retried_check_is_repeated_soon_and_not_counted_as_failure(
     is_dead: bool, vote: int
 ) -> None:
     def answer(monitor: Monitor, at: float) -> tuple[CheckResult, float]:
@@ -319,7 +319,7 @@ def test_a_check_that_is_to_be_made_again_is_made_soon_and_does_not_count(
     assert world.schedule.counts.bad == 2 * is_dead
 
 
-def test_news_comes_with_votes_and_with_the_end_of_the_round() -> None:
+def test_report_is_due_on_vote_change_and_round_completion() -> None:
     world = World(monitor_list(tcp(1), tcp(2)), lambda m, at: (SUCCESS, 0.25))
     world.run_until(10.0)
     assert [(votes, complete) for _, votes, complete in world.news] == [
@@ -353,7 +353,7 @@ def test_the_first_round_does_not_wait_for_long_intervals() -> None:
     assert all(len(starts) == 2 for m, starts in world.starts.items() if m is not monitors[0])
 
 
-def test_the_first_round_of_many_has_a_pace() -> None:
+def test_first_round_of_many_monitors_is_rate_limited() -> None:
     monitors = [tcp(n, interval_s=600.0) for n in range(1, 3001)]
     world = World(monitor_list(*monitors), good)
     for second in range(1, 5):
@@ -362,7 +362,7 @@ def test_the_first_round_of_many_has_a_pace() -> None:
     assert world.is_complete()
 
 
-def test_the_first_round_spares_a_server_that_has_many_pages() -> None:
+def test_first_round_is_rate_limited_per_server() -> None:
     names = [f"n{n}.example.org" for n in range(500)]
     pages = [Monitor("http", "192.0.2.1", 80, "/", 640.0, host_header=name) for name in names]
     world = World(monitor_list(*pages), good)
@@ -385,7 +385,7 @@ def test_concurrency_has_a_limit_and_waiting_is_counted() -> None:
     assert world.schedule.votes == bytes([DOWN]) * 10
 
 
-def test_silent_https_and_tcp_endpoints_share_what_may_be_under_way() -> None:
+def test_hanging_https_and_tcp_checks_share_concurrency_limit_fairly() -> None:
     kinds = [Monitor("https", f"192.0.2.{n}", 443) for n in range(1, 11)], [*map(tcp, range(1, 11))]
     world = World(monitor_list(*kinds[0], *kinds[1]), silent, concurrency=3)
     world.run_until(60.0)
@@ -439,14 +439,14 @@ def test_starts_come_in_bounded_batches() -> None:
     assert world.schedule.counts.missed >= 500 * 4
 
 
-def test_checks_that_wait_for_an_endpoint_are_not_missed_for_want_of_time() -> None:
+def test_checks_skipped_for_slow_endpoint_are_not_counted_as_missed() -> None:
     world = World(monitor_list(tcp(1, interval_s=0.5, timeout_s=2.0)), silent)
     world.run_until(60.0)
     assert world.schedule.counts.skipped > 0
     assert world.schedule.counts.missed == 0
 
 
-def test_late_checks_are_told_when_they_last() -> None:
+def test_missed_checks_are_reported_only_if_sustained() -> None:
     lateness = Lateness()
     told = [
         lateness.look(ProberCounts(started=started, missed=missed))
@@ -463,7 +463,7 @@ def test_late_checks_are_told_when_they_last() -> None:
     assert "57%" in str(told[4])
 
 
-def test_what_stays_in_the_list_keeps_its_vote_and_its_cadence() -> None:
+def test_monitor_kept_in_new_list_keeps_vote_and_schedule() -> None:
     world = World(monitor_list(tcp(1), tcp(2)), good)
     world.run_until(5.2)
     first = world.starts[tcp(2)][0]
@@ -479,7 +479,7 @@ def test_what_stays_in_the_list_keeps_its_vote_and_its_cadence() -> None:
     assert max(world.starts[tcp(1)]) < 5.2
 
 
-def test_a_check_of_what_is_gone_is_cancelled() -> None:
+def test_running_check_of_removed_monitor_is_cancelled() -> None:
     world = World(monitor_list(tcp(1), tcp(2)), silent)
     world.run_until(0.1)
     assert world.schedule.in_flight == 1
@@ -490,7 +490,7 @@ def test_a_check_of_what_is_gone_is_cancelled() -> None:
     assert len(world.starts[tcp(1)]) == 1
 
 
-def test_what_is_gone_while_it_waits_never_starts() -> None:
+def test_queued_check_of_removed_monitor_never_starts() -> None:
     world = World(monitor_list(tcp(1, timeout_s=5.0), tcp(2)), silent, concurrency=1)
     world.run_until(2.0)
     assert tcp(2) not in world.starts
@@ -499,7 +499,7 @@ def test_what_is_gone_while_it_waits_never_starts() -> None:
     assert tcp(2) not in world.starts
 
 
-def test_expected_monitors_are_adopted_as_if_they_had_not_been() -> None:
+def test_preparing_monitors_in_advance_does_not_change_schedule() -> None:
     plain, prepared = Schedule(10), Schedule(10)
     monitors = monitor_list(*(tcp(n) for n in range(1, 50)))
     prepared.expect(monitors.monitors[:30], 0.0)
@@ -520,7 +520,7 @@ def test_an_empty_list_is_complete_and_never_due() -> None:
     assert schedule.next_at() == float("inf")
 
 
-def test_what_lives_by_definition_is_never_checked() -> None:
+def test_protocol_none_is_always_up_and_never_checked() -> None:
     nobody = [Monitor("none", f"192.0.2.{n}", 80) for n in range(1, 4)]
     world = World(monitor_list(*nobody, tcp(9)), good)
     assert world.schedule.votes == bytes([UP, UP, UP, UNKNOWN])
@@ -532,7 +532,7 @@ def test_what_lives_by_definition_is_never_checked() -> None:
     assert world.schedule.votes == bytes([UP, UP, UP, UNKNOWN])
 
 
-def test_where_nothing_is_ever_checked_a_round_is_complete_at_once() -> None:
+def test_round_without_real_checks_is_complete_immediately() -> None:
     world = World(monitor_list(Monitor("none", "192.0.2.1", 80)), good)
     assert world.news == [(0.0, bytes([UP]), True)]
     world.schedule.void(5.0)
@@ -541,7 +541,7 @@ def test_where_nothing_is_ever_checked_a_round_is_complete_at_once() -> None:
     assert world.is_complete()
 
 
-def test_voided_checks_are_made_again_at_once_and_the_round_begins_anew() -> None:
+def test_checks_discarded_by_stall_are_rerun_and_round_restarts() -> None:
     slow = tcp(2, interval_s=100.0)
     hangs_until = 10.0
     world = World(
@@ -564,7 +564,7 @@ def test_voided_checks_are_made_again_at_once_and_the_round_begins_anew() -> Non
     assert world.schedule.counts.voided == 1
 
 
-def test_rule_3_2_the_time_for_which_an_answer_waits_for_us_does_not_count() -> None:
+def test_rule_3_2_local_processing_delay_does_not_count_toward_timeout() -> None:
     schedule = Schedule(10)
     schedule.adopt(monitor_list(tcp(1, timeout_s=0.5)), 0.0)
     _, (probe,) = schedule.turn(0.0)
@@ -576,7 +576,7 @@ def test_rule_3_2_the_time_for_which_an_answer_waits_for_us_does_not_count() -> 
     assert schedule.counts.timed_out == 1
 
 
-def test_rule_3_2_a_further_stall_begins_no_other_round() -> None:
+def test_rule_3_2_second_stall_does_not_restart_round_again() -> None:
     monitors = [tcp(n, interval_s=100.0) for n in (1, 2, 3)]
     world = World(monitor_list(*monitors), good)
     world.run_until(10.0)
@@ -589,7 +589,7 @@ def test_rule_3_2_a_further_stall_begins_no_other_round() -> None:
     assert world.is_complete()
 
 
-def test_a_voided_check_proves_nothing() -> None:
+def test_check_discarded_by_stall_does_not_change_vote() -> None:
     world = World(monitor_list(tcp(1, fall=1)), good)
     world.run_until(4.5)
     world.schedule.turn(5.0)
@@ -610,7 +610,7 @@ def test_rule_3_2_after_a_stall_a_check_gets_at_least_a_second_more() -> None:
     assert world.schedule.counts.timed_out == 1
 
 
-def test_votes_that_nothing_renews_are_forgotten() -> None:
+def test_stale_votes_become_unknown() -> None:
     world = World(monitor_list(tcp(1)), good)
     world.run_until(1.0)
     world.schedule.forget_older(45.0, 40.0)
@@ -621,7 +621,7 @@ def test_votes_that_nothing_renews_are_forgotten() -> None:
     assert world.schedule.reasons
 
 
-def test_memory_of_moved_alarms_is_bounded() -> None:
+def test_rescheduled_timers_use_bounded_memory() -> None:
     schedule = Schedule(10)
     schedule.adopt(monitor_list(tcp(1, interval_s=3600.0, fall=100)), 0.0)
     now = 0.0
@@ -635,12 +635,12 @@ def test_memory_of_moved_alarms_is_bounded() -> None:
     assert len(schedule._alarms) < 2000
 
 
-def test_a_concurrency_of_nothing_is_refused() -> None:
+def test_zero_concurrency_is_rejected() -> None:
     with pytest.raises(ValueError, match="concurrency"):
         Schedule(0)
 
 
-def test_a_monitor_is_checked_again_at_once_when_there_is_a_reason() -> None:
+def test_recheck_runs_immediately_or_after_running_check() -> None:
     slow, hanging = tcp(1, interval_s=100.0), tcp(2, interval_s=100.0, timeout_s=5.0)
     world = World(monitor_list(slow, hanging), lambda m, at: (SUCCESS, 0.01 if m is slow else 4.0))
     world.run_until(1.0)
@@ -667,7 +667,7 @@ def test_rechecks_are_limited_in_number() -> None:
     assert world.schedule.votes == bytes([UP]) * 3000
 
 
-def test_a_failure_behind_a_suspicion_has_the_neighbours_checked() -> None:
+def test_failed_recheck_triggers_rechecks_of_same_address() -> None:
     """Safety rule 4.11: the suspicion itself counts for nothing."""
     names = [tcp(1, interval_s=100.0 + n) for n in range(5)]
     elsewhere = tcp(2, interval_s=100.0)
@@ -686,7 +686,7 @@ def test_a_failure_behind_a_suspicion_has_the_neighbours_checked() -> None:
     assert world.schedule.votes == bytes([DOWN] * 5 + [UP])
 
 
-def test_a_refused_connection_has_all_at_that_address_checked() -> None:
+def test_refused_connection_triggers_rechecks_of_same_address() -> None:
     """A closed listener served all of them. Each still needs two failed checks."""
     names = [
         Monitor("tcp", "192.0.2.1", 80, interval_s=10.0, host_header=f"n{n}") for n in range(9)
@@ -708,7 +708,7 @@ def test_a_refused_connection_has_all_at_that_address_checked() -> None:
 
 
 @pytest.mark.parametrize("hint", ["the end of a held connection", "another agent"])
-def test_rule_4_11_a_hint_is_no_failure(hint: str) -> None:
+def test_rule_4_11_recheck_hint_does_not_count_as_failure(hint: str) -> None:
     """Two checks have to fail all the same."""
     monitor = tcp(1, interval_s=100.0)
     world = World(
@@ -725,7 +725,7 @@ def test_rule_4_11_a_hint_is_no_failure(hint: str) -> None:
 
 
 @pytest.mark.parametrize("break_s", [0.001, 0.02, 0.049])
-def test_a_short_break_is_no_failure(break_s: float) -> None:
+def test_brief_interruption_causes_no_down_vote(break_s: float) -> None:
     """Safety rule 4.11. Whenever it begins, however it falls among the regular checks."""
     monitor = tcp(1)
     for tenth in range(20):
@@ -754,7 +754,7 @@ def dying_world(answers: Answer, *, fall: int = 2) -> World:
 
 
 @pytest.mark.parametrize("fall", [1, 2, 3])
-def test_a_silent_host_that_lived_is_asked_twice_at_once(fall: int) -> None:
+def test_healthy_host_that_stops_responding_gets_two_overlapping_checks(fall: int) -> None:
     world = dying_world(silent, fall=fall)
     world.run_until(11.5)
     assert world.schedule.reasons == {0: NO_ANSWER_YET}
@@ -768,7 +768,7 @@ def test_a_silent_host_that_lived_is_asked_twice_at_once(fall: int) -> None:
 
 
 @pytest.mark.parametrize("answers", [silent, lambda m, at: (REFUSED, 0.001)])
-def test_what_others_have_told_is_not_told_again(answers: Answer) -> None:
+def test_failure_suspected_by_other_agent_is_not_reported_early_again(answers: Answer) -> None:
     world = dying_world(answers)
     world.run_until(10.6)
     world.schedule.doubt(tcp(1), world.now)
@@ -777,7 +777,7 @@ def test_what_others_have_told_is_not_told_again(answers: Answer) -> None:
 
 
 @pytest.mark.parametrize(("monitors", "least", "most"), [(100, 40, 40), (5000, 10, 20)])
-def test_the_more_monitors_the_fewer_lost_packets_are_told(
+def test_early_reports_of_lost_packets_decrease_with_monitor_count(
     monitors: int, least: int, most: int
 ) -> None:
     losing = [tcp(n) for n in range(1, 41)]
@@ -817,7 +817,7 @@ def test_a_second_check_that_is_refused_ends_the_first() -> None:
 
 
 @pytest.mark.timeout(10)
-def test_a_look_just_before_a_time_out_ends() -> None:
+def test_scheduler_step_just_before_timeout_terminates() -> None:
     """Near a power of two, adding `EARLY_S` makes the two instants equal."""
     began_at, just_before = 6.999999897652189, 7.999999897652188
     schedule = Schedule(10)
@@ -827,7 +827,7 @@ def test_a_look_just_before_a_time_out_ends() -> None:
     assert schedule.counts.timed_out == 1
 
 
-def test_an_endpoint_that_always_takes_its_time_is_asked_once() -> None:
+def test_consistently_slow_endpoint_gets_no_overlapping_checks() -> None:
     world = World(monitor_list(tcp(1)), lambda m, at: (SUCCESS, 0.4))
     world.run_until(30.5)
     assert world.schedule.counts.started <= 32
@@ -885,25 +885,25 @@ def back_after(death_s: float, protocol: str = "tcp", **options: float) -> tuple
     return back_at - (100.0 + death_s), len(refused)
 
 
-def test_a_server_that_refuses_connections_is_soon_known_to_be_back() -> None:
+def test_recovery_from_refused_connections_is_detected_quickly() -> None:
     for interval_s in (1.0, 10.0):
         after_s, refused = back_after(30.0, interval_s=interval_s)
         assert after_s < 0.3
         assert refused < 30 * 6.1
 
 
-def test_it_is_asked_less_often_the_longer_it_is_dead() -> None:
+def test_recovery_polling_slows_down_as_outage_lasts() -> None:
     after_s, refused = back_after(1800.0, interval_s=60.0)
     assert after_s < 1800 / 300 + 0.1
     assert refused < 300 + 300 * 4 + 30  # a minute's worth, then 300 for each e-fold of the time
 
 
-def test_what_asks_for_more_good_checks_or_runs_a_command_keeps_its_pace() -> None:
+def test_high_rise_and_exec_checks_get_no_fast_recovery_polling() -> None:
     assert back_after(30.0, rise=4)[0] > 3.0
     assert back_after(30.0, "exec")[1] <= 31
 
 
-def test_all_dead_servers_together_are_asked_a_hundred_times_a_second_more() -> None:
+def test_recovery_polling_of_refusing_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp(n, interval_s=20.0) for n in range(1, 1001)]
     world = World(monitor_list(*monitors), lambda m, at: (REFUSED, 0.001))
     world.run_until(100.0)
@@ -913,7 +913,7 @@ def test_all_dead_servers_together_are_asked_a_hundred_times_a_second_more() -> 
     assert all(len(each) >= 8 for each in world.starts.values())
 
 
-def test_a_silent_host_is_soon_known_to_be_back() -> None:
+def test_recovery_of_unresponsive_host_is_detected_quickly() -> None:
     """Each check that began before its return fails."""
     waits = []
     for tenth in range(20):
@@ -935,14 +935,14 @@ def test_a_silent_host_is_soon_known_to_be_back() -> None:
 
 
 @pytest.mark.parametrize("back_at", [130.0, 130.25, 130.5, 130.75])
-def test_so_are_silent_hosts_whose_checks_begin_together(back_at: float) -> None:
+def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(back_at: float) -> None:
     monitors = monitor_list(*map(tcp, range(1, 21)))
     world = World(monitors, lambda m, at: None if 100.0 <= at < back_at else (SUCCESS, 0.001))
     world.run_until(back_at + 0.6)
     assert world.schedule.votes == bytes([UP]) * 20
 
 
-def test_silent_hosts_are_asked_no_more_than_a_hundred_times_a_second_more() -> None:
+def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp(n, interval_s=10.0) for n in range(1, 1001)]
     world = World(monitor_list(*monitors), lambda m, at: (SUCCESS, 0.001) if at < 20 else None)
     world.run_until(60.0)
@@ -951,7 +951,7 @@ def test_silent_hosts_are_asked_no_more_than_a_hundred_times_a_second_more() -> 
     assert world.schedule.votes == bytes([DOWN]) * 1000
 
 
-def test_a_server_that_hangs_and_a_command_are_asked_one_check_after_the_other() -> None:
+def test_hanging_server_and_exec_check_get_no_overlapping_checks() -> None:
     command = Monitor("exec", "192.0.2.1", 80, "/check")
     for monitor, connects in ((tcp(1), True), (command, False)):
         world = World(

@@ -201,7 +201,7 @@ class Site:
     "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 10))]
 )
 @pytest.mark.parametrize("machine", MACHINES)
-async def test_rule_3_2_a_stall_is_no_evidence_and_delays_no_withdrawal_for_ever(
+async def test_rule_3_2_stalls_neither_cause_nor_indefinitely_delay_withdrawals(
     machine: str, seed: int, mock_clock: MockClock
 ) -> None:
     mock_clock.autojump_threshold = 0

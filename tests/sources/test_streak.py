@@ -44,15 +44,17 @@ def votes(results: str, *, rise: int = 2, fall: int = 2) -> str:
         ("?+", "?u"),
     ],
 )
-def test_rise_2_fall_2(results: str, expected: str) -> None:
+def test_rise_2_fall_2_needs_two_consecutive_results_to_change_vote(
+    results: str, expected: str
+) -> None:
     assert votes(results) == expected
 
 
-def test_rise_and_fall_of_one_turn_at_once() -> None:
+def test_rise_and_fall_of_one_change_vote_immediately() -> None:
     assert votes("-+-+", rise=1, fall=1) == "dudu"
 
 
-def test_long_rows() -> None:
+def test_rise_or_fall_of_four_needs_four_consecutive_results() -> None:
     assert votes("+----", fall=4) == "uuuud"
     assert votes("--++++", rise=4) == "?ddddu"
 
