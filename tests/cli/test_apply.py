@@ -82,7 +82,7 @@ def id_of(*changes: ChangeView) -> str:
     return plan_id(net_changes(map(change_message, changes)))
 
 
-async def test_what_is_held_is_approved_in_groups(tmp_path: Path) -> None:
+async def test_held_changes_are_approved_in_batches(tmp_path: Path) -> None:
     names = [f"w{number:03}.example.org" for number in range(150)]
     held = [replace(HELD, id=f"{i:08x}", key=RRsetKey(n, "A")) for i, n in enumerate(names)]
     async with running(tmp_path, picture(WWW, changes=tuple(held))) as daemon:
@@ -93,7 +93,7 @@ async def test_what_is_held_is_approved_in_groups(tmp_path: Path) -> None:
     ]
 
 
-async def test_another_plan_changes_nothing(tmp_path: Path) -> None:
+async def test_mismatched_plan_id_changes_nothing(tmp_path: Path) -> None:
     other = replace(HELD, after=("192.0.2.3",))
     async with running(tmp_path, picture(WWW, changes=(HELD,))) as daemon:
         theirs = await carry_out(configured(tmp_path / "s"), id_of(other))
@@ -101,7 +101,7 @@ async def test_another_plan_changes_nothing(tmp_path: Path) -> None:
     assert daemon.commands == []
 
 
-def test_the_steps_of_a_leader_are_one_plan() -> None:
+def test_plan_id_is_the_same_when_a_change_is_split_into_steps() -> None:
     """It adds what may be added, and holds what would leave."""
     whole = change(before=("192.0.2.1", "192.0.2.2"), after=("192.0.2.3",))
     first = replace(whole, after=("192.0.2.1", "192.0.2.2", "192.0.2.3"))
@@ -111,7 +111,7 @@ def test_the_steps_of_a_leader_are_one_plan() -> None:
     assert id_of(whole, replace(whole, state="applied")) == id_of(whole)
 
 
-def test_a_held_configuration_is_the_change_of_both_families() -> None:
+def test_held_configuration_change_has_the_id_of_its_a_and_aaaa_changes() -> None:
     key = RRsetKey("www.example.org", "A")
     both = change(
         state="held",
@@ -145,7 +145,7 @@ def paused(scope: str) -> OperatorState:
         ({}, STANDBY, "other writes DNS"),
     ],
 )
-async def test_a_leader_that_must_not_is_not_asked(
+async def test_apply_is_refused_when_the_leader_cannot_write(
     tmp_path: Path, status: dict[str, object], cluster: ClusterView | None, sentence: str
 ) -> None:
     given = {} if cluster is None else {"members": cluster}
@@ -156,20 +156,20 @@ async def test_a_leader_that_must_not_is_not_asked(
     assert daemon.commands == []
 
 
-async def test_a_pause_of_another_zone_is_no_matter(tmp_path: Path) -> None:
+async def test_pause_of_another_zone_does_not_block_apply(tmp_path: Path) -> None:
     status = picture(WWW, changes=(HELD,), operator=paused("example.net"))
     async with running(tmp_path, status):
         assert await carry_out(configured(tmp_path / "s"), id_of(HELD)) is None
 
 
-async def test_what_fails_is_said(tmp_path: Path) -> None:
+async def test_failing_change_is_reported(tmp_path: Path) -> None:
     failing = change(error="the server refused it")
     async with running(tmp_path, picture(WWW, changes=(failing,))):
         with pytest.raises(CommandRefused, match=r"www\.example\.org A: the server refused it"):
             await carry_out(configured(tmp_path / "s"), id_of(failing))
 
 
-async def test_without_a_daemon(tmp_path: Path) -> None:
+async def test_apply_without_a_running_daemon_is_an_error(tmp_path: Path) -> None:
     config = configured(tmp_path / "s")
     with pytest.raises(LocalError, match=r"dnslb is not running at .*; start it"):
         await carry_out(config, id_of(HELD))
@@ -177,13 +177,13 @@ async def test_without_a_daemon(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "c0ffee01", "C0FFEE01C0FF", "c0ffee01c0ff0"])
-def test_an_id_of_something_else(text: str) -> None:
+def test_invalid_plan_id_is_refused(text: str) -> None:
     with pytest.raises(CommandRefused, match="the ID that dnslb plan prints") as refused:
         check_id(text)
     assert ("dnslbctl approve c0ffee01" in str(refused.value)) == (text == "c0ffee01")
 
 
-async def test_the_advice_is_what_helps(tmp_path: Path) -> None:
+async def test_advice_depends_on_the_state_of_the_daemon(tmp_path: Path) -> None:
     ours = net_changes([change_message(HELD)])
     same, other = (configured(tmp_path / "s", f"tcp://192.0.2.{i}:80") for i in (1, 2))
     async with running(tmp_path, picture(WWW, changes=(HELD,))) as daemon:
@@ -200,7 +200,7 @@ async def test_the_advice_is_what_helps(tmp_path: Path) -> None:
         assert "2 agents have not reported" in await why_different(same, ours, ())
 
 
-def test_where_others_check_the_running_dnslb_is_asked(
+def test_plan_comes_from_the_running_daemon_when_agents_are_remote(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """As where health agents of the Go program report to etcd."""

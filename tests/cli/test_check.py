@@ -59,7 +59,9 @@ def test_tutorial_example_has_no_warning(file: Path, capsys: Captured) -> None:
     assert captured.out.endswith("\n0 errors, 0 warnings\n")
 
 
-def test_a_file_alone_needs_no_flag(file: Path, capsys: Captured) -> None:
+def test_configuration_file_is_accepted_as_positional_argument(
+    file: Path, capsys: Captured
+) -> None:
     file.write_text(GOOD)
     assert run(["dnslb.toml", "-instance-id", "two", "--json"], {}) == 0
     assert json.loads(capsys.readouterr().out)["summary"]["instance_id"] == "two"
@@ -67,13 +69,13 @@ def test_a_file_alone_needs_no_flag(file: Path, capsys: Captured) -> None:
     assert "error: none.toml: cannot be read: No such file" in capsys.readouterr().err
 
 
-def test_it_opens_nothing(file: Path, tmp_path: Path) -> None:
+def test_check_creates_no_socket_or_state_directory(file: Path, tmp_path: Path) -> None:
     argv = ["-election=singleton", f"-control-socket={tmp_path}/s/x.sock"]
     assert run([*argv, f"-state-dir={tmp_path}/state"], {}) == 0
     assert list(tmp_path.iterdir()) == []
 
 
-def test_names_that_make_servers_refuse_a_zone(file: Path, capsys: Captured) -> None:
+def test_names_that_name_servers_would_reject_are_errors(file: Path, capsys: Captured) -> None:
     """The daemon runs with them, and leaves them out."""
     many = ", ".join(f'"none://198.51.100.{i}:80"' for i in range(101))
     text = GOOD.replace(
@@ -127,14 +129,16 @@ def test_each_endpoint_is_tried_once(file: Path, web: WebServers, capsys: Captur
     }
 
 
-def test_what_others_check_is_not_tried(file: Path, web: WebServers, capsys: Captured) -> None:
+def test_endpoints_are_not_probed_if_this_instance_is_not_an_agent(
+    file: Path, web: WebServers, capsys: Captured
+) -> None:
     dead = f"tcp://127.0.0.2:{web.port}"
     argv = configure(file, dead, more='agents = ["a", "b", "c"]\ninstance-identifier = "d"')
     assert main.run([*argv, "--json"], {}) == 0
     assert json.loads(capsys.readouterr().out)["endpoints"] is None
 
 
-def test_of_many_endpoints_some_are_tried(
+def test_only_a_sample_of_many_endpoints_is_probed(
     file: Path, web: WebServers, capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(endpoint_trial, "ENDPOINTS_MAX", 20)
@@ -147,7 +151,7 @@ def test_of_many_endpoints_some_are_tried(
     assert "warning: 7 more endpoints failed the health check" in shown.err
 
 
-def test_a_silent_endpoint_costs_a_bounded_time(
+def test_probe_of_an_unresponsive_endpoint_times_out(
     file: Path, capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It takes the connection, and says nothing."""

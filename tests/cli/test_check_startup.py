@@ -36,7 +36,7 @@ Problems = Callable[..., list[str]]
 
 
 @pytest.mark.parametrize("below", ["file", "file/state/one", "link"])
-def test_a_state_directory_that_cannot_be_made(
+def test_uncreatable_state_directory_is_an_error(
     problems: Problems, tmp_path: Path, below: str
 ) -> None:
     (tmp_path / "file").touch()
@@ -54,7 +54,9 @@ def test_a_state_directory_that_cannot_be_made(
         (["-provider=file", "-file-dir=.", "-file-reload-command='"], "--file-reload-command: "),
     ],
 )
-def test_what_cannot_be_had(problems: Problems, argv: list[str], told: str) -> None:
+def test_unavailable_startup_resource_is_an_error(
+    problems: Problems, argv: list[str], told: str
+) -> None:
     (problem,) = problems(*argv)
     assert problem.startswith(f"error: {told}")
 
@@ -68,7 +70,7 @@ def test_what_cannot_be_had(problems: Problems, argv: list[str], told: str) -> N
         ["-provider=file", "-file-dir=.", "-verify-servers=127.0.0.1"],
     ],
 )
-def test_providers_that_can_be_made(
+def test_valid_provider_settings_pass(
     problems: Problems, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, argv: list[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -77,7 +79,9 @@ def test_providers_that_can_be_made(
     assert problems("-owner-id=o", *argv) == []
 
 
-def test_certificates_that_do_not_fit(problems: Problems, tmp_path: Path) -> None:
+def test_mismatched_key_or_wrong_certificate_role_is_an_error(
+    problems: Problems, tmp_path: Path
+) -> None:
     authority = Authority.make(tmp_path / "pki")
     one, other = authority.issue("one", "localhost"), authority.issue("other", "localhost")
     files = [f"-healthd-ca={one.ca}", f"-healthd-crt={one.cert}"]
@@ -96,7 +100,7 @@ def test_certificates_that_do_not_fit(problems: Problems, tmp_path: Path) -> Non
     assert "has no role; member was expected" in told
 
 
-def test_a_kubeconfig_without_a_context(problems: Problems, tmp_path: Path) -> None:
+def test_kubeconfig_without_a_context_is_an_error(problems: Problems, tmp_path: Path) -> None:
     (tmp_path / "kubeconfig").write_text(KUBECONFIG)
     argv = ["-election=k8s", "-k8s-lock-namespace=dns", f"-k8s-kubeconfig={tmp_path}/kubeconfig"]
     (told,) = problems(*argv)

@@ -68,7 +68,7 @@ def settings(path: Path) -> dict[str, Any]:
 # ------------------------------------------------------------------------------------ the files
 
 
-def test_a_file_has_all_that_its_host_needs(folder: Path, capsys: Captured) -> None:
+def test_host_file_contains_everything_its_host_needs(folder: Path, capsys: Captured) -> None:
     new()
     assert {path.name for path in folder.glob("*.dnslb")} == {"a.dnslb", "b.dnslb", "c.dnslb"}
     for path in (*folder.glob("*.dnslb"), folder / "pki/ca.key", folder / "pki/cluster.json"):
@@ -92,7 +92,7 @@ def test_a_file_has_all_that_its_host_needs(folder: Path, capsys: Captured) -> N
     assert members == {"a": "127.0.0.1:3648", "b": "127.0.0.2:9", "c": "192.0.2.3:3648"}
 
 
-def test_it_has_the_secrets_of_checks_and_variables(
+def test_host_file_includes_health_check_secrets_from_files_and_variables(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
     (folder / "token").write_text("t0ken")
@@ -120,7 +120,7 @@ headers = { X-Key = "env:INTERN_KEY" }
     assert {value.value for _, value in http.headers} == {"Bearer t0ken", "k3y"}
 
 
-def test_it_can_be_repeated(folder: Path, capsys: Captured) -> None:
+def test_join_is_idempotent(folder: Path, capsys: Captured) -> None:
     new()
     cluster("join", "a.dnslb", "-dir", "there")
     before = contents(folder)
@@ -130,7 +130,9 @@ def test_it_can_be_repeated(folder: Path, capsys: Captured) -> None:
     assert "already up to date" in capsys.readouterr().out
 
 
-def test_agents(folder: Path, capsys: Captured) -> None:
+def test_agents_get_host_files_and_are_listed_in_member_configuration(
+    folder: Path, capsys: Captured
+) -> None:
     new("-agent", "waw-1=127.0.0.9", "-agent", "ams-1")
     cluster("join", "a.dnslb", "-dir", "member")
     member = load_config(["-cfg", str(folder / "member/dnslb.toml")], {})
@@ -145,7 +147,9 @@ def test_agents(folder: Path, capsys: Captured) -> None:
     assert "add fra-9 to `agents`" in capsys.readouterr().out
 
 
-def test_one_more_host_and_new_certificates(folder: Path, capsys: Captured) -> None:
+def test_add_creates_a_host_file_and_renew_changes_only_certificates(
+    folder: Path, capsys: Captured
+) -> None:
     new()
     capsys.readouterr()
     cluster("add", "d=127.0.0.4")
@@ -188,7 +192,9 @@ def test_one_more_host_and_new_certificates(folder: Path, capsys: Captured) -> N
         ("join keys/tsig.key", "keys/tsig.key is truncated or not a host file"),
     ],
 )
-def test_wrong_input_is_one_sentence(folder: Path, words: str, told: str, capsys: Captured) -> None:
+def test_invalid_input_gives_one_error_and_changes_nothing(
+    folder: Path, words: str, told: str, capsys: Captured
+) -> None:
     before = contents(folder)
     cluster(*words.split(), code=1)
     captured = capsys.readouterr()
@@ -209,7 +215,9 @@ def test_wrong_input_is_one_sentence(folder: Path, words: str, told: str, capsys
         ("renew x", "unknown host 'x'; this cluster has a, b, c"),
     ],
 )
-def test_nothing_is_lost(folder: Path, words: str, told: str, capsys: Captured) -> None:
+def test_command_that_would_overwrite_existing_files_is_refused(
+    folder: Path, words: str, told: str, capsys: Captured
+) -> None:
     new()
     before = contents(folder)
     capsys.readouterr()
@@ -228,7 +236,7 @@ def test_nothing_is_lost(folder: Path, words: str, told: str, capsys: Captured) 
         ('agents = ["alone"]\n' + COMMON, "alone is not a member of this cluster"),
     ],
 )
-def test_a_wrong_configuration_is_found_at_once(
+def test_invalid_configuration_is_rejected_before_host_files_are_written(
     folder: Path, wrong: str, told: str, capsys: Captured
 ) -> None:
     (folder / "dnslb.toml").write_text(wrong)
@@ -238,7 +246,7 @@ def test_a_wrong_configuration_is_found_at_once(
     assert not list(folder.glob("*.dnslb"))
 
 
-def test_settings_of_tables_stay() -> None:
+def test_compose_overrides_top_level_keys_but_not_keys_in_tables() -> None:
     text = 'a = 1\nelection = "k8s"\n[octodns]\nelection = "theirs"\n'
     assert tomllib.loads(compose(text, {"election": "raft", "b": ["x"]})) == {
         "a": 1,
@@ -260,13 +268,13 @@ def refused(folder: Path, name: str, capsys: Captured) -> str:
     return capsys.readouterr().err
 
 
-def test_the_file_of_another_host(folder: Path, capsys: Captured) -> None:
+def test_join_refuses_the_file_of_another_host(folder: Path, capsys: Captured) -> None:
     new()
     said = refused(folder, "c.dnslb", capsys)
     assert "this host does not have the address 192.0.2.3: the host file is for c" in said
 
 
-def test_a_host_behind_nat(folder: Path, capsys: Captured) -> None:
+def test_host_behind_nat_joins_with_the_listen_option(folder: Path, capsys: Captured) -> None:
     new("-agent", "waw-1")
     assert "add --listen with its local address" in refused(folder, "c.dnslb", capsys)
     cluster("join", "c.dnslb", "-dir", "there", "-listen", "127.0.0.3")
@@ -282,7 +290,7 @@ def test_a_host_behind_nat(folder: Path, capsys: Captured) -> None:
 
 
 @pytest.mark.parametrize("what", ["members", "reports of agents"])
-def test_a_port_that_is_in_use(
+def test_join_refuses_a_port_that_is_in_use(
     folder: Path, what: str, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
@@ -298,7 +306,7 @@ def test_a_port_that_is_in_use(
 @pytest.mark.parametrize(
     ("wall", "told"), [(-7200.0, "this host's clock is wrong"), (900 * 86400.0, "expired at")]
 )
-def test_a_wrong_clock(
+def test_join_refuses_when_the_clock_is_wrong(
     folder: Path, monkeypatch: pytest.MonkeyPatch, wall: float, told: str, capsys: Captured
 ) -> None:
     new()
@@ -308,7 +316,7 @@ def test_a_wrong_clock(
 
 
 @pytest.mark.parametrize("how", ["half", "one letter", "open", "another release's"])
-def test_a_file_that_cannot_be_right(folder: Path, how: str, capsys: Captured) -> None:
+def test_join_refuses_a_corrupt_host_file(folder: Path, how: str, capsys: Captured) -> None:
     new()
     path = folder / "a.dnslb"
     data = path.read_bytes()
@@ -344,7 +352,9 @@ def member(folder: Path) -> Path:
     return folder / "there"
 
 
-def test_a_file_of_another_cluster(folder: Path, member: Path, capsys: Captured) -> None:
+def test_join_refuses_a_file_of_another_cluster(
+    folder: Path, member: Path, capsys: Captured
+) -> None:
     for name in "abc":
         (folder / f"{name}.dnslb").unlink()
     new("-dir", "other")
@@ -358,7 +368,9 @@ def test_a_file_of_another_cluster(folder: Path, member: Path, capsys: Captured)
     assert "move" not in said
 
 
-def test_a_member_with_a_directory_elsewhere(folder: Path, member: Path, capsys: Captured) -> None:
+def test_other_cluster_is_detected_with_a_relocated_state_directory(
+    folder: Path, member: Path, capsys: Captured
+) -> None:
     (member / "state").rename(folder / "elsewhere")
     path = member / "dnslb.toml"
     path.write_text(path.read_text().replace(f"{member}/state", f"{folder}/elsewhere"))
@@ -368,7 +380,7 @@ def test_a_member_with_a_directory_elsewhere(folder: Path, member: Path, capsys:
     assert "a is a member of a different cluster" in refused(folder, "a.dnslb", capsys)
 
 
-def test_the_configuration_of_a_member_stays(folder: Path, member: Path) -> None:
+def test_repeated_join_keeps_the_edited_configuration(folder: Path, member: Path) -> None:
     path = member / "dnslb.toml"
     path.write_text(path.read_text() + '"new.example.org" = ["http://10.0.0.83:80"]\n')
     before = contents(member)
@@ -376,7 +388,7 @@ def test_the_configuration_of_a_member_stays(folder: Path, member: Path) -> None
     assert contents(member) == before
 
 
-def test_a_member_that_lost_its_configuration_gets_it_again(folder: Path, member: Path) -> None:
+def test_repeated_join_restores_a_lost_configuration(folder: Path, member: Path) -> None:
     before = contents(member)
     for path in (member / "dnslb.toml", member / "secrets/raft.key"):
         path.unlink()
@@ -384,7 +396,7 @@ def test_a_member_that_lost_its_configuration_gets_it_again(folder: Path, member
     assert contents(member) == before
 
 
-def test_a_single_instance_that_runs(folder: Path, capsys: Captured) -> None:
+def test_join_refuses_while_a_single_instance_is_running(folder: Path, capsys: Captured) -> None:
     """Without systemd, join cannot stop it. Its state may be elsewhere."""
     new()
     (folder / "there").mkdir()
@@ -396,7 +408,7 @@ def test_a_single_instance_that_runs(folder: Path, capsys: Captured) -> None:
     directory.close()
 
 
-def test_an_earlier_configuration_is_kept(folder: Path) -> None:
+def test_join_backs_up_an_existing_configuration(folder: Path) -> None:
     new()
     (folder / "there").mkdir()
     (folder / "there/dnslb.toml").write_text('owner-id = "mine"\n')

@@ -25,7 +25,9 @@ def read(*argv: str) -> tuple[Values, list[str], tuple[str, ...]]:
 @pytest.mark.parametrize(
     "argv", [("-port", "9"), ("--port", "9"), ("-port=9",), ("--port=9",), ("-port=1", "-port=9")]
 )
-def test_the_four_ways_to_give_a_value(argv: tuple[str, ...]) -> None:
+def test_value_is_accepted_with_one_or_two_dashes_and_space_or_equals(
+    argv: tuple[str, ...],
+) -> None:
     values, told, _ = read(*argv)
     assert values[Config.port] == 9
     assert told == []
@@ -37,25 +39,25 @@ def test_the_four_ways_to_give_a_value(argv: tuple[str, ...]) -> None:
     + [(f"-debug={word}", True) for word in ("1", "t", "T", "true", "TRUE", "True")]
     + [(f"-debug={word}", False) for word in ("0", "f", "F", "false", "FALSE", "False")],
 )
-def test_switches(argument: str, value: bool) -> None:
+def test_boolean_flags_do_not_consume_the_next_argument(argument: str, value: bool) -> None:
     values, told, _ = read(argument, "-port=9")
     assert values[Config.debug] is value
     assert values[Config.port] == 9
     assert told == []
 
 
-def test_a_value_behind_an_equals_sign_may_hold_others() -> None:
+def test_value_after_equals_sign_may_contain_equals_signs() -> None:
     values, _, _ = read("-lb=x.example=http://192.0.2.1:80/a=b")
     assert values[Config.lb] == ("x.example=http://192.0.2.1:80/a=b",)
 
 
-def test_what_is_repeated_adds_up() -> None:
+def test_repeated_list_flag_accumulates_values() -> None:
     values, told, warnings = read("-agent", "a", "-agent=b,c", "--agent", "d")
     assert values[Config.agents] == ("a", "b", "c", "d")
     assert (told, warnings) == ([], ())
 
 
-def test_what_is_given_twice_and_counts_once_is_warned_of() -> None:
+def test_repeated_single_value_flag_warns() -> None:
     _, _, warnings = read("-port=1", "-port=2")
     assert warnings == ("--port: given more than once; the last value is used",)
 
@@ -82,7 +84,7 @@ def test_what_is_given_twice_and_counts_once_is_warned_of() -> None:
         (("-Port=1",), "command line: unknown flag '-Port'; did you mean --port?"),
     ],
 )
-def test_mistakes_leave_the_rest_readable(argv: tuple[str, ...], told: str) -> None:
+def test_parsing_continues_after_an_invalid_argument(argv: tuple[str, ...], told: str) -> None:
     values, problems, _ = read(*argv, "-listen=127.0.0.9")
     assert problems == [told]
     assert values[Config.listen] == "127.0.0.9"
@@ -129,7 +131,7 @@ GOOD: list[tuple[str, str, object]] = [
 
 
 @pytest.mark.parametrize(("name", "text", "value"), GOOD)
-def test_good_values(name: str, text: str, value: object) -> None:
+def test_valid_values_are_parsed(name: str, text: str, value: object) -> None:
     values, told, _ = read(f"-{name}", text)
     assert values[FLAGS_BY_NAME[name]] == value
     assert told == []
@@ -200,12 +202,12 @@ def test_a_password_in_a_url_is_not_shown() -> None:
         ]
 
 
-def test_a_long_value_is_shown_in_part() -> None:
+def test_long_value_is_truncated_in_the_error() -> None:
     _, told, _ = read("-port", "x" * 10_000)
     assert len(told[0]) < 200
 
 
-def test_a_list_has_an_end() -> None:
+def test_list_with_more_than_1000_entries_is_rejected() -> None:
     _, told, _ = read("-agent", ",".join(f"a{i}" for i in range(1001)))
     assert told == ["--agent: has more than 1000 entries"]
 
@@ -220,7 +222,7 @@ def test_every_flag_has_a_variable_and_a_key_of_its_own() -> None:
         assert flag.belongs_to is None or flag.belongs_to[0] in FLAGS_BY_NAME
 
 
-def test_a_pod_of_the_go_program_s_chart_starts_with_what_the_guide_adds() -> None:
+def test_go_helm_chart_arguments_load_with_the_migration_guide_flags() -> None:
     """Its probe asks the pod's own address at port 8080."""
     added = ("--listen 0.0.0.0", "--election k8s", "--owner-id")
     guide = (ROOT / "docs/migrating-from-go.md").read_text()
@@ -246,18 +248,18 @@ def test_a_pod_of_the_go_program_s_chart_starts_with_what_the_guide_adds() -> No
     assert (config.kubernetes.lock_namespace, config.kubernetes.lock_name) == ("dns", "dnslb")
 
 
-def test_in_a_pod_it_says_that_arguments_are_not_passed_on() -> None:
+def test_error_in_a_pod_warns_that_kubectl_exec_does_not_inherit_arguments() -> None:
     for environ, warned in (({}, False), ({IN_A_POD: "10.0.0.1"}, True)):
         with pytest.raises(ConfigProblems) as raised:
             load_config(["-lb=x.example=http://192.0.2.1:80"], environ)
         assert any("kubectl exec" in warning for warning in raised.value.warnings) is warned
 
 
-def test_blanks_around_a_value_are_no_part_of_it(loader: Loader) -> None:
+def test_whitespace_around_values_is_stripped(loader: Loader) -> None:
     config = loader.load('agents = ["one "]', environ={"PORT": "8081\r", "OWNER_ID": " us\n"})
     assert (config.port, config.owner_id, config.agents) == (8081, "us", ("one",))
 
 
-def test_a_dash_from_a_web_page_is_named(loader: Loader) -> None:
+def test_pasted_en_dash_is_named_in_the_error(loader: Loader) -> None:
     (problem,) = loader.problems(argv=[*MINIMAL, "\u2013port=80"])
     assert "the text contains an en dash (U+2013), probably from copy and paste" in problem

@@ -47,12 +47,14 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ('"exec://192.0.2.1/bin/x \\u0007 y"', "a command has at most 1024 characters"),
     ],
 )
-def test_a_mistake_has_one_sentence(loader: Loader, endpoint: str, sentence: str) -> None:
+def test_invalid_exec_endpoint_gives_one_error(
+    loader: Loader, endpoint: str, sentence: str
+) -> None:
     (problem,) = loader.problems(lb_of(endpoint))
     assert problem.startswith(f"{PLACE}{sentence}")
 
 
-def test_what_will_not_work_is_told(loader: Loader) -> None:
+def test_exec_check_that_cannot_run_gives_a_warning(loader: Loader) -> None:
     toml = lb_of('"exec://192.0.2.1/none/check", "exec://192.0.2.1/etc/passwd"')
     told = loader.warnings(toml, argv=[*MINIMAL, "-agent", "one", "-agent", "a", "-agent", "b"])
     for sentence in (
@@ -65,7 +67,7 @@ def test_what_will_not_work_is_told(loader: Loader) -> None:
 
 
 @pytest.mark.parametrize("port", ["", ":25"])
-def test_a_command_for_all_addresses_of_a_name(loader: Loader, port: str) -> None:
+def test_exec_endpoint_with_host_name_becomes_a_discovery_source(loader: Loader, port: str) -> None:
     toml = lb_of(f'"exec://mail.example.org{port}/bin/true {{host}} -f a@example.org"')
     (lb,) = loader.load(toml).loadbalancers
     (pattern,) = lb.configured
@@ -73,7 +75,7 @@ def test_a_command_for_all_addresses_of_a_name(loader: Loader, port: str) -> Non
     assert pattern.monitor.path == "/bin/true {host} -f a@example.org"
 
 
-def test_exit_codes_are_those_of_commands(loader: Loader) -> None:
+def test_dead_codes_apply_only_to_exec_checks(loader: Loader) -> None:
     toml = """[lb."a.example"]
     endpoints = ["exec://192.0.2.1/bin/true", "tcp://192.0.2.2:80", "http://192.0.2.3"]
     dead-codes = [1, 3]

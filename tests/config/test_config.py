@@ -20,7 +20,7 @@ from tests.config.loading import MINIMAL, Loader
 MISTAKES = Path(__file__).with_name("mistakes")
 
 
-def test_all_mistakes_are_told_at_once_each_with_its_place(loader: Loader) -> None:
+def test_all_errors_are_reported_at_once_with_their_locations(loader: Loader) -> None:
     argv = ["-prot", "5", "--listen=1.2.3", "extra"]
     told = loader.problems((MISTAKES / "dnslb.toml").read_text(), argv)
     assert told == (MISTAKES / "told.txt").read_text().splitlines()
@@ -41,9 +41,7 @@ def test_all_mistakes_are_told_at_once_each_with_its_place(loader: Loader) -> No
         ("owner-id = 2024", "write it in quotation marks"),
     ],
 )
-def test_habits_of_other_formats_are_told_what_toml_wants(
-    loader: Loader, toml: str, advice: str
-) -> None:
+def test_syntax_of_other_formats_gets_toml_advice(loader: Loader, toml: str, advice: str) -> None:
     (problem,) = loader.problems(toml)
     assert problem.endswith(f"; {advice}")
     assert "hunter2" not in problem
@@ -52,7 +50,7 @@ def test_habits_of_other_formats_are_told_what_toml_wants(
 @pytest.mark.parametrize(
     "table", ["[lb]", '[lb."www.example.org"]', "[guard]", "[octodns]\nport = 53"]
 )
-def test_a_setting_below_a_table_is_told_where_it_belongs(loader: Loader, table: str) -> None:
+def test_top_level_key_inside_a_table_gets_advice_to_move_it(loader: Loader, table: str) -> None:
     endpoints = 'endpoints = ["http://192.0.2.1:80"]\n' if "www" in table else ""
     problems = loader.problems(f'{table}\n{endpoints}owner-id = "one"\n')
     assert [problem.partition("owner-id: ")[2] for problem in problems] == [
@@ -60,7 +58,7 @@ def test_a_setting_below_a_table_is_told_where_it_belongs(loader: Loader, table:
     ]
 
 
-def test_a_list_below_the_load_balancers_is_none_of_them(loader: Loader) -> None:
+def test_top_level_list_under_lb_is_not_taken_for_a_load_balancer(loader: Loader) -> None:
     problems = loader.problems('[lb]\netcd = ["http://10.0.0.1:2379"]\n')
     assert (
         "dnslb.toml:2: lb.etcd: is a top-level key; move it above the first [table] header"
@@ -68,14 +66,14 @@ def test_a_list_below_the_load_balancers_is_none_of_them(loader: Loader) -> None
     )
 
 
-def test_problems_are_an_error_of_the_tree(loader: Loader) -> None:
+def test_config_problems_are_raised_as_one_config_error(loader: Loader) -> None:
     with pytest.raises(ConfigError) as raised:
         loader.load(argv=["-port", "x", "-listen", "y z"])
     assert isinstance(raised.value, ConfigProblems)
     assert str(raised.value).count("\n") == 2
 
 
-def test_the_first_of_very_many_mistakes(loader: Loader) -> None:
+def test_number_of_reported_errors_is_capped(loader: Loader) -> None:
     toml = "\n".join(f"x{i} = 1" for i in range(PROBLEMS_MAX + 7))
     told = loader.problems(toml)
     assert told[0] == "dnslb.toml:1: x0: unknown key"
@@ -83,7 +81,7 @@ def test_the_first_of_very_many_mistakes(loader: Loader) -> None:
     assert told[-1] == "7 more errors are not shown"
 
 
-def test_a_flag_goes_before_the_environment_and_that_before_the_file(loader: Loader) -> None:
+def test_flag_overrides_environment_which_overrides_file(loader: Loader) -> None:
     toml = 'port = 1\nlisten = "127.0.0.2"\ndrift = "hold"\n'
     environ = {"PORT": "2", "LISTEN": "127.0.0.3"}
     config = loader.load(toml, [*MINIMAL, "-port", "3"], environ)
@@ -91,7 +89,7 @@ def test_a_flag_goes_before_the_environment_and_that_before_the_file(loader: Loa
     assert config.source == loader.file
 
 
-def test_the_environment_names_the_file_and_what_is_empty_there_is_not_given(
+def test_cfg_variable_selects_the_file_and_empty_variables_are_ignored(
     loader: Loader,
 ) -> None:
     loader.file.write_text('election = "singleton"\ninstance-identifier = "two"\n')
@@ -99,13 +97,13 @@ def test_the_environment_names_the_file_and_what_is_empty_there_is_not_given(
     assert (config.instance_id, config.port, config.port_given) == ("two", 8080, False)
 
 
-def test_a_mistake_in_the_file_is_told_though_a_flag_goes_before_it(loader: Loader) -> None:
+def test_invalid_file_value_is_reported_even_if_a_flag_overrides_it(loader: Loader) -> None:
     assert loader.problems("port = -1", [*MINIMAL, "-port", "3"]) == [
         "dnslb.toml:1: port: expected a whole number from 0 to 65535, found -1"
     ]
 
 
-def test_a_mistake_in_the_environment_is_not_told_when_a_flag_goes_before_it(
+def test_invalid_environment_value_is_ignored_if_a_flag_overrides_it(
     loader: Loader,
 ) -> None:
     """Other programs set variables of such names too."""
@@ -119,7 +117,7 @@ def test_a_mistake_in_the_environment_is_not_told_when_a_flag_goes_before_it(
     ]
 
 
-def test_lists_in_the_environment(loader: Loader) -> None:
+def test_list_values_are_parsed_from_the_environment(loader: Loader) -> None:
     environ = {
         "AGENT": "a, b,c",
         "LB": "x.example=http://192.0.2.1:80,tcp://192.0.2.2:1; y.example=none://192.0.2.3:9",
@@ -129,7 +127,7 @@ def test_lists_in_the_environment(loader: Loader) -> None:
     assert [lb.name for lb in config.loadbalancers] == ["x.example", "y.example"]
 
 
-def test_defaults(loader: Loader) -> None:
+def test_minimal_configuration_has_the_expected_defaults(loader: Loader) -> None:
     config = loader.load()
     assert config.agents == ("one",)
     assert config.local_agent == "one"
@@ -144,7 +142,7 @@ def test_defaults(loader: Loader) -> None:
     assert not any((config.dry_run, config.debug, config.json_logging, config.dump_http))
 
 
-def test_the_instance_is_the_host_when_nobody_names_it(
+def test_instance_id_defaults_to_the_host_name(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(socket, "gethostname", lambda: "fra-1.example.org")
@@ -155,13 +153,13 @@ def test_the_instance_is_the_host_when_nobody_names_it(
     ]
 
 
-def test_a_given_port_is_known_as_given(loader: Loader) -> None:
+def test_explicit_port_sets_port_given(loader: Loader) -> None:
     assert loader.load(argv=[*MINIMAL, "-port", "8080"]).port_given
     assert loader.load("port = 8080").port_given
     assert loader.load(environ={"PORT": "8080"}).port_given
 
 
-def test_settings_for_the_controller(loader: Loader) -> None:
+def test_config_converts_to_controller_settings(loader: Loader) -> None:
     toml = """
         agents = ["one", "two", "three"]
         report-max-age = 60
@@ -215,7 +213,7 @@ OCTODNS = (
         (OCTODNS, {'"a"': '"b"'}, False),
     ],
 )
-def test_what_makes_another_place(
+def test_write_destination_changes_only_with_relevant_settings(
     loader: Loader, tmp_path: Path, toml: str, now: dict[str, str], same: bool
 ) -> None:
     paths = {name: tmp_path / name for name in ("a", "b")}
@@ -243,18 +241,18 @@ def test_what_makes_another_place(
     assert (place(toml) == place(changed)) == same
 
 
-def test_nothing_is_ours_where_nothing_is_written(loader: Loader) -> None:
+def test_write_destination_is_empty_without_a_provider(loader: Loader) -> None:
     assert loader.load("").place == ""
 
 
-def test_no_prober_where_this_instance_is_no_agent(loader: Loader) -> None:
+def test_no_local_agent_if_the_instance_is_not_in_agents(loader: Loader) -> None:
     config = loader.load('agents = ["a", "b", "c"]')
     assert config.local_agent is None
     settings = config.to_settings()
     assert (settings.local_agent, settings.unlisted) == (None, config.instance_id)
 
 
-def test_raft_takes_its_voters_for_agents(loader: Loader, tmp_path: Path) -> None:
+def test_raft_voters_are_the_default_agents(loader: Loader, tmp_path: Path) -> None:
     argv = ["-election=raft", "-instance-id=a", "-raft-address=localhost:3648"]
     config = loader.load(argv=[*argv, f"-raft-dir={tmp_path}", "-raft-bootstrap"])
     assert config.agents == ()
@@ -305,7 +303,7 @@ def test_each_part_gets_its_own_settings(loader: Loader, tmp_path: Path) -> None
     assert "geheim" not in repr(config)
 
 
-def test_host_names_beyond_ascii_are_those_that_dns_has(loader: Loader) -> None:
+def test_international_host_names_are_converted_to_punycode(loader: Loader) -> None:
     config = loader.load('verify-servers = ["ns.straße.example", "straße.example:54"]')
     assert config.verify.servers == (
         Address("ns.xn--strae-oqa.example", 53),
@@ -325,7 +323,7 @@ def test_host_names_beyond_ascii_are_those_that_dns_has(loader: Loader) -> None:
     assert "Joiner U+200D not allowed" in problem
 
 
-def test_settings_of_an_octodns_provider(loader: Loader) -> None:
+def test_octodns_settings_are_loaded_and_hidden_from_repr(loader: Loader) -> None:
     toml = """
         provider = "octodns"
         owner-id = "o"
@@ -346,7 +344,7 @@ def test_settings_of_an_octodns_provider(loader: Loader) -> None:
     assert "192.0.2.53" not in repr(config)
 
 
-def test_what_the_octodns_table_says_to_dnslb_itself(loader: Loader) -> None:
+def test_dnslb_keys_in_octodns_table_are_separated_from_provider_settings(loader: Loader) -> None:
     toml = 'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n[octodns]\ntoken = "t"\n'
     config = loader.load(toml)
     assert config.octodns is not None
@@ -368,7 +366,7 @@ def test_what_the_octodns_table_says_to_dnslb_itself(loader: Loader) -> None:
     ]
 
 
-def test_what_octodns_writes_differently_is_warned_of(loader: Loader) -> None:
+def test_octodns_env_syntax_and_world_readable_secret_give_warnings(loader: Loader) -> None:
     toml = (
         'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n'
         f'[octodns]\na = "env/AWS_KEY"\nb = "file:{loader.directory}/open"'
@@ -383,7 +381,7 @@ def test_what_octodns_writes_differently_is_warned_of(loader: Loader) -> None:
     assert any("octodns.b: secret file is world-readable:" in text for text in warnings)
 
 
-def test_the_octodns_table_is_checked_without_showing_it(loader: Loader) -> None:
+def test_octodns_table_errors_do_not_show_values(loader: Loader) -> None:
     toml = '[octodns]\na = "env:NOT_SET"\nb = 2020-01-01\nc = {d = "file:/nonexistent/x"}\n'
     told = loader.problems(toml + "e = " + "[" * 9 + "]" * 9)
     assert told == [
@@ -397,7 +395,7 @@ def test_the_octodns_table_is_checked_without_showing_it(loader: Loader) -> None
     ]
 
 
-def test_tables_that_are_none(loader: Loader) -> None:
+def test_non_table_value_for_a_table_key_is_rejected(loader: Loader) -> None:
     assert loader.problems("lb = 1\nguard = []\noctodns = true") == [
         "dnslb.toml:1: lb: expected a table [lb], found 1",
         "dnslb.toml:2: guard: expected a table [guard], found a list",
@@ -405,7 +403,7 @@ def test_tables_that_are_none(loader: Loader) -> None:
     ]
 
 
-def test_zone_files_are_named_in_a_table(loader: Loader) -> None:
+def test_file_zones_maps_zones_to_paths(loader: Loader) -> None:
     table = 'file-zones = { "example.org" = "/etc/x", www.example.net = "y" }'
     config = loader.load(f'provider = "file"\nfile-dir = "{loader.directory}"\n{table}')
     assert config.file is not None
@@ -426,7 +424,7 @@ def test_verification_can_be_switched_off(loader: Loader) -> None:
     ]
 
 
-def test_changes_are_verified_where_it_is_known_whom_to_ask(loader: Loader) -> None:
+def test_verification_needs_a_verifiable_provider_or_explicit_servers(loader: Loader) -> None:
     config = loader.load("")
     assert config.unverified(Capabilities(verifiable=True)) is None
     assert "set --verify-servers" in str(config.unverified(Capabilities()))
@@ -435,30 +433,32 @@ def test_changes_are_verified_where_it_is_known_whom_to_ask(loader: Loader) -> N
 
 
 class TestFile:
-    def test_missing(self, loader: Loader) -> None:
+    def test_missing_file_is_reported(self, loader: Loader) -> None:
         assert loader.problems(argv=["-cfg", str(loader.file)]) == [
             "dnslb.toml: cannot be read: No such file or directory"
         ]
 
-    def test_a_directory(self, loader: Loader) -> None:
+    def test_directory_as_file_is_reported_with_other_errors(self, loader: Loader) -> None:
         loader.file.mkdir()
         assert loader.problems(argv=["-cfg", str(loader.file), "-port", "x"]) == [
             "dnslb.toml: cannot be read: Is a directory",
             "--port: expected a whole number from 0 to 65535, found 'x'",
         ]
 
-    def test_too_large(self, loader: Loader) -> None:
+    def test_file_over_4_mib_is_rejected(self, loader: Loader) -> None:
         assert loader.problems("#" * (4 * 1024 * 1024)) == []
         assert loader.problems("#" * (4 * 1024 * 1024 + 1)) == ["dnslb.toml: is larger than 4 MiB"]
 
-    def test_no_text(self, loader: Loader) -> None:
+    def test_invalid_utf_8_is_reported_with_its_line(self, loader: Loader) -> None:
         loader.file.write_bytes(b"# one\n# two \xff")
         assert loader.problems(argv=["-cfg", str(loader.file)]) == [
             "dnslb.toml:2: invalid UTF-8; save the file as UTF-8"
         ]
 
     @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-    def test_as_windows_saves_it(self, loader: Loader, encoding: str) -> None:
+    def test_windows_encodings_and_line_endings_are_accepted(
+        self, loader: Loader, encoding: str
+    ) -> None:
         loader.file.write_bytes("port = 1234\r\nx = 1\r\n".encode(encoding))
         argv = ["-cfg", str(loader.file), *MINIMAL]
         assert loader.problems(argv=argv) == ["dnslb.toml:2: x: unknown key"]
@@ -482,30 +482,30 @@ class TestFile:
             ("a = " + "[" * 5000, "dnslb.toml: invalid TOML: lists or tables are nested"),
         ],
     )
-    def test_no_toml(self, loader: Loader, toml: str, told: str) -> None:
+    def test_invalid_toml_gives_one_error(self, loader: Loader, toml: str, told: str) -> None:
         (problem,) = loader.problems(toml)
         assert problem.startswith(told)
 
-    def test_what_a_web_page_made_of_a_character_is_named(self, loader: Loader) -> None:
+    def test_pasted_unicode_character_is_named_in_the_error(self, loader: Loader) -> None:
         (problem,) = loader.problems("a =\u00a01\n")
         assert "; the text contains a no-break space (U+00A0)" in problem
         (problem,) = loader.problems("a = 1\nb = \u201cx\u201d\n")
         assert "; the text contains a left double quotation mark (U+201C)" in problem
 
-    def test_a_file_of_the_go_program_is_known(self, loader: Loader) -> None:
+    def test_yaml_file_error_suggests_config_convert(self, loader: Loader) -> None:
         loader.file = loader.file.with_suffix(".yaml")
         (problem,) = loader.problems("port: 8080\n")
         assert problem.startswith("dnslb.yaml:1: invalid TOML: ")
         assert problem.endswith("run: dnslb config convert dnslb.yaml")
 
-    def test_a_number_beyond_all_measure(self, loader: Loader) -> None:
+    def test_huge_number_is_not_echoed_in_the_error(self, loader: Loader) -> None:
         digits = "0x" + "f" * 5000
         told = loader.problems(f"port = {digits}\nreport-max-age = {digits}\n")
         assert [problem.rpartition(", ")[2] for problem in told] == [
             "found a number with very many digits"
         ] * 2
 
-    def test_a_key_of_another_table_is_told_its_place(self, loader: Loader) -> None:
+    def test_key_in_the_wrong_table_gets_advice_where_it_belongs(self, loader: Loader) -> None:
         toml = """
             down-after = 5
             window = 60
@@ -524,7 +524,7 @@ class TestFile:
             "this key belongs in [notify]",
         ]
 
-    def test_a_file_names_no_other(self, loader: Loader) -> None:
+    def test_flag_names_used_as_file_keys_are_rejected_with_a_hint(self, loader: Loader) -> None:
         assert loader.problems('cfg = "x"\ninstance-id = "y"\nagent = ["z"]') == [
             "dnslb.toml:1: cfg: a configuration file cannot include another file",
             "dnslb.toml:2: instance-id: unknown key; did you mean instance-identifier?",

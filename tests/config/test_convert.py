@@ -42,7 +42,9 @@ def values(text: str, owner_id: str | None = None) -> dict[str, Any]:
 # ------------------------------------------------------------------------------ what comes out
 
 
-def test_a_whole_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured) -> None:
+def test_converted_file_and_warnings_match_the_golden_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+) -> None:
     """Write it anew with WRITE_GOLDEN=1, and read its diff."""
     monkeypatch.chdir(GOLDEN)
     assert run(["config", "convert", "dnslb.yaml"]) == 0
@@ -127,7 +129,7 @@ ROUND_TRIPS = [
 
 
 @pytest.mark.parametrize(("election", "provider", "lists", "general"), ROUND_TRIPS)
-def test_check_takes_what_is_written(
+def test_converted_file_passes_dnslb_check(
     tmp_path: Path,
     capsys: Captured,
     monkeypatch: pytest.MonkeyPatch,
@@ -184,7 +186,7 @@ def check_parts(config: Config, election: str, provider: str) -> None:
         assert config.raft.bootstrap is (election == "raft")
 
 
-def test_what_is_not_in_the_file_has_its_changed_default_named() -> None:
+def test_changed_defaults_are_written_as_comments() -> None:
     toml = converted("agents: [a]\n").toml
     for line in (
         '# listen = "0.0.0.0"',
@@ -197,12 +199,12 @@ def test_what_is_not_in_the_file_has_its_changed_default_named() -> None:
         assert line in toml.splitlines()
 
 
-def test_a_name_is_shown_how_to_keep_its_ttl() -> None:
+def test_commented_example_shows_how_to_keep_the_old_ttl() -> None:
     toml = converted("port: 1\n").toml.replace('# "www', '"www')
     assert tomllib.loads(toml)["lb"]["www.example.org"]["ttl"] == 300
 
 
-def test_an_instance_with_an_agents_name_gets_another() -> None:
+def test_instance_id_that_equals_an_agent_name_is_renamed() -> None:
     """Or it would check by itself, and vote beside the healthagent of that name."""
     for agents in ("[a, fra-1]", "a fra-1", "fra-1"):
         done = converted(f"instance-identifier: fra-1 # here\nAgents: {agents}\n")
@@ -228,12 +230,12 @@ def test_an_instance_with_an_agents_name_gets_another() -> None:
         ((), "dnslb"),
     ],
 )
-def test_an_owner_is_made_of_the_names(names: tuple[str, ...], owner: str) -> None:
+def test_owner_id_is_derived_from_load_balancer_names(names: tuple[str, ...], owner: str) -> None:
     lb = json.dumps({name: ["http://192.0.2.1:80"] for name in names})
     assert values(f"lb: {lb}\n")["owner-id"] == owner
 
 
-def test_a_chosen_owner_is_taken() -> None:
+def test_explicit_owner_id_is_used() -> None:
     assert values("dnsProvider: autodns\n", "mine")["owner-id"] == "mine"
     # Nothing is published there, so nothing is owned.
     assert "owner-id" not in values("dnsProvider: mock\n")
@@ -264,7 +266,7 @@ def test_flags_and_environment_of_the_go_program_need_no_conversion(tmp_path: Pa
 # --------------------------------------------------------------------------- nothing gets lost
 
 
-def test_comments_stay_with_what_they_are_about() -> None:
+def test_comments_stay_next_to_their_keys() -> None:
     toml = converted(
         "# top\nport: 1 # the port\nagents: # who\n  # first\n  - a # A\n  - b\n# last of agents\n"
         'dnsProvider: mock # not "live"\nlb: # names\n  # one\n  a.example.org: # A\n'
@@ -315,7 +317,9 @@ DOCUMENTS = st.one_of(
 
 
 @given(DOCUMENTS, st.booleans(), st.sampled_from(["", "# c\n", "\u2028"]))
-def test_whatever_is_read_is_written_or_refused(tree: object, flow: bool, before: str) -> None:
+def test_any_yaml_is_converted_or_rejected_with_a_printable_error(
+    tree: object, flow: bool, before: str
+) -> None:
     text = before + yaml.safe_dump(tree, default_flow_style=flow, allow_unicode=True)
     file = parse_yaml("f", text)
     if isinstance(file, Problem):
@@ -336,7 +340,7 @@ def test_whatever_is_read_is_written_or_refused(tree: object, flow: bool, before
         assert known or not shown.isalnum() or shown in done.toml
 
 
-def test_what_stands_without_quotes_is_taken_as_written_with_a_warning() -> None:
+def test_unquoted_numeric_value_is_kept_verbatim_with_a_warning() -> None:
     done = converted("autodns-password: 0123\nagents: [1, 2]\nautodns-username: 1.0\n")
     found = tomllib.loads(done.toml)
     assert (found["autodns-password"], found["autodns-username"]) == ("0123", "1.0")
@@ -348,7 +352,7 @@ def test_what_stands_without_quotes_is_taken_as_written_with_a_warning() -> None
     assert "0123" not in "".join(done.warnings)
 
 
-def test_a_mistyped_key_is_guessed() -> None:
+def test_misspelled_key_gets_a_suggestion() -> None:
     (warning,) = converted("autodns-pasword: x\n").warnings
     assert warning.endswith("did you mean autodns-password?")
 
@@ -356,7 +360,7 @@ def test_a_mistyped_key_is_guessed() -> None:
 # ------------------------------------------------------------------------------- the command
 
 
-def test_it_writes_for_the_owner_alone_and_over_nothing(tmp_path: Path, capsys: Captured) -> None:
+def test_output_file_is_private_and_never_overwritten(tmp_path: Path, capsys: Captured) -> None:
     source, target = tmp_path / "f.yaml", tmp_path / "f.toml"
     source.write_text("dnsProvider: autodns\n")
     old = os.umask(0)
@@ -374,7 +378,7 @@ def test_it_writes_for_the_owner_alone_and_over_nothing(tmp_path: Path, capsys: 
     assert "cannot be written: No such file" in capsys.readouterr().err
 
 
-def test_with_a_mistake_nothing_is_written(tmp_path: Path, capsys: Captured) -> None:
+def test_nothing_is_written_if_the_input_has_an_error(tmp_path: Path, capsys: Captured) -> None:
     source, target = tmp_path / "f.yaml", tmp_path / "f.toml"
     source.write_text("port: x\n")
     assert run(["config", "convert", str(source), "-o", str(target)]) == 1
@@ -397,12 +401,14 @@ def test_with_a_mistake_nothing_is_written(tmp_path: Path, capsys: Captured) -> 
         (("convert", "/"), "/: cannot be read: Is a directory"),
     ],
 )
-def test_a_wrong_call_is_told(words: tuple[str, ...], told: str, capsys: Captured) -> None:
+def test_invalid_usage_exits_with_an_error(
+    words: tuple[str, ...], told: str, capsys: Captured
+) -> None:
     assert run(["config", *words]) == 1
     assert told in capsys.readouterr().err
 
 
-def test_help() -> None:
+def test_help_prints_usage() -> None:
     with contextlib.redirect_stdout(io.StringIO()) as shown:
         assert run(["config", "convert", "--help"]) == 0
     assert "usage: dnslb config convert FILE.yaml" in shown.getvalue()

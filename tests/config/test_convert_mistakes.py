@@ -72,17 +72,17 @@ def mistakes(text: str) -> list[str]:
         ("- " * 5000 + "x", "dnslb.yaml:1: lists or mappings are nested more than 20 levels deep"),
     ],
 )
-def test_a_mistake_has_its_line(text: str, told: str) -> None:
+def test_error_includes_its_line_number(text: str, told: str) -> None:
     (mistake,) = mistakes(text)
     assert mistake.startswith(told)
 
 
-def test_what_a_web_page_made_of_a_blank_is_named() -> None:
+def test_pasted_no_break_space_is_named_in_the_error() -> None:
     (mistake,) = mistakes("a:\u00a01\nb: 2")
     assert "; the text contains a no-break space (U+00A0)" in mistake
 
 
-def test_all_mistakes_are_told_at_once() -> None:
+def test_all_errors_are_reported_at_once() -> None:
     found = mistakes("port: x\nlb:\n  a.org: [x, tcp://192.0.2.1:1, y]\n  b..: [z]\nelection: q\n")
     assert [mistake.split(": ")[0] for mistake in found] == [
         *("dnslb.yaml:1", "dnslb.yaml:3", "dnslb.yaml:3", "dnslb.yaml:4", "dnslb.yaml:5")
@@ -124,5 +124,5 @@ def test_a_large_file_is_not_read(tmp_path: Path, capsys: Captured) -> None:
         f"- {SECRET}",
     ],
 )
-def test_no_mistake_shows_a_secret(text: str) -> None:
+def test_errors_never_show_secrets(text: str) -> None:
     assert SECRET not in "".join(mistakes(text))

@@ -16,18 +16,20 @@ def test_an_election_must_be_given(loader: Loader) -> None:
     ]
 
 
-def test_a_wrong_election_is_told_once(loader: Loader) -> None:
+def test_invalid_election_gives_one_error(loader: Loader) -> None:
     assert loader.problems(argv=["-election=rafd"]) == [
         "--election: expected singleton, k8s or raft, found 'rafd'"
     ]
 
 
-def test_nothing_is_said_to_be_missing_when_the_file_could_not_be_read(loader: Loader) -> None:
+def test_unparsable_file_causes_no_missing_setting_errors(loader: Loader) -> None:
     assert loader.problems("provider = ") == ["dnslb.toml:1: invalid TOML: invalid value"]
 
 
 class TestAgents:
-    def test_required_with_a_receiver(self, loader: Loader, tmp_path: Path) -> None:
+    def test_agents_are_required_with_etcd_or_healthd_listener(
+        self, loader: Loader, tmp_path: Path
+    ) -> None:
         assert loader.problems(argv=[*MINIMAL, "-etcd=http://192.0.2.1:1"]) == [
             "--agent: required with --etcd (configuration key: agents)"
         ]
@@ -40,12 +42,12 @@ class TestAgents:
         ]
         assert loader.problems(argv=[*argv, "-agent=a,b,c"]) == []
 
-    def test_twice(self, loader: Loader) -> None:
+    def test_duplicate_agent_is_rejected(self, loader: Loader) -> None:
         assert loader.problems('agents = ["a", "b", "a"]') == [
             "dnslb.toml:1: agents: agent a is configured twice"
         ]
 
-    def test_too_many(self, loader: Loader) -> None:
+    def test_more_than_99_agents_are_rejected(self, loader: Loader) -> None:
         told = loader.problems(argv=[*MINIMAL, "-agent", ",".join(f"a{i}" for i in range(100))])
         assert told == ["--agent: more than 99 agents are configured"]
 
@@ -57,17 +59,19 @@ class TestAgents:
             ("one,b,c", []),
         ],
     )
-    def test_fewer_than_three(self, loader: Loader, agents: str, told: list[str]) -> None:
+    def test_fewer_than_three_agents_give_a_warning(
+        self, loader: Loader, agents: str, told: list[str]
+    ) -> None:
         warnings = loader.warnings(argv=[*MINIMAL, "-agent", agents])
         few = [warning for warning in warnings if "at least three" in warning]
         assert [warning.removesuffix(" to tolerate one faulty agent") for warning in few] == told
 
-    def test_votes_that_cannot_arrive(self, loader: Loader) -> None:
+    def test_remote_agents_without_a_vote_transport_give_a_warning(self, loader: Loader) -> None:
         told = "--agent: cannot receive votes from b, c, d and others: neither "
         warnings = loader.warnings(argv=[*MINIMAL, "-agent=one,b,c,d,e"])
         assert [w for w in warnings if w.startswith(told)]
 
-    def test_votes_that_can(self, loader: Loader) -> None:
+    def test_remote_agents_with_etcd_give_no_transport_warning(self, loader: Loader) -> None:
         argv = [*MINIMAL, "-agent=one,b,c", "-etcd=http://192.0.2.1:1"]
         assert not [w for w in loader.warnings(argv=argv) if "cannot receive votes" in w]
 
@@ -82,13 +86,17 @@ class TestProviders:
             ("octodns", ["owner-id", "octodns-class"]),
         ],
     )
-    def test_what_each_needs(self, loader: Loader, provider: str, missing: list[str]) -> None:
+    def test_required_settings_of_each_provider_are_enforced(
+        self, loader: Loader, provider: str, missing: list[str]
+    ) -> None:
         assert loader.problems(argv=[*MINIMAL, f"-provider={provider}"]) == [
             f"--{name}: required with provider {provider} (configuration key: {name})"
             for name in missing
         ]
 
-    def test_a_file_is_local_unless_it_is_shared(self, loader: Loader, tmp_path: Path) -> None:
+    def test_file_provider_in_a_cluster_requires_file_shared(
+        self, loader: Loader, tmp_path: Path
+    ) -> None:
         raft = ["-election=raft", "-raft-address=localhost:1", f"-raft-dir={tmp_path}"]
         argv = [*raft, "-provider=file", f"-file-dir={tmp_path}"]
         assert loader.problems(argv=argv) == [
@@ -102,13 +110,13 @@ class TestProviders:
         assert len(loader.problems(argv=k8s)) == 1
         assert loader.problems(argv=[*MINIMAL, *argv[3:]]) == []
 
-    def test_the_directory_must_be_there(self, loader: Loader, tmp_path: Path) -> None:
+    def test_file_dir_must_exist(self, loader: Loader, tmp_path: Path) -> None:
         argv = [*MINIMAL, "-provider=file", f"-file-dir={tmp_path}/zones"]
         assert loader.problems(argv=argv) == [
             "--file-dir: expected an existing directory, found 'zones'"
         ]
 
-    def test_what_has_no_effect_is_warned_of(self, loader: Loader) -> None:
+    def test_settings_without_effect_give_warnings(self, loader: Loader) -> None:
         warnings = loader.warnings('autodns-context = 5\nraft-profile = "wan"\n[octodns]\na = 1')
         assert warnings[-3:] == [
             "dnslb.toml:1: autodns-context: has no effect without --provider autodns",
@@ -116,7 +124,9 @@ class TestProviders:
             "dnslb.toml:3: octodns: has no effect without --provider octodns",
         ]
 
-    def test_a_receiver_s_files_alone_have_no_effect(self, loader: Loader, tmp_path: Path) -> None:
+    def test_healthd_files_without_listener_give_a_warning(
+        self, loader: Loader, tmp_path: Path
+    ) -> None:
         (tmp_path / "ca").touch()
         warnings = loader.warnings(argv=[*MINIMAL, f"-healthd-ca={tmp_path}/ca"])
         assert "--healthd-ca: has no effect without --healthd-listen" in warnings
@@ -137,7 +147,9 @@ class TestRaft:
         assert loader.problems(argv=self.raft(tmp_path, f"-raft-address={address}")) == []
 
     @pytest.mark.parametrize("address", ["10.0.0.1:1", "[2001:db8::1]:1", "node.example:1"])
-    def test_others_do(self, loader: Loader, tmp_path: Path, address: str) -> None:
+    def test_non_loopback_address_requires_tls(
+        self, loader: Loader, tmp_path: Path, address: str
+    ) -> None:
         argv = self.raft(tmp_path, f"-raft-address={address}")
         (problem,) = loader.problems(argv=argv)
         assert problem.startswith(
@@ -146,7 +158,7 @@ class TestRaft:
         assert loader.problems(argv=[*argv, "-raft-insecure"]) == []
         assert loader.problems(argv=[*argv, "-raft-listen=127.0.0.1:1"]) == []
 
-    def test_the_bound_address_counts(self, loader: Loader, tmp_path: Path) -> None:
+    def test_non_loopback_listen_address_requires_tls(self, loader: Loader, tmp_path: Path) -> None:
         argv = self.raft(tmp_path, "-raft-address=localhost:1", "-raft-listen=0.0.0.0:1")
         (problem,) = loader.problems(argv=argv)
         assert problem.startswith("--raft-listen: 0.0.0.0:1 is not a loopback address")
@@ -159,7 +171,7 @@ class TestRaft:
             ("LOCALHOST.:1", Address("localhost", 1)),
         ],
     )
-    def test_a_host_name_means_all_addresses(
+    def test_raft_address_with_host_name_binds_all_interfaces(
         self, loader: Loader, tmp_path: Path, address: str, bound: Address
     ) -> None:
         """/etc/hosts may map the member's own name to loopback."""
@@ -196,7 +208,7 @@ class TestRaft:
             ("a=localhost", "", "expected ID=HOST:PORT of a member"),
         ],
     )
-    def test_first_members(
+    def test_raft_first_members_are_validated(
         self, loader: Loader, tmp_path: Path, members: str, more: str, problem: str | None
     ) -> None:
         argv = self.raft(tmp_path, "-raft-address=localhost:1", f"-raft-first-members={members}")
@@ -230,14 +242,18 @@ class TestKubernetes:
             ),
         ],
     )
-    def test_times(self, loader: Loader, argv: list[str], told: str | None) -> None:
+    def test_lease_timing_settings_are_validated(
+        self, loader: Loader, argv: list[str], told: str | None
+    ) -> None:
         problems = loader.problems(argv=[*self.ARGV, *argv])
         assert len(problems) == (1 if told else 0)
         assert not told or problems[0].startswith(told)
 
 
 class TestFiles:
-    def test_the_receiver_needs_its_three(self, loader: Loader, tmp_path: Path) -> None:
+    def test_healthd_listener_requires_ca_certificate_and_key(
+        self, loader: Loader, tmp_path: Path
+    ) -> None:
         (tmp_path / "here").touch()
         argv = [*MINIMAL, "-agent=a", "-healthd-listen=[::]:443", f"-healthd-crt={tmp_path}"]
         assert loader.problems(argv=[*argv, f"-healthd-key={tmp_path}/gone"]) == [
@@ -251,7 +267,7 @@ class TestFiles:
             f"--healthd-key: {name!r} cannot be read: File name too long"
         )
 
-    def test_a_socket_path_has_its_limit(self, loader: Loader) -> None:
+    def test_socket_path_over_107_bytes_is_rejected(self, loader: Loader) -> None:
         assert loader.problems(argv=[*MINIMAL, f"-control-socket=/{'x' * 106}"]) == []
         assert loader.problems(argv=[*MINIMAL, f"-control-socket=/{'x' * 107}"]) == [
             "--control-socket: a Unix socket path must not exceed 107 bytes"
@@ -261,13 +277,15 @@ class TestFiles:
 class TestReportAge:
     LB = '[lb."x.example"]\nendpoints = ["tcp://192.0.2.1:1"]\ninterval = 40\ntimeout = 5\n'
 
-    def test_a_check_slower_than_its_report_lives(self, loader: Loader) -> None:
+    def test_report_max_age_not_above_slowest_check_gives_a_warning(self, loader: Loader) -> None:
         told = "--report-max-age: 45s is not longer than the slowest health check"
         assert [w for w in loader.warnings(self.LB) if w.startswith(told)]
         argv = [*MINIMAL, "-report-max-age=46"]
         assert not [w for w in loader.warnings(self.LB, argv) if "report-max-age" in w]
 
-    def test_agents_that_post_less_often_than_that(self, loader: Loader) -> None:
+    def test_report_max_age_not_above_agent_keep_alive_gives_a_warning(
+        self, loader: Loader
+    ) -> None:
         argv = [*MINIMAL, "-etcd=http://192.0.2.1:1", "-agent=a,b,c"]
         told = "--report-max-age: 30s is not longer than the agents' keep-alive interval (30s)"
         warnings = loader.warnings(argv=[*argv, "-report-max-age=30"])
@@ -282,14 +300,14 @@ def test_nothing_to_publish_is_a_warning(loader: Loader) -> None:
     ]
 
 
-def test_a_password_for_etcd_in_the_open_is_warned_of(loader: Loader) -> None:
+def test_etcd_password_over_plain_http_gives_a_warning(loader: Loader) -> None:
     argv = [*MINIMAL, "-agent=a,b,c", "-etcd-user=u", "-etcd-password=geheim"]
     urls = "-etcd=http://127.0.0.1:2379,https://192.0.2.1:2379,http://192.0.2.2:2379"
     told = [w for w in loader.warnings(argv=[*argv, urls]) if "unencrypted" in w]
     assert told == ["--etcd: http://192.0.2.2:2379 receives the password unencrypted; use https"]
 
 
-def test_relative_paths_are_told_in_one_warning_with_what_they_mean(
+def test_relative_paths_give_one_warning_with_their_absolute_paths(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Cron starts elsewhere: its state would be new and empty, and nobody would notice."""

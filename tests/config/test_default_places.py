@@ -24,12 +24,12 @@ def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_the_socket_goes_to_the_system_s_directory(system: Path) -> None:
+def test_socket_defaults_to_the_system_run_directory(system: Path) -> None:
     (system / "run").mkdir()
     assert default_control_socket("a", {}) == system / "run/dnslb/a.sock"
 
 
-def test_the_socket_goes_elsewhere_where_that_is_not_ours(system: Path) -> None:
+def test_socket_falls_back_if_the_system_directory_is_not_writable(system: Path) -> None:
     (system / "run" / "dnslb").mkdir(parents=True)
     (system / "run" / "dnslb").chmod(0o500)
     environ = {"XDG_RUNTIME_DIR": str(system), "TMPDIR": "/var/tmp"}
@@ -42,12 +42,12 @@ def test_the_socket_goes_elsewhere_where_that_is_not_ours(system: Path) -> None:
     assert default_control_socket("a", {}) == Path(f"/tmp/dnslb-{os.geteuid()}/a.sock")
 
 
-def test_the_state_goes_to_the_system_s_directory(system: Path) -> None:
+def test_state_defaults_to_the_system_lib_directory(system: Path) -> None:
     (system / "lib").mkdir()
     assert default_state_dir({"HOME": "/h"}) == system / "lib/dnslb"
 
 
-def test_the_state_goes_below_the_user_where_that_is_not_ours(system: Path) -> None:
+def test_state_falls_back_to_the_user_directory_if_lib_is_not_writable(system: Path) -> None:
     (system / "lib").mkdir(mode=0o500)
     assert default_state_dir({"XDG_STATE_HOME": "/s", "HOME": "/h"}) == Path("/s/dnslb")
     assert default_state_dir({"XDG_STATE_HOME": "s", "HOME": "/h"}) == Path("/h/.local/state/dnslb")

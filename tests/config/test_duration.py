@@ -23,7 +23,7 @@ from dnslb.errors import InvalidValue
         ("1m500ms", 60.5),
     ],
 )
-def test_durations(text: str, seconds: float) -> None:
+def test_valid_durations_are_parsed(text: str, seconds: float) -> None:
     assert parse_duration(text) == pytest.approx(seconds)
 
 
@@ -34,7 +34,7 @@ def test_durations(text: str, seconds: float) -> None:
         *("1_000", "\u0661", "1µs", "1,5s", "0x10", "1s" * 9, "9" * 13),
     ],
 )
-def test_what_is_no_duration(text: str) -> None:
+def test_invalid_duration_is_rejected(text: str) -> None:
     with pytest.raises(InvalidValue, match="expected a duration such as 30"):
         parse_duration(text)
 
@@ -56,11 +56,11 @@ def test_durations_are_written_short(seconds: float, text: str) -> None:
 @pytest.mark.parametrize(
     ("text", "share"), [("0%", 0), ("50%", 0.5), ("12.5%", 0.125), ("100%", 1)]
 )
-def test_shares(text: str, share: float) -> None:
+def test_valid_percentages_are_parsed(text: str, share: float) -> None:
     assert parse_share(text) == share
 
 
 @pytest.mark.parametrize("text", ["", "%", "50", "0.5", "101%", "-1%", "50 %", "nan%", "50%%"])
-def test_what_is_no_share(text: str) -> None:
+def test_invalid_percentage_is_rejected(text: str) -> None:
     with pytest.raises(InvalidValue, match="expected a percentage"):
         parse_share(text)

@@ -89,24 +89,24 @@ DOCUMENTS = st.dictionaries(TOML_KEYS, VALUES, max_size=8).map(
 
 
 @given(DOCUMENTS)
-def test_any_document(document: str) -> None:
+def test_any_toml_document_loads_or_gives_clean_errors(document: str) -> None:
     check_file(document.encode())
 
 
 @given(st.dictionaries(st.sampled_from(KEYS).map(toml_string), VALUES, max_size=6))
-def test_any_load_balancer(table: dict[str, str]) -> None:
+def test_any_load_balancer_table_loads_or_gives_clean_errors(table: dict[str, str]) -> None:
     below = "\n".join(f"{key} = {value}" for key, value in table.items())
     endpoints = "" if '"endpoints"' in below else 'endpoints = ["http://192.0.2.1:80"]\n'
     check_file(f'[lb."www.example.org"]\n{endpoints}{below}'.encode())
 
 
 @given(st.binary(max_size=60))
-def test_any_bytes(content: bytes) -> None:
+def test_any_file_bytes_load_or_give_clean_errors(content: bytes) -> None:
     check_file(content)
 
 
 @given(st.text("[]{}=\"'.,#\\ \nab1-", max_size=60))
-def test_anything_that_looks_like_toml(text: str) -> None:
+def test_any_toml_like_text_loads_or_gives_clean_errors(text: str) -> None:
     check_file(text.encode())
 
 
@@ -119,18 +119,18 @@ ARGUMENTS = st.one_of(
 
 
 @given(st.lists(ARGUMENTS, max_size=8))
-def test_any_arguments(argv: list[str]) -> None:
+def test_any_arguments_load_or_give_clean_errors(argv: list[str]) -> None:
     check(argv)
     check([*MINIMAL, *argv])
 
 
 @given(st.dictionaries(NAMES.map(lambda name: FLAGS_BY_NAME[name].variable), TEXTS, max_size=6))
-def test_any_environment(environ: dict[str, str]) -> None:
+def test_any_environment_loads_or_gives_clean_errors(environ: dict[str, str]) -> None:
     check(MINIMAL, environ)
 
 
 @given(TEXTS)
-def test_any_file_name(name: str) -> None:
+def test_any_file_name_loads_or_gives_clean_errors(name: str) -> None:
     check([*MINIMAL, f"-cfg={name}"])
 
 
@@ -141,7 +141,7 @@ HIDING = st.sampled_from(
 
 
 @given(HIDING, VALUES)
-def test_no_secret_is_told(hiding: tuple[Flag[object], str], value: str) -> None:
+def test_errors_never_show_secrets(hiding: tuple[Flag[object], str], value: str) -> None:
     flag, text = hiding
     check([*MINIMAL, f"-{flag.name}", text])
     check([*MINIMAL, f"-{flag.name}x={text}"])

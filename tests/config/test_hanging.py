@@ -40,21 +40,23 @@ def pipe(tmp_path: Path) -> Path:
         ),
     ],
 )
-def test_a_file_that_the_configuration_names(
+def test_hanging_referenced_file_is_reported_with_its_location(
     loader: Loader, pipe: Path, toml: str, place: str
 ) -> None:
     (told,) = [text for text in loader.problems(toml.format(pipe)) if HUNG in text]
     assert place in told
 
 
-def test_the_configuration_itself(pipe: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_hanging_configuration_file_is_reported(
+    pipe: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main.run(["-cfg", str(pipe), "-election=singleton", "--offline"], {}) == 1
     assert f"{pipe}: cannot be read: {HUNG}" in capsys.readouterr().err
     with pytest.raises(DnslbError, match=HUNG):
         convert.run(["convert", str(pipe)])
 
 
-def test_places_on_a_mount_that_hangs_cost_the_time_of_one(
+def test_many_hanging_paths_share_one_timeout(
     loader: Loader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def hang(path: Path) -> str | None:

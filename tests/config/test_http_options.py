@@ -91,7 +91,7 @@ def test_example_in_the_health_check_guide_loads(loader: Loader) -> None:
         ),
     ],
 )
-def test_a_mistake_has_one_sentence(loader: Loader, written: str, sentence: str) -> None:
+def test_invalid_http_option_gives_one_error(loader: Loader, written: str, sentence: str) -> None:
     (problem,) = loader.problems(f"{LB}{written}", environ=TOKEN)
     assert problem.replace("toml:1: ", "toml:3: ") == f"{PLACE}{sentence}"
 
@@ -105,7 +105,9 @@ def test_a_mistake_has_one_sentence(loader: Loader, written: str, sentence: str)
         ('token = "Token s3cret"', "Token s3cret"),
     ],
 )
-def test_a_login_is_a_header(loader: Loader, written: str, header: str) -> None:
+def test_credentials_become_a_secret_authorization_header(
+    loader: Loader, written: str, header: str
+) -> None:
     environ = {"PASSWORD": "café:1", "NAME": "kim"}
     config = loader.load(f'{LB}headers = {{ X = "y" }}\n{written}', environ=environ)
     monitor = config.loadbalancers[0].endpoints[0].monitor
@@ -136,7 +138,9 @@ def test_a_login_is_a_header(loader: Loader, written: str, header: str) -> None:
         ('token = "s3cret"\nheaders = { authorization = "env:TOKEN" }', "a header is listed twice"),
     ],
 )
-def test_half_a_login(loader: Loader, written: str, sentence: str) -> None:
+def test_incomplete_or_conflicting_credentials_are_rejected(
+    loader: Loader, written: str, sentence: str
+) -> None:
     [problem] = loader.problems(f"{LB}{written}", environ=TOKEN)
     assert problem.endswith(f': lb."www.example.org": {sentence}')
     [problem] = loader.problems(
@@ -146,7 +150,7 @@ def test_half_a_login(loader: Loader, written: str, sentence: str) -> None:
     assert problem == f"dnslb.toml:1: notify: {sentence}"
 
 
-def test_checks_with_different_passwords_are_different_and_those_with_one_are_one(
+def test_checks_are_shared_only_if_their_passwords_match(
     loader: Loader,
 ) -> None:
     table = (
@@ -158,7 +162,7 @@ def test_checks_with_different_passwords_are_different_and_those_with_one_are_on
     assert one.id != two.id
 
 
-def test_a_secret_that_everybody_can_read(loader: Loader) -> None:
+def test_world_readable_secret_file_gives_a_warning(loader: Loader) -> None:
     token = loader.directory / "token"
     token.write_text("Bearer 1234")
     for mode, is_open in ((0o644, True), (0o600, False)):
@@ -167,7 +171,7 @@ def test_a_secret_that_everybody_can_read(loader: Loader) -> None:
         assert any("is world-readable" in line for line in told) is is_open
 
 
-def test_it_means_nothing_to_other_checks(loader: Loader) -> None:
+def test_http_options_without_an_http_check_are_ignored_with_a_warning(loader: Loader) -> None:
     toml = LB.replace("https://192.0.2.1", "tcp://192.0.2.1:1") + 'headers = { A = "env:TOKEN" }'
     assert f"{PLACE}.headers: has no effect without an HTTP check" in loader.warnings(
         toml, environ=TOKEN
@@ -175,7 +179,7 @@ def test_it_means_nothing_to_other_checks(loader: Loader) -> None:
     assert loader.load(toml, environ=TOKEN).loadbalancers[0].endpoints[0].monitor.http is None
 
 
-def test_a_certificate_that_was_cut_off_is_told_and_the_others_count(loader: Loader) -> None:
+def test_truncated_ca_certificate_is_skipped_with_a_warning(loader: Loader) -> None:
     pem = trustme.CA().cert_pem.bytes().decode()
     file = loader.directory / "ca.pem"
     file.write_text(pem + pem[:100])

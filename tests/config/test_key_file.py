@@ -43,7 +43,7 @@ def test_the_key_is_read_with_the_configuration(loader: Loader, key_file: KeyFil
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_key_file_that_was_saved_on_windows(
+def test_key_file_with_windows_encoding_is_read(
     loader: Loader, key_file: KeyFile, encoding: str
 ) -> None:
     path = key_file("")
@@ -61,7 +61,7 @@ def test_a_key_file_that_was_saved_on_windows(
         (KEY.replace(SECRET, f"{SECRET}?"), "is not base64"),
     ],
 )
-def test_a_key_that_cannot_sign_is_told_with_its_line(
+def test_invalid_key_is_reported_with_its_configuration_line(
     loader: Loader, key_file: KeyFile, capsys: pytest.CaptureFixture[str], text: str, told: str
 ) -> None:
     (problem,) = loader.problems(BIND.format(key_file(text)))
@@ -74,12 +74,14 @@ def test_a_key_that_cannot_sign_is_told_with_its_line(
     assert SECRET not in shown + problem
 
 
-def test_a_missing_key_is_told_with_its_line(loader: Loader, tmp_path: Path) -> None:
+def test_missing_key_file_is_reported_with_its_configuration_line(
+    loader: Loader, tmp_path: Path
+) -> None:
     (problem,) = loader.problems(BIND.format(tmp_path / "none"))
     assert problem.startswith("dnslb.toml:4: bind-key-file: the key file none cannot be read: ")
 
 
-def test_a_key_for_all_to_read_is_a_warning(loader: Loader, key_file: KeyFile) -> None:
+def test_world_readable_key_file_gives_a_warning(loader: Loader, key_file: KeyFile) -> None:
     def warned(mode: int) -> list[str]:
         told = loader.warnings(BIND.format(key_file(KEY, mode)))
         return [text for text in told if "bind-key-file" in text]
@@ -90,7 +92,9 @@ def test_a_key_for_all_to_read_is_a_warning(loader: Loader, key_file: KeyFile) -
 
 
 @pytest.mark.parametrize("name", ["etcd-key", "healthd-key", "raft-key"])
-def test_so_is_any_private_key(loader: Loader, key_file: KeyFile, name: str) -> None:
+def test_world_readable_private_key_gives_a_warning(
+    loader: Loader, key_file: KeyFile, name: str
+) -> None:
     def told(mode: int) -> bool:
         try:
             warnings = loader.load(f'{name} = "{key_file("x", mode)}"').warnings
@@ -102,7 +106,7 @@ def test_so_is_any_private_key(loader: Loader, key_file: KeyFile, name: str) -> 
     assert not told(0o640)
 
 
-def test_a_password_for_all_to_read_is_a_warning(loader: Loader, key_file: KeyFile) -> None:
+def test_world_readable_password_gives_a_warning(loader: Loader, key_file: KeyFile) -> None:
     def warned(password: str, mode: int = 0o600) -> list[str]:
         loader.file.touch()
         loader.file.chmod(mode)

@@ -27,7 +27,7 @@ def endpoint(url: str, address: str | None = None, priority: int = 0) -> Endpoin
     return Endpoint(monitor, address or monitor.host, priority)
 
 
-def test_the_three_forms_mean_the_same(loader: Loader) -> None:
+def test_flag_list_and_table_forms_are_equivalent(loader: Loader) -> None:
     wanted = LoadBalancer(
         "www.example.org",
         (endpoint("http://192.0.2.1:80"), endpoint("tcp://[2001:db8::1]:443")),
@@ -44,7 +44,7 @@ def test_the_three_forms_mean_the_same(loader: Loader) -> None:
         assert config.loadbalancers == (wanted,)
 
 
-def test_an_address_alone_is_checked_as_visitors_use_the_name(loader: Loader) -> None:
+def test_plain_address_gets_an_auto_detected_check(loader: Loader) -> None:
     servers = [to_visit("www.example.org", one) for one in ("192.0.2.1", "2001:db8::1")]
     wanted = LoadBalancer(
         "www.example.org",
@@ -63,7 +63,7 @@ def test_an_address_alone_is_checked_as_visitors_use_the_name(loader: Loader) ->
         assert config.loadbalancers == (wanted,)
 
 
-def test_options_and_other_endpoints_beside_a_plain_address(loader: Loader) -> None:
+def test_plain_address_accepts_options_and_mixes_with_other_endpoints(loader: Loader) -> None:
     toml = (
         f'{LB}endpoints = [{{ address = "192.0.2.1", priority = 2 }}, "tcp://192.0.2.2:25"]\n'
         'interval = "5s"\nexpect = [200, 204]\nsite = "fra"\n'
@@ -89,12 +89,14 @@ def test_options_and_other_endpoints_beside_a_plain_address(loader: Loader) -> N
         ("postgresql://192.0.2.1:6432", "tcp://192.0.2.1:6432"),
     ],
 )
-def test_protocols_with_a_usual_port_are_tcp(loader: Loader, written: str, meant: str) -> None:
+def test_well_known_protocols_become_tcp_checks_on_their_default_port(
+    loader: Loader, written: str, meant: str
+) -> None:
     (lb,) = loader.load(f'{LB}endpoints = ["{written}"]').loadbalancers
     assert lb.endpoints == (endpoint(meant),)
 
 
-def test_a_host_name_and_other_places_stand_for_endpoints(loader: Loader) -> None:
+def test_host_names_files_and_srv_records_become_discovery_sources(loader: Loader) -> None:
     toml = (
         f'{LB}endpoints = ["https://LB.example", "http://lb.example:81", "tcp://192.0.2.9:1",'
         ' "exec://lb.example/bin/true {host}"]\n'
@@ -128,13 +130,15 @@ def test_a_host_name_and_other_places_stand_for_endpoints(loader: Loader) -> Non
         ("7", "found 7"),
     ],
 )
-def test_wrong_places_get_one_sentence(loader: Loader, written: str, sentence: str) -> None:
+def test_invalid_endpoints_from_gives_one_error(
+    loader: Loader, written: str, sentence: str
+) -> None:
     (problem,) = loader.problems(f"{LB}endpoints-from = {written}")
     assert "endpoints-from" in problem
     assert sentence in problem
 
 
-def test_a_name_is_no_endpoint_of_itself(loader: Loader) -> None:
+def test_name_cannot_be_its_own_endpoint(loader: Loader) -> None:
     (problem,) = loader.problems(f'{LB}endpoints = ["https://www.example.org"]')
     assert "www.example.org cannot be an endpoint of itself" in problem
 
@@ -148,7 +152,9 @@ def test_a_name_is_no_endpoint_of_itself(loader: Loader) -> None:
         ('{ monitor = "Tcp://192.0.2.1:1", address = " [2001:DB8::1]" }', "tcp://192.0.2.1:1"),
     ],
 )
-def test_an_endpoint_in_other_spellings(loader: Loader, written: str, meant: str) -> None:
+def test_alternative_endpoint_spellings_are_normalized(
+    loader: Loader, written: str, meant: str
+) -> None:
     toml = f'{LB}endpoints = [{written}]\nhost-header = "x"\nfallback = ["[2001:DB8::1]"]'
     (lb,) = loader.load(toml).loadbalancers
     (found,) = lb.endpoints
@@ -158,7 +164,7 @@ def test_an_endpoint_in_other_spellings(loader: Loader, written: str, meant: str
     assert lb.policy.fallback == ("2001:db8::1",)
 
 
-def test_blanks_between_endpoints_on_the_command_line(loader: Loader) -> None:
+def test_whitespace_in_the_lb_flag_is_accepted(loader: Loader) -> None:
     texts = " a.example = HTTP://192.0.2.1, tcp://192.0.2.2:1 b.example=tcp://192.0.2.3:1"
     config = loader.load(argv=[*MINIMAL, "-lb", texts])
     assert {lb.name: [e.label for e in lb.endpoints] for lb in config.loadbalancers} == {
@@ -167,12 +173,12 @@ def test_blanks_between_endpoints_on_the_command_line(loader: Loader) -> None:
     }
 
 
-def test_the_order_is_that_of_the_file(loader: Loader) -> None:
+def test_load_balancers_keep_their_file_order(loader: Loader) -> None:
     config = loader.load('[lb]\n"b.example" = ["tcp://192.0.2.1:1"]\n[lb."a.example"]\n' + ONE)
     assert [lb.name for lb in config.loadbalancers] == ["b.example", "a.example"]
 
 
-def test_names_beyond_ascii_are_those_that_dns_has(loader: Loader) -> None:
+def test_international_names_are_converted_to_punycode(loader: Loader) -> None:
     toml = """
         [lb."www.straße.example"]
         endpoints = ["http://192.0.2.1:80"]
@@ -186,7 +192,7 @@ def test_names_beyond_ascii_are_those_that_dns_has(loader: Loader) -> None:
     assert other.name == "www.strasse.example"
 
 
-def test_every_option_arrives(loader: Loader) -> None:
+def test_every_option_reaches_the_load_balancer_model(loader: Loader) -> None:
     toml = """
         [lb."www.example.org"]
         endpoints = [
@@ -222,7 +228,7 @@ def test_every_option_arrives(loader: Loader) -> None:
     assert lb.policy == Policy(30, 60, 5, "fallback", ("192.0.2.9",), 2, 0.4)
 
 
-def test_what_only_http_knows_does_not_part_equal_tcp_checks(loader: Loader) -> None:
+def test_http_options_are_not_applied_to_tcp_checks(loader: Loader) -> None:
     toml = 'endpoints = ["tcp://192.0.2.1:80", "http://192.0.2.2:80"]\nhost-header = "x"'
     (lb,) = loader.load(LB + toml).loadbalancers
     assert lb.endpoints[0].monitor == Monitor.from_url("tcp://192.0.2.1:80")
@@ -262,7 +268,7 @@ def test_what_only_http_knows_does_not_part_equal_tcp_checks(loader: Loader) -> 
         ("riese = 2", "riese: unknown load balancer key; did you mean rise?"),
     ],
 )
-def test_wrong_options(loader: Loader, toml: str, told: str) -> None:
+def test_invalid_option_gives_one_error(loader: Loader, toml: str, told: str) -> None:
     (problem,) = loader.problems(LB + ONE + toml)
     assert problem.startswith(PLACE + told)
 
@@ -322,7 +328,9 @@ def test_min_published_is_a_number_or_a_share(loader: Loader) -> None:
         ('"tcp://192.0.2.9:1"', "tcp://192.0.2.9:1 is listed twice"),
     ],
 )
-def test_wrong_endpoints(loader: Loader, item: str, told: str) -> None:
+def test_invalid_endpoint_gives_one_error_with_its_index(
+    loader: Loader, item: str, told: str
+) -> None:
     toml = f'{LB}endpoints = ["tcp://192.0.2.9:1",\n{item}\n]\n'
     (problem,) = loader.problems(toml)
     assert problem.startswith(f"{PLACE}endpoints[1]: {told}")
@@ -343,7 +351,7 @@ def test_wrong_endpoints(loader: Loader, item: str, told: str) -> None:
         (LB + ONE + "when-all-down = 'fallback'", 'dnslb.toml:1: lb."www.example.org": when-all-d'),
     ],
 )
-def test_wrong_load_balancers(loader: Loader, toml: str, told: str) -> None:
+def test_invalid_load_balancer_gives_one_error(loader: Loader, toml: str, told: str) -> None:
     (problem,) = loader.problems(toml)
     assert problem.startswith(told)
 
@@ -355,7 +363,7 @@ def test_wrong_load_balancers(loader: Loader, toml: str, told: str) -> None:
         '[lb]\n[lb.www.example.org]\nttl = 5\nendpoints = ["tcp://192.0.2.1:1"]',
     ],
 )
-def test_a_name_without_quotation_marks(loader: Loader, toml: str) -> None:
+def test_unquoted_dotted_name_gets_quoting_advice(loader: Loader, toml: str) -> None:
     (problem,) = loader.problems(toml)
     assert problem.startswith(
         "dnslb.toml:2: lb.www.example.org: a name that contains dots must be quot"
@@ -363,11 +371,11 @@ def test_a_name_without_quotation_marks(loader: Loader, toml: str) -> None:
     assert problem.endswith('write "www.example.org" = [...]')
 
 
-def test_tables_in_many_tables_are_no_names(loader: Loader) -> None:
+def test_deeply_nested_tables_are_reported_as_unknown_key(loader: Loader) -> None:
     assert "unknown load balancer key" in loader.problems("[lb]\n" + "x." * 3000 + "y = []")[0]
 
 
-def test_mistakes_beside_a_wrong_name_are_told_too(loader: Loader) -> None:
+def test_invalid_name_does_not_hide_other_errors(loader: Loader) -> None:
     toml = '[lb."a b"]\nendpoints = ["x"]\nttl = 0\n'
     assert len(loader.problems(toml)) == 3
 
@@ -375,7 +383,7 @@ def test_mistakes_beside_a_wrong_name_are_told_too(loader: Loader) -> None:
 @pytest.mark.parametrize(
     "second", ['"X.example." = ["tcp://192.0.2.2:1"]', '[lb."x.EXAMPLE"]\nendpoints = []']
 )
-def test_one_name_in_two_spellings(loader: Loader, second: str) -> None:
+def test_same_name_in_two_spellings_is_a_duplicate(loader: Loader, second: str) -> None:
     told = loader.problems(f'[lb]\n"x.example" = ["tcp://192.0.2.1:1"]\n{second}')
     assert told[0].endswith(
         'load balancer x.example is configured twice; first defined at dnslb.toml:2: lb."x.example"'
@@ -383,12 +391,12 @@ def test_one_name_in_two_spellings(loader: Loader, second: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x", "x.example", "x.example=", "http://192.0.2.1:80"])
-def test_texts_that_are_no_load_balancer(loader: Loader, text: str) -> None:
+def test_malformed_lb_flag_is_rejected(loader: Loader, text: str) -> None:
     (problem,) = loader.problems(argv=[*MINIMAL, f"-lb={text}"])
     assert problem.startswith("--lb: expected ")
 
 
-def test_mistakes_on_the_command_line_name_the_load_balancer(loader: Loader) -> None:
+def test_errors_in_lb_flags_name_the_load_balancer(loader: Loader) -> None:
     argv = [*MINIMAL, "-lb=x.example=tcp://192.0.2.1", "-lb=y.example=none://192.0.2.1:1"]
     told = loader.problems(argv=[*argv, "-lb=Y.example=none://192.0.2.2:1", "-lb=\x1b=tcp://::1"])
     assert [problem.partition(": ")[0] for problem in told] == [
@@ -399,7 +407,7 @@ def test_mistakes_on_the_command_line_name_the_load_balancer(loader: Loader) -> 
     ]
 
 
-def test_load_balancers_of_the_command_line_stand_instead_of_the_file_s(loader: Loader) -> None:
+def test_lb_flags_replace_all_load_balancers_of_the_file(loader: Loader) -> None:
     argv = [*MINIMAL, "-lb", "y.example=tcp://192.0.2.1:1"]
     toml = '\n[lb]\n"x.example" = ["tcp://192.0.2.2:1"]'
     assert [lb.name for lb in loader.load(toml, argv).loadbalancers] == ["y.example"]
@@ -417,12 +425,12 @@ def test_load_balancers_of_the_command_line_stand_instead_of_the_file_s(loader: 
         ("expect = [200, 200]", "expect: has no effect without an HTTP check"),
     ],
 )
-def test_warnings(loader: Loader, toml: str, told: str) -> None:
+def test_questionable_options_give_warnings(loader: Loader, toml: str, told: str) -> None:
     warnings = loader.warnings(LB + ONE + toml)
     assert [text for text in warnings if text.startswith(PLACE + told)]
 
 
-def test_no_more_endpoints_than_we_can_serve(
+def test_total_number_of_endpoints_is_limited(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(loadbalancers, "ENDPOINTS_MAX", 100)
@@ -448,7 +456,7 @@ SAMPLES_S = [0.0, 0.009, 0.01, 0.099, 0.1, *map(float, SAMPLES)]
         and key not in ("dead-codes", "expect", "fallback", "hold", "host-header", "site")
     ),
 )
-def test_the_bounds_are_those_of_the_model(key: str) -> None:
+def test_option_bounds_match_those_of_the_model(key: str) -> None:
     """What the table accepts the model does not refuse, and the other way round."""
     samples: list[tuple[str, object]] = [(str(n), n) for n in SAMPLES]
     if LB_KEYS[key].kind.word == "D":
@@ -482,7 +490,7 @@ def model_accepts(key: str, value: object) -> bool:
     return True
 
 
-def test_at_a_start_a_mistake_spoils_only_its_own_load_balancer(loader: Loader) -> None:
+def test_error_at_startup_disables_only_its_own_load_balancer(loader: Loader) -> None:
     good = '[lb."www.example.org"]\nendpoints = ["tcp://192.0.2.1:80"]\n'
     bad = (
         '[lb."a.example.org"]\nendpoints = ["tcp://192.0.2.1:99999"]\nttl = 0\n',
@@ -510,7 +518,7 @@ def test_at_a_start_a_mistake_spoils_only_its_own_load_balancer(loader: Loader) 
         "[lb",
     ],
 )
-def test_other_mistakes_prevent_a_start(loader: Loader, toml: str) -> None:
+def test_errors_outside_load_balancers_prevent_startup(loader: Loader, toml: str) -> None:
     loader.file.write_text(toml)
     argv = ["-cfg", str(loader.file), *MINIMAL]
     assert loader.problems(argv=argv)
@@ -518,7 +526,7 @@ def test_other_mistakes_prevent_a_start(loader: Loader, toml: str) -> None:
         load_config(argv, {}, at_start=True)
 
 
-def test_what_hardly_anybody_means_is_told_with_its_mend(loader: Loader) -> None:
+def test_likely_unintended_endpoints_give_warnings_with_a_fix(loader: Loader) -> None:
     www = '[lb."www.example.org"]\nendpoints = ["http://127.0.0.1:8080"]\n'
     api = (
         '[lb."api.example.org"]\n'

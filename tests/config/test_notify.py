@@ -43,13 +43,15 @@ URL = "expected a URL such as https://host/path"
         ),
     ],
 )
-def test_a_mistake_has_one_sentence(loader: Loader, table: str, problem: str) -> None:
+def test_invalid_setting_is_reported_without_secrets(
+    loader: Loader, table: str, problem: str
+) -> None:
     problems = loader.problems(table)
     assert problem in problems
     assert not any("s3cret" in one for one in problems)
 
 
-def test_a_header_is_named_without_its_value(loader: Loader) -> None:
+def test_header_error_does_not_show_its_value(loader: Loader) -> None:
     table = '[notify]\nwebhook = "https://a"\nwebhook-headers = '
     for value, sentence in (
         (
@@ -72,14 +74,14 @@ def test_a_header_is_named_without_its_value(loader: Loader) -> None:
         "https://a.example.org?status=up&msg=OK&ping=",
     ],
 )
-def test_urls_as_receivers_have_them(loader: Loader, url: str) -> None:
+def test_typical_webhook_urls_are_accepted(loader: Loader, url: str) -> None:
     config = loader.load(f'[notify]\nwebhook = "{url}"\nheartbeat = "{url}"')
     assert config.notify is not None
     assert config.notify.receiver == "the webhook at a.example.org"
     assert config.notify.heartbeat_receiver == "the heartbeat at a.example.org"
 
 
-def test_a_webhook_is_a_secret(loader: Loader) -> None:
+def test_webhook_url_is_treated_as_a_secret(loader: Loader) -> None:
     table = (
         f'[notify]\nwebhook = "env:HOOK"\nwebhook-secret = "whsec_{KEY}"\nheartbeat = "env:HOOK"\n'
         'webhook-headers = { X-Key = "env:HOOK" }'
@@ -112,7 +114,7 @@ def test_a_webhook_is_a_secret(loader: Loader) -> None:
         ),
     ],
 )
-def test_dns_is_looked_after_even_if_nobody_can_be_told(
+def test_unusable_notification_target_is_only_a_warning(
     loader: Loader, table: str, warning: str
 ) -> None:
     loader.file.touch()

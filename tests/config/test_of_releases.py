@@ -179,7 +179,7 @@ failback = "manual"
         ),
     ],
 )
-def test_members_of_those_releases_compute_the_same_digests(
+def test_digests_match_those_of_earlier_releases(
     loader: Loader, text: str, digest: str, prints: str
 ) -> None:
     """Else a cluster that is upgraded member by member would hold changes for an approval."""
@@ -210,7 +210,7 @@ def test_members_of_those_releases_compute_the_same_digests(
         ),
     ],
 )
-def test_dns_is_written_where_0_2_0_wrote_it(
+def test_write_destination_matches_release_0_2_0(
     loader: Loader, tmp_path: Path, provider: str, place: str
 ) -> None:
     """Else all records would be a first contact after the upgrade."""
@@ -223,7 +223,7 @@ def test_dns_is_written_where_0_2_0_wrote_it(
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize("provider", PROVIDERS)
 @pytest.mark.parametrize("election", ELECTIONS)
-def test_all_keys(
+def test_configuration_with_all_keys_of_release_0_1_0_loads(
     election: str,
     provider: str,
     source: str,

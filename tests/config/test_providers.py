@@ -77,14 +77,16 @@ def test_each_provider_gets_its_own_settings_and_names(loader: Loader, tmp_path:
         (f"{LBS}{INTERNAL}", '2: lb."www.example.org": is outside the zones of all providers; add'),
     ],
 )
-def test_a_mistake_is_told_with_its_place(
+def test_error_is_reported_with_its_location(
     loader: Loader, tmp_path: Path, toml: str, told: str
 ) -> None:
     problems = loader.problems(toml.replace("{0}", str(tmp_path)))
     assert any(problem.startswith(f"dnslb.toml:{told}") for problem in problems), problems
 
 
-def test_one_place_belongs_to_one_provider(loader: Loader, tmp_path: Path) -> None:
+def test_two_providers_with_the_same_destination_are_rejected(
+    loader: Loader, tmp_path: Path
+) -> None:
     toml = f'{INTERNAL}[provider.b]\ntype = "file"\nfile-dir = "{{0}}"'.format(tmp_path)
     (problem,) = loader.problems(toml)
     assert problem == (
@@ -93,7 +95,7 @@ def test_one_place_belongs_to_one_provider(loader: Loader, tmp_path: Path) -> No
     )
 
 
-def test_what_has_no_effect_is_told(loader: Loader, tmp_path: Path) -> None:
+def test_settings_without_effect_give_warnings(loader: Loader, tmp_path: Path) -> None:
     flat = 'verify-servers = "off"\nfile-shared = true\n'
     toml = f"{flat}{INTERNAL.format(tmp_path)}bind-ownership = false\n"
     told = loader.warnings(toml, environ=ENVIRON)
@@ -105,14 +107,14 @@ def test_what_has_no_effect_is_told(loader: Loader, tmp_path: Path) -> None:
     assert not any("AUTODNS_PASSWORD" in text for text in told)
 
 
-def test_the_flag_stands_instead_of_the_tables(loader: Loader, tmp_path: Path) -> None:
+def test_provider_flag_overrides_provider_tables(loader: Loader, tmp_path: Path) -> None:
     argv = ["-election=singleton", "-provider=file", f"-file-dir={tmp_path}"]
     config = loader.load(INTERNAL.format(tmp_path), argv)
     assert (config.provider, config.providers) == ("file", ())
     assert any("overrides all of" in text for text in config.warnings)
 
 
-def test_a_reload_can_change_the_zones_and_tells_what_it_cannot(
+def test_reload_can_change_zones_and_reports_changes_that_need_a_restart(
     loader: Loader, tmp_path: Path
 ) -> None:
     toml = INTERNAL.format(tmp_path)

@@ -27,7 +27,7 @@ def test_there_are_recipes() -> None:
 
 
 @pytest.mark.parametrize("recipe", RECIPES, ids=map(str, range(len(RECIPES))))
-def test_a_recipe_is_a_whole_configuration(loader: Loader, recipe: str) -> None:
+def test_each_recipe_loads_without_warnings(loader: Loader, recipe: str) -> None:
     (loader.directory / "intern-password").write_text("s3cret\n")
     warnings = loader.warnings(recipe.replace("/etc/dnslb", str(loader.directory)))
     assert [one for one in warnings if not any(text in one for text in OF_THIS_MACHINE)] == []
@@ -46,7 +46,7 @@ def test_tutorial_configuration_is_valid(loader: Loader) -> None:
     assert [one for one in warnings if not any(text in one for text in OF_THIS_MACHINE)] == []
 
 
-def test_the_command_for_docker_writes_a_list(loader: Loader) -> None:
+def test_docker_recipe_writes_a_valid_target_file(loader: Loader) -> None:
     """Two containers; the second one has two networks."""
     docker = loader.directory / "docker"
     docker.write_text(

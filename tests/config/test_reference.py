@@ -32,18 +32,18 @@ def rendered(text: str) -> str:
     return text
 
 
-def test_the_reference_says_what_the_table_says() -> None:
+def test_reference_matches_the_flag_table() -> None:
     text = REFERENCE.read_text()
     assert text == rendered(text), "run python -m tests.config.test_reference"
 
 
-def test_a_changed_table_would_be_seen() -> None:
+def test_rendering_restores_an_edited_reference_table() -> None:
     text = REFERENCE.read_text()
     assert text != text.replace("| `--port` |", "| `--ports` |")
     assert rendered(text.replace("| `--port` |", "| `--ports` |")) == text
 
 
-def test_every_flag_stands_in_one_section() -> None:
+def test_every_flag_appears_in_exactly_one_section() -> None:
     shown = [flag.name for _, members in sections() for flag in members]
     assert sorted(shown) == sorted(FLAGS_BY_NAME)
 
@@ -55,7 +55,7 @@ def test_the_help_fits_a_terminal_and_names_every_flag() -> None:
         assert f"  {option_head(flag)}" in lines
 
 
-def test_the_contract_of_flags() -> None:
+def test_all_publicly_promised_flags_exist() -> None:
     """Names that users and scripts rely on; more may stand beside them."""
     contract = """
         election instance-id lb agent provider owner-id etcd etcd-api etcd-interval-monitoring

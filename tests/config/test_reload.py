@@ -11,7 +11,7 @@ from dnslb.daemon.reload import differences_needing_restart
 from tests.config.loading import MINIMAL, Loader
 
 
-def test_the_same_again(loader: Loader) -> None:
+def test_unchanged_configuration_needs_no_restart(loader: Loader) -> None:
     assert differences_needing_restart(loader.load("port = 1"), loader.load("port = 1")) == {}
 
 
@@ -28,11 +28,13 @@ def test_the_same_again(loader: Loader) -> None:
         "port = 8080",
     ],
 )
-def test_what_a_reload_puts_into_force(loader: Loader, toml: str) -> None:
+def test_reloadable_changes_need_no_restart(loader: Loader, toml: str) -> None:
     assert differences_needing_restart(loader.load(""), loader.load(toml)) == {}
 
 
-def test_what_it_does_not(loader: Loader, tmp_path: Path) -> None:
+def test_non_reloadable_changes_are_listed_as_needing_restart(
+    loader: Loader, tmp_path: Path
+) -> None:
     before = loader.load("port = 1\ndry-run = true\n")
     after = loader.load(
         f'port = 2\nlisten = "::1"\nprovider = "file"\nfile-dir = "{tmp_path}"\n'
@@ -49,7 +51,7 @@ def test_what_it_does_not(loader: Loader, tmp_path: Path) -> None:
     )
 
 
-def test_secrets_and_settings_that_may_be_are_not_shown(loader: Loader) -> None:
+def test_restart_notices_do_not_show_secret_values(loader: Loader) -> None:
     def load(secret: str) -> str:
         return (
             f'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n'
@@ -63,7 +65,7 @@ def test_secrets_and_settings_that_may_be_are_not_shown(loader: Loader) -> None:
     }
 
 
-def test_parts_and_sockets_are_not_live() -> None:
+def test_only_the_expected_flags_are_reloadable() -> None:
     live = {flag.name for flag in FLAGS if flag.live}
     assert live == {
         *("lb", "agent", "anchor", "report-max-age", "adopt-existing", "drift", "debug"),
@@ -72,7 +74,7 @@ def test_parts_and_sockets_are_not_live() -> None:
     }
 
 
-def test_another_file_is_no_difference_by_itself(loader: Loader, tmp_path: Path) -> None:
+def test_different_file_path_alone_needs_no_restart(loader: Loader, tmp_path: Path) -> None:
     (tmp_path / "other.toml").write_text("")
     other = loader.load(argv=[*MINIMAL, f"-cfg={tmp_path}/other.toml"])
     assert differences_needing_restart(loader.load(""), other) == {}

@@ -24,7 +24,7 @@ class _Holder:
     password: Secret
 
 
-def test_a_secret_shows_nothing() -> None:
+def test_secret_is_hidden_in_repr_str_and_logs() -> None:
     secret = Secret(HUNTER)
     shown = [repr(secret), str(secret), f"{secret}", f"{secret:>40}", f"{secret!r}"]
     shown += [repr(_Holder(secret)), str([secret]), _record(secret).getMessage()]
@@ -36,7 +36,7 @@ def _record(secret: Secret) -> logging.LogRecord:
     return logging.LogRecord("dnslb", logging.INFO, "", 0, "password %s", (secret,), None)
 
 
-def test_a_secret_is_not_copied_out() -> None:
+def test_secret_cannot_be_copied_or_serialized() -> None:
     secret = Secret(HUNTER)
     for copy_out in (copy.deepcopy, pickle.dumps, json.dumps, lambda s: asdict(_Holder(s))):
         with pytest.raises(TypeError) as raised:
@@ -51,14 +51,14 @@ def test_secrets_compare_by_their_text() -> None:
     assert hash(Secret("a")) == hash(Secret("a"))
 
 
-def test_the_text_itself() -> None:
+def test_literal_secret_is_read_as_is() -> None:
     assert read_secret("s3:cret", {}) == Secret("s3:cret")
 
 
 @pytest.mark.parametrize(
     "text", [f"{HUNTER}\n", f"{HUNTER}\r\n\r\n", f"{HUNTER}\n  \n", f"\ufeff{HUNTER}"]
 )
-def test_line_ends_and_marks_belong_to_no_secret(tmp_path: Path, text: str) -> None:
+def test_line_endings_and_byte_order_marks_are_stripped(tmp_path: Path, text: str) -> None:
     assert read_secret(text, {}) == Secret(HUNTER)
     assert read_secret("env:PW", {"PW": text}) == Secret(HUNTER)
     for encoding in ("utf-8", "utf-16"):
@@ -66,30 +66,30 @@ def test_line_ends_and_marks_belong_to_no_secret(tmp_path: Path, text: str) -> N
         assert read_secret(f"file:{tmp_path}/pw\n", {}) == Secret(HUNTER)
 
 
-def test_a_line_end_alone_is_no_secret() -> None:
+def test_secret_of_only_a_newline_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="only a line break"):
         read_secret("\n", {})
     with pytest.raises(InvalidValue, match="PW is unset or empty"):
         read_secret("env:PW", {"PW": "\n"})
 
 
-def test_from_the_environment() -> None:
+def test_secret_is_read_from_an_environment_variable() -> None:
     assert read_secret("env:PW", {"PW": HUNTER}) == Secret(HUNTER)
 
 
 @pytest.mark.parametrize("environ", [{}, {"PW": ""}])
-def test_a_variable_that_is_not_there(environ: dict[str, str]) -> None:
+def test_unset_environment_variable_is_an_error(environ: dict[str, str]) -> None:
     with pytest.raises(InvalidValue, match="environment variable PW is unset"):
         read_secret("env:PW", environ)
 
 
-def test_what_is_no_variable_is_not_shown() -> None:
+def test_invalid_variable_name_is_not_shown_in_the_error() -> None:
     with pytest.raises(InvalidValue, match="expected the name of an environment variable") as e:
         read_secret(f"env:{HUNTER}", {})
     assert HUNTER not in str(e.value)
 
 
-def test_a_file_is_read_again(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_renew_rereads_the_secret_file(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """By all who have the secret; what cannot be read changes nothing."""
     path = tmp_path / "pw"
     path.write_text("the first one")
@@ -110,7 +110,7 @@ def test_a_file_is_read_again(tmp_path: Path, caplog: pytest.LogCaptureFixture) 
 
 
 @pytest.mark.parametrize("end", ["", "\n", "\r\n"])
-def test_from_a_file(tmp_path: Path, end: str) -> None:
+def test_secret_is_read_from_a_file(tmp_path: Path, end: str) -> None:
     (tmp_path / "pw").write_bytes(f"{HUNTER} {end}".encode())
     assert read_secret(f"file:{tmp_path}/pw", {}) == Secret(f"{HUNTER} ")
 
@@ -125,7 +125,9 @@ def test_from_a_file(tmp_path: Path, end: str) -> None:
         (b"x" * (SECRET_BYTES_MAX + 1), "is larger than 65536 bytes"),
     ],
 )
-def test_a_file_that_is_no_secret(tmp_path: Path, content: bytes | None, why: str) -> None:
+def test_unusable_secret_file_is_an_error_that_hides_its_content(
+    tmp_path: Path, content: bytes | None, why: str
+) -> None:
     path = tmp_path / "pw"
     if content is not None:
         path.write_bytes(content)
@@ -137,6 +139,6 @@ def test_a_file_that_is_no_secret(tmp_path: Path, content: bytes | None, why: st
     assert raised.value.__cause__ is None
 
 
-def test_a_file_name_that_is_none() -> None:
+def test_file_name_with_nul_byte_is_rejected() -> None:
     with pytest.raises(InvalidValue, match="invalid file name"):
         read_secret("file:a\0b", {})

@@ -52,7 +52,7 @@ PLAIN = ListedTarget("", Target("10.1.0.2", 8081, "tcp"))
         ),
     ],
 )
-def test_targets(text: str, listed: list[ListedTarget]) -> None:
+def test_valid_target_lists_are_parsed(text: str, listed: list[ListedTarget]) -> None:
     assert list(parse_targets("f", text)) == listed
 
 
@@ -85,7 +85,7 @@ def test_targets(text: str, listed: list[ListedTarget]) -> None:
         ),
     ],
 )
-def test_wrong_lists_get_one_sentence_with_its_line(text: str, sentence: str) -> None:
+def test_invalid_target_list_gives_one_error_with_its_line(text: str, sentence: str) -> None:
     with pytest.raises(InvalidValue) as raised:
         parse_targets("f", text)
     assert any(str(raised.value).startswith(one) for one in sentence.split("|"))

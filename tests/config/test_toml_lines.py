@@ -75,13 +75,13 @@ def paths(value: object, path: KeyPath = ()) -> list[KeyPath]:
     return [path, *(inner for several in below for inner in several)]
 
 
-def test_lines() -> None:
+def test_keys_are_located_at_their_lines() -> None:
     located = locate(DOCUMENT)
     assert {path: located.get(path) for path in LINES} == LINES
     assert set(paths(tomllib.loads(DOCUMENT))) - set(located) == {()}
 
 
-def test_windows_line_ends() -> None:
+def test_keys_are_located_with_crlf_line_endings() -> None:
     located = locate(DOCUMENT.replace("\n", "\r\n"))
     assert {path: located.get(path) for path in LINES} == LINES
 
@@ -152,10 +152,10 @@ def test_every_key_has_the_line_of_its_statement(statements: list[str]) -> None:
 
 
 @given(st.text("[]{}=\"'.,# \nab\\", max_size=60))
-def test_anything_is_read_to_its_end(text: str) -> None:
+def test_any_text_yields_line_numbers_within_range(text: str) -> None:
     assert all(1 <= line <= text.count("\n") + 1 for line in locate(text).values())
 
 
-def test_hostile_text_takes_no_longer_than_its_length() -> None:
+def test_pathological_quoting_is_scanned_without_hanging() -> None:
     for text in ('"' * 100_000, "a = " + '"""' + '"x' * 100_000, "'''" + "''x" * 100_000):
         assert set(locate(text).values()) <= {1}

@@ -30,7 +30,9 @@ def published(config: Config) -> dict[str, dict[str, tuple[str, ...]]]:
     }
 
 
-def test_each_view_has_an_address_of_its_own_and_one_health(loader: Loader, tables: str) -> None:
+def test_views_publish_different_addresses_but_share_health_checks(
+    loader: Loader, tables: str
+) -> None:
     config = loader.load(
         f"""{tables}
         [lb]
@@ -70,7 +72,7 @@ def test_two_services_without_zones_both_have_all_names(loader: Loader, tables: 
     }
 
 
-def test_servers_are_visited_by_the_name_that_visitors_use(loader: Loader, tables: str) -> None:
+def test_checks_use_the_public_name_without_the_view_suffix(loader: Loader, tables: str) -> None:
     config = loader.load(f'{tables}[lb]\n"www.example.org" = ["192.0.2.1"]\n')
     hosts = {e.monitor.host_header for lb in config.loadbalancers for e in lb.endpoints}
     assert hosts == {"www.example.org"}
@@ -93,20 +95,22 @@ def test_servers_are_visited_by_the_name_that_visitors_use(loader: Loader, table
         ('{ inside = "10.0.0" }', "[0]: '10.0.0' is not an IPv4 or IPv6 address"),
     ],
 )
-def test_a_wrong_address_is_told_once(loader: Loader, tables: str, address: str, told: str) -> None:
+def test_invalid_per_view_address_gives_one_error(
+    loader: Loader, tables: str, address: str, told: str
+) -> None:
     lb = f'[lb]\n"www.example.org" = [{{ monitor = "tcp://10.0.0.1:80", address = {address} }}]\n'
     (problem,) = loader.problems(tables + lb)
     assert told in problem
 
 
-def test_addresses_by_provider_need_providers(loader: Loader) -> None:
+def test_per_provider_addresses_require_provider_tables(loader: Loader) -> None:
     (problem,) = loader.problems(
         '[lb]\n"www.example.org" = [{ monitor = "tcp://10.0.0.1:80", address = { a = "::1" } }]\n'
     )
     assert "per-provider addresses require tables such as [provider.inside]" in problem
 
 
-def test_a_mistake_at_the_start_freezes_the_name_in_each_view(loader: Loader, tables: str) -> None:
+def test_error_at_startup_freezes_the_name_in_every_view(loader: Loader, tables: str) -> None:
     lbs = '[lb]\n"a.example.org" = ["tcp://192.0.2.1"]\n"b.example.org" = ["tcp://192.0.2.1:1"]\n'
     loader.file.write_text(tables + lbs)
     config = load_config(["-cfg", str(loader.file), *MINIMAL], {}, at_start=True)
@@ -131,13 +135,13 @@ def test_each_view_may_have_a_fallback_of_its_own_also_by_name(loader: Loader, t
     ]
 
 
-def test_the_order_of_the_tables_means_nothing(loader: Loader, tables: str) -> None:
+def test_order_of_provider_tables_does_not_affect_the_digest(loader: Loader, tables: str) -> None:
     lb = '[lb]\n"www.example.org" = ["tcp://192.0.2.1:80"]\n'
     outside, inside = (f"[provider.{one}" for one in tables.split("[provider.")[1:])
     assert loader.load(outside + inside + lb).digest == loader.load(inside + outside + lb).digest
 
 
-def test_a_login_is_one_check_however_many_providers_there_are(loader: Loader, tables: str) -> None:
+def test_authenticated_check_is_not_duplicated_per_provider(loader: Loader, tables: str) -> None:
     lb = '[lb."www.example.org"]\nendpoints = ["http://192.0.2.1:80"]\ntoken = "secret"\n'
     alone = loader.load(tables.partition("[provider.inside]")[0] + lb)
     assert loader.load(tables + lb).to_settings().monitors.monitors == (
@@ -181,11 +185,13 @@ def test_each_view_may_have_a_file_of_its_own(loader: Loader, tables: str) -> No
         ('{ outside = "a.json" }', "expected the absolute path of a file"),
     ],
 )
-def test_a_wrong_file_is_told_once(loader: Loader, tables: str, places: str, told: str) -> None:
+def test_invalid_per_view_endpoints_from_gives_one_error(
+    loader: Loader, tables: str, places: str, told: str
+) -> None:
     (problem,) = loader.problems(f'{tables}[lb."www.example.org"]\nendpoints-from = {places}\n')
     assert told in problem
 
 
-def test_addresses_by_provider_in_one_file_are_refused_with_the_way_that_works() -> None:
+def test_per_provider_addresses_in_a_target_file_are_rejected_with_advice() -> None:
     with pytest.raises(InvalidValue, match="endpoints-from"):
         parse_targets("/a", '[{"targets": ["10.0.0.1:80"], "labels": {"address": {"a": "::1"}}}]')

@@ -48,7 +48,7 @@ MIXED = {
 
 
 @pytest.mark.parametrize(("body", "ttl"), MIXED.items())
-def test_of_several_ttls_the_one_that_named_serves_counts(
+def test_rrset_with_mixed_ttls_has_the_ttl_that_named_serves(
     body: str, ttl: int, tmp_path: Path
 ) -> None:
     zone = zone_of(body)
@@ -94,25 +94,25 @@ def test_kept_addresses_keep_their_lines() -> None:
     assert revised(zone, change(zone, "www", "192.0.2.2")) == "www   60 IN A 192.0.2.2 ; ams\n"
 
 
-def test_new_address_takes_the_line_that_goes_in_its_form() -> None:
+def test_replacement_address_keeps_the_position_and_format_of_the_old_line() -> None:
     zone = zone_of("www   60 IN A 192.0.2.1 ; fra\nmail A 192.0.2.9\n")
     expected = "www   60 IN A 192.0.2.7\nmail A 192.0.2.9\n"
     assert revised(zone, change(zone, "www", "192.0.2.7")) == expected
 
 
-def test_added_address_stands_beside_the_others() -> None:
+def test_added_address_is_inserted_next_to_the_existing_ones() -> None:
     zone = zone_of("www   60 IN A 192.0.2.1\nmail A 192.0.2.9\n")
     expected = "www   60 IN A 192.0.2.1\nwww   60 IN A 192.0.2.2\nmail A 192.0.2.9\n"
     assert revised(zone, change(zone, "www", "192.0.2.1", "192.0.2.2")) == expected
 
 
-def test_new_name_stands_at_the_end_even_without_a_last_line_end() -> None:
+def test_new_name_is_appended_even_without_a_trailing_newline() -> None:
     zone = zone_of("mail A 192.0.2.9 ; the last")
     expected = "mail A 192.0.2.9 ; the last\nnew\t60\tIN\tA\t192.0.2.1\n"
     assert revised(zone, change(zone, "new", "192.0.2.1")) == expected
 
 
-def test_name_is_written_for_the_origin_in_force() -> None:
+def test_name_is_written_relative_to_the_current_origin() -> None:
     zone = zone_of("$ORIGIN sub\nftp A 192.0.2.9\n")
     expected = "$ORIGIN sub\nftp A 192.0.2.9\nnew.example.org.\t60\tIN\tA\t192.0.2.1\n"
     assert revised(zone, change(zone, "new", "192.0.2.1")) == expected
@@ -128,7 +128,7 @@ def test_address_line_gets_the_name_that_it_inherited() -> None:
     assert revised(zone, change(zone, "www")) == expected
 
 
-def test_our_line_moves_to_where_others_inherit_from() -> None:
+def test_kept_address_moves_up_to_preserve_an_inherited_owner_name() -> None:
     zone = zone_of("www 60 A 192.0.2.1\n TXT x\nmail A 192.0.2.9\nwww 60 A 192.0.2.2\n")
     expected = "www\t60\tIN\tA\t192.0.2.2\n TXT x\nmail A 192.0.2.9\n"
     assert revised(zone, change(zone, "www", "192.0.2.2")) == expected
@@ -179,7 +179,9 @@ def test_duplicate_lines_are_one_address() -> None:
         ("$ORIGIN www\n$GENERATE 1-2 @ A 192.0.2.$\n", "www", r"comes from \$GENERATE"),
     ],
 )
-def test_what_would_be_wrong_to_write_is_refused(body: str, name: str, expected: str) -> None:
+def test_change_that_would_produce_an_invalid_zone_is_refused(
+    body: str, name: str, expected: str
+) -> None:
     zone = zone_of(body)
     with pytest.raises(ProviderRefusal, match=expected):
         revised(zone, change(zone, name, "192.0.2.55"))
@@ -190,7 +192,7 @@ def test_apex_of_a_dname_may_be_written() -> None:
     assert "sub\t60\tIN\tA\t192.0.2.1" in revised(zone, change(zone, "sub", "192.0.2.1"))
 
 
-def test_file_that_is_not_as_believed_is_a_conflict() -> None:
+def test_file_that_differs_from_the_plan_is_a_conflict() -> None:
     zone = zone_of("www 60 A 192.0.2.1\n")
     before = zone_of("www 60 A 192.0.2.2\n")
     with pytest.raises(ProviderConflict, match="changed since it was read"):

@@ -218,7 +218,7 @@ FRAGMENTS = (
 
 
 @given(st.one_of(zone_texts(), generated()), wishes(), st.data())
-def test_what_is_half_written_is_read_or_refused(
+def test_truncated_or_garbled_file_is_parsed_or_refused_without_crashing(
     text: str, wanted: dict[RRsetKey, RRset | None], data: st.DataObject
 ) -> None:
     words = re.split("([ \t\n]+)", "@ 60 SOA ns x 1 1 1 1 1\n" + text)
@@ -234,5 +234,5 @@ def test_what_is_half_written_is_read_or_refused(
 
 
 @given(zone_texts())
-def test_the_entries_are_the_file(text: str) -> None:
+def test_parsing_preserves_the_text_exactly(text: str) -> None:
     assert parse(text, ZONE, "the zone", NAMES).text == text

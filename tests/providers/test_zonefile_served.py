@@ -68,7 +68,7 @@ async def verdict(*answers: list[ServerSerial]) -> str | None:
         [[says(HERE, 7)], [says(HERE, None, speaks=False)]],
     ],
 )
-async def test_good_or_not_known(
+async def test_loaded_or_inconclusive_serial_is_not_a_rejection(
     answers: list[list[ServerSerial]], autojump_clock: trio.testing.MockClock
 ) -> None:
     assert await verdict(*answers) is None
@@ -82,7 +82,7 @@ async def test_good_or_not_known(
         ([[says(HERE, 7)], [says(HERE, None)]], "127.0.0.1 answers SERVFAIL instead of 8"),
     ],
 )
-async def test_refused(
+async def test_server_that_does_not_load_the_new_serial_is_reported(
     answers: list[list[ServerSerial]], expected: str, autojump_clock: trio.testing.MockClock
 ) -> None:
     assert await verdict(*answers) == expected
@@ -119,7 +119,7 @@ async def review(file: Path, servers: Servers, *changes: Change) -> TakeBack | N
     return found
 
 
-async def test_new_names_and_ttls_are_taken_back_and_other_addresses_stay(
+async def test_rejected_zone_rolls_back_new_names_and_ttls_but_not_failovers(
     tmp_path: Path, at_once: None
 ) -> None:
     file = tmp_path / f"{ZONE}.zone"
@@ -148,7 +148,7 @@ async def test_failover_waits_for_no_server(tmp_path: Path) -> None:
     assert servers.asked == 0
 
 
-async def test_what_was_refused_is_told_until_the_name_is_loaded_with_any_ttl(
+async def test_rejection_alert_lasts_until_the_name_is_loaded_with_any_ttl(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     board, rows = Board(), RefusalRows(Clock())
@@ -163,7 +163,7 @@ async def test_what_was_refused_is_told_until_the_name_is_loaded_with_any_ttl(
         nursery.cancel_scope.cancel()
 
 
-async def test_file_that_is_not_loaded_is_told_whoever_changed_it(
+async def test_file_not_loaded_by_the_server_raises_alert_whoever_changed_it(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     servers, board, waiting = (
@@ -198,7 +198,7 @@ async def test_file_that_is_not_loaded_is_told_whoever_changed_it(
 
 
 @pytest.mark.parametrize("gone", ["file", "name"])
-async def test_zone_that_was_given_up_is_not_missed(
+async def test_alert_clears_when_the_zone_is_no_longer_managed(
     autojump_clock: trio.testing.MockClock, gone: str
 ) -> None:
     """The domain was sold: its zone leaves the server, then its file or our names in it go."""

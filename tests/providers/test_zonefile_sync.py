@@ -43,7 +43,7 @@ class SlowDisk:
         self._go.release(count)
 
 
-async def test_all_that_wait_share_the_next_sync(
+async def test_concurrent_waiters_share_the_next_directory_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     disk, syncs, done = SlowDisk(monkeypatch), DirectorySync(), []
@@ -66,7 +66,7 @@ async def test_all_that_wait_share_the_next_sync(
     assert disk.begun == 2
 
 
-async def test_a_sync_that_fails_fails_for_all_of_its_own_and_for_no_others(
+async def test_failed_sync_fails_only_its_own_waiters(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     disk, syncs, failed = SlowDisk(monkeypatch), DirectorySync(), []
@@ -88,7 +88,7 @@ async def test_a_sync_that_fails_fails_for_all_of_its_own_and_for_no_others(
     await syncs.sync(tmp_path)
 
 
-async def test_who_is_cancelled_still_waits_for_the_disk(
+async def test_cancelled_caller_still_waits_for_the_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The new file stands already: whether it is durable is part of what became of the write."""

@@ -21,7 +21,7 @@ def read(text: str, include: Include | None = None) -> ZoneText:
 
 
 @pytest.mark.parametrize("encoding", ["utf-16", "utf-16-be", "utf-16-le"])
-def test_a_file_in_utf_16_is_called_that(encoding: str) -> None:
+def test_utf_16_file_is_refused_with_encoding_hint(encoding: str) -> None:
     text = (SOA + WWW).encode(encoding).decode("latin-1")
     with pytest.raises(ProviderRefusal, match=r"the zone is encoded as UTF-16.*save it as UTF-8"):
         parse(text, "example.org", "the zone", NAMES)
@@ -61,7 +61,9 @@ def values(text: str) -> list[tuple[str, int, str]]:
         (SOA + "$INCLUDE other.zone\n", r"line 3: cannot follow \$INCLUDE other\.zone"),
     ],
 )
-def test_what_makes_our_names_uncertain_is_refused(text: str, expected: str | None) -> None:
+def test_syntax_that_makes_managed_names_ambiguous_is_refused(
+    text: str, expected: str | None
+) -> None:
     if expected is None:
         read(text)
         return
@@ -96,7 +98,7 @@ def test_what_makes_our_names_uncertain_is_refused(text: str, expected: str | No
 )
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
 @pytest.mark.parametrize("mark", ["", "\ufeff"])
-def test_others_records_are_never_judged(foreign: str, newline: str, mark: str) -> None:
+def test_foreign_records_are_not_validated(foreign: str, newline: str, mark: str) -> None:
     text = f"{mark}{SOA}{foreign}\n{WWW}{foreign}\nAPI 5m IN A 192.0.2.2 ; last"
     assert values(text.replace("\n", newline)) == [
         ("www", 60, "192.0.2.1"),
@@ -123,7 +125,7 @@ def test_others_records_are_never_judged(foreign: str, newline: str, mark: str) 
         "$origin .\nwww.example.org 60 A 192.0.2.1",
     ],
 )
-def test_a_record_of_ours_is_known_in_every_form(line: str) -> None:
+def test_managed_record_is_recognized_in_every_syntax(line: str) -> None:
     assert values(f"{SOA}{line}\n") == [("www", 60, "192.0.2.1")]
 
 
@@ -145,12 +147,12 @@ def test_lone_carriage_returns_end_lines() -> None:
     assert values((SOA + WWW).replace("\n", "\r")) == [("www", 60, "192.0.2.1")]
 
 
-def test_records_outside_the_zone_are_passed_over() -> None:
+def test_records_outside_the_zone_are_ignored() -> None:
     text = SOA + "www.example.net. 60 A 192.0.2.1\n 60 A 192.0.2.2\n" + WWW
     assert values(text) == [("www", 60, "192.0.2.1")]
 
 
-def test_delegations_are_known_wherever_they_come_from() -> None:
+def test_delegations_are_found_in_records_generate_and_include() -> None:
     text = (
         SOA + "Sub 60 NS ns\nalias 60 DNAME example.net.\n$GENERATE 8-9 n$ NS ns$\n$INCLUDE more\n"
     )
@@ -164,7 +166,7 @@ def test_delegations_are_known_wherever_they_come_from() -> None:
     }
 
 
-def test_the_name_servers_of_the_zone_are_known_wherever_they_stand() -> None:
+def test_apex_name_servers_are_collected_including_from_included_files() -> None:
     text = SOA + " NS ( NS2.example.net. ) ; elsewhere\n$INCLUDE more\nsub NS ns4\n"
     assert read(text, lambda name: "@ NS ns3\n").servers == (
         "ns1.example.org",
@@ -198,6 +200,6 @@ def test_included_files_are_searched_for_our_names() -> None:
         read(SOA + "$INCLUDE a\n", lambda name: "$INCLUDE a\n")
 
 
-def test_files_that_were_signed_are_known() -> None:
+def test_signed_zone_file_is_detected() -> None:
     assert read(SOA + "a 60 NSEC b A\n").signed == "NSEC"
     assert read(SOA + "; NSEC\na 60 TXT NSEC\n").signed == ""
