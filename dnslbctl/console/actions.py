@@ -45,19 +45,19 @@ if TYPE_CHECKING:
 PALETTE = (
     (
         "drain",
-        "Drain the endpoint, put it back, or prolong its drain",
+        "Drain the endpoint, or extend or clear its drain",
         "dnslbctl drain ENDPOINT --reason R",
     ),
     ("force", "Force the endpoint up or down", "dnslbctl force-up|force-down ENDPOINT"),
-    ("clear", "Clear what overrides the endpoint", "dnslbctl clear ENDPOINT"),
-    ("pause", "Pause DNS changes", "dnslbctl pause [NAME|ZONE] --reason R"),
-    ("resume", "Resume DNS changes", "dnslbctl resume [NAME|ZONE]"),
-    ("decide", "Decide a held change: approve or drop", "dnslbctl approve|drop ID"),
-    ("repair", "Commands that repair what the row is about", "to copy"),
-    ("release", "Release a name that left the configuration", "dnslbctl release NAME"),
-    ("sync", "Compare with the provider now", "dnslbctl sync [ZONE]"),
-    ("why", "Why is this name as it is", "dnslbctl why NAME"),
-    ("overrides", "What people ordered", "dnslbctl overrides"),
+    ("clear", "Clear the endpoint's override", "dnslbctl clear ENDPOINT"),
+    ("pause", "Pause DNS updates", "dnslbctl pause [NAME|ZONE] --reason R"),
+    ("resume", "Resume DNS updates", "dnslbctl resume [NAME|ZONE]"),
+    ("decide", "Approve or drop a held change", "dnslbctl approve|drop ID"),
+    ("repair", "Troubleshoot the selected alert", "shows shell commands to copy"),
+    ("release", "Release a name that was removed from the configuration", "dnslbctl release NAME"),
+    ("sync", "Sync with the provider now", "dnslbctl sync [ZONE]"),
+    ("why", "Explain this name's DNS records", "dnslbctl why NAME"),
+    ("overrides", "List active overrides", "dnslbctl overrides"),
     ("add_voter", "Add a voter", "dnslbctl raft add_voter ID ADDRESS 0"),
     ("add_nonvoter", "Add a non-voter", "dnslbctl raft add_nonvoter ID ADDRESS 0"),
     ("demote", "Demote the voter", "dnslbctl raft demote_voter ID 0"),
@@ -70,7 +70,7 @@ PALETTE = (
 FORETOLD_S = 1.0
 """Seconds to wait for the daemon's preview of a command before its form opens without one."""
 _OF_SITES = ("site-down", "site-degraded", "site-overridden")
-READ_ONLY = "this console is read-only: start dnslbctl without --read-only to give orders"
+READ_ONLY = "this console is read-only; restart it without --read-only to run commands"
 
 
 class Actions(App[None]):
@@ -117,7 +117,7 @@ class Actions(App[None]):
         if self.read_only:
             self._say(READ_ONLY)
         elif self.offline:
-            self._say(f"refused: there is no connection ({self.offline})")
+            self._say(f"commands are disabled: no connection to the daemon ({self.offline})")
         else:
             return True
         return False
@@ -213,12 +213,12 @@ class Actions(App[None]):
         """Evaluate a form, and block it if the console is disconnected or there is no leader."""
         found, status = form.judge(values, self.picture), self.picture.status
         if self.offline:
-            why = f"orders are off: there is no connection ({self.offline})"
+            why = f"commands are disabled: no connection to the daemon ({self.offline})"
         elif form.needs_leader and status["leader"] is None and not status["dry_run"]:
             why = membership.leaderless(self.picture)
         else:
             return found
-        return replace(found, forbids=f"{why}. What you typed stays, and can be sent afterwards")
+        return replace(found, forbids=f"{why}. Your input is kept, so you can submit it later")
 
     async def send(self, judgement: Judgement) -> Sequence[submit.Outcome]:
         """Send a form's command once, unmark the rows for which it succeeded, and return the
@@ -266,11 +266,11 @@ class Actions(App[None]):
         keys = self._endpoints()
         row = self.picture.find(keys[0]) if len(keys) == 1 else None
         if len(keys) > MARKED_MAX:
-            self._say(f"these are {len(keys)} endpoints: mark at most {MARKED_MAX} at a time")
+            self._say(f"{len(keys)} endpoints selected; the limit is {MARKED_MAX} per command")
         elif len(keys) > 1:
             await self.open_form(of_several(keys))
         elif row is None:
-            self._say("put the cursor on an endpoint first: 2 shows them")
+            self._say("select an endpoint first (press 2 for Endpoints)")
         elif isinstance(form := of_one(keys[0], row), str):
             self._say(form)
         else:
@@ -294,7 +294,7 @@ class Actions(App[None]):
     async def action_clear(self) -> None:
         def of_one(key: Key, row: Row) -> Form | str:
             if row.override is None:
-                return "nothing overrides this endpoint: the agents decide"
+                return "this endpoint has no override to clear"
             return active_overrides.clear(key, row.override, self.picture.at)
 
         await self._open_for_endpoints(of_one, bulk.clear)
@@ -317,7 +317,7 @@ class Actions(App[None]):
             if self.picture.status["pauses"]:
                 await self.open_form(overrides.resume(self.picture))
             else:
-                self._say("nothing is paused")
+                self._say("DNS updates are not paused")
 
     async def action_decide(self) -> None:
         """Open the form or page that resolves the selected alert or held change (the `x` key)."""
@@ -354,7 +354,9 @@ class Actions(App[None]):
             wanted = asked[0] if asked else self.picture.held_change(str(self.cursor()))
         held = [c for c in self.picture.changes if c["state"] == "held"]
         if wanted is None and (self.active in ("now", "changes") or not held):
-            self._say("nothing is to be decided here" if held else "no change is held")
+            self._say(
+                "the selected row has no held change" if held else "no change is awaiting approval"
+            )
         else:
             await self.open_form(approvals.decide(wanted or held[0], self.picture))
 
@@ -368,7 +370,7 @@ class Actions(App[None]):
         elif (about := self._attention()) is not None:
             said, steps = [about["sentence"], about["next"]], remedies.of(about)
         else:
-            self._say("put the cursor on a problem first: 1 shows them")
+            self._say("select an alert first (press 1 for alerts)")
             return
         lines: list[Line] = [[(plain(sentence), "")] for sentence in said]
         await self.push_screen(Repair(self.ink, lines, steps, self.copy))
@@ -376,7 +378,7 @@ class Actions(App[None]):
     def copy(self, text: str) -> None:
         self.copy_to_clipboard(text)
         # Terminals do not acknowledge a clipboard request, and many ignore it.
-        self._say(f"{plain(text)}: sent to the terminal, which copies it if it may (OSC 52)")
+        self._say(f"sent to the clipboard (needs a terminal with OSC 52): {plain(text)}")
 
     async def action_release(self) -> None:
         if not self._may_order():
@@ -388,7 +390,7 @@ class Actions(App[None]):
         elif released:
             await self.open_form(approvals.release(released[0]))
         else:
-            self._say("no name waits to be released")
+            self._say("there is no removed name to release")
 
     async def action_sync(self) -> None:
         if self._may_order():
@@ -435,7 +437,7 @@ class Actions(App[None]):
         if not self._administers():
             return
         if (member := self._member()) is None:
-            self._say("put the cursor on a member first: 3 shows them")
+            self._say("select a member first (press 3 for Members)")
         else:
             await self.open_form(membership.leave(member, name), self._index)
 
@@ -443,7 +445,9 @@ class Actions(App[None]):
         if self._administers():
             member, able = self._member(), membership.able_to_lead(self.picture)
             if not able:
-                self._say("no other voter is reached that could lead: 3 shows the members")
+                self._say(
+                    "cannot transfer leadership: no other voter is reachable (press 3 for Members)"
+                )
                 return
             await self.open_form(membership.transfer(able, member["id"] if member else ""))
 
@@ -455,7 +459,7 @@ class Actions(App[None]):
 
     async def action_why(self) -> None:
         if (name := self._balancer_name()) is None:
-            self._say("put the cursor on a row that is about a name first")
+            self._say("select a load balancer, endpoint or change first")
             return
 
         async def fetch(width: int) -> Text:

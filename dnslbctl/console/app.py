@@ -94,6 +94,7 @@ class Console(Board):
         Binding("escape", "leave", priority=True),
         Binding("tab", "next_pane(1)", priority=True),
         Binding("shift+tab", "next_pane(-1)", priority=True),
+        Binding("ctrl+c", "interrupt", priority=True),
         Binding("ctrl+z", "suspend_process", priority=True),
     ]
 
@@ -128,12 +129,14 @@ class Console(Board):
             return saves or action not in _OWN
         return action != ("key" if isinstance(self.focused, Input) else "keep_filter")
 
+    def action_interrupt(self) -> None:
+        """Quit from any screen. Unlike `q`, ctrl+c is never text for a form or a filter."""
+        self.exit()
+
     async def action_key(self, action: str, *parameters: object) -> None:
         """Run a key's action, unless the selected row changed just before the key was pressed."""
         if action in _ON_ROWS and self._panes[self.active].rows.has_jumped():
-            self._say(
-                "another row came under the cursor just now: press the key again if you mean it"
-            )
+            self._say("the selected row just changed; check it and press the key again")
             return
         done = getattr(self, f"action_{action}")(*parameters)
         if isawaitable(done):
@@ -162,7 +165,7 @@ class Console(Board):
         try:
             changed = self.picture.apply(event)
         except (LookupError, TypeError, ValueError, AttributeError) as error:
-            raise Broken(self.client.path, "sent an event of an unknown shape") from error
+            raise Broken(self.client.path, "sent a malformed event") from error
         self._heard_at = self._clock()
         if "row" in event:
             self.rows.forget_events()
@@ -224,7 +227,7 @@ class Console(Board):
             marks.turn([key])
             rows.action_move(1)
         elif key is not None:
-            self._say("only a change that is held can be marked")
+            self._say("only held changes can be marked")
         self._show_marks()
 
     def action_mark_range(self) -> None:
@@ -284,13 +287,13 @@ class Console(Board):
     def action_save(self) -> None:
         """Save the screen to a text file, so that it can be shared."""
         if self.read_only or not self.picture.known:
-            self._say(READ_ONLY if self.read_only else "there is nothing to save yet")
+            self._say(READ_ONLY if self.read_only else "nothing to save: no data received yet")
             return
         now_s = self.picture.now_s(self._clock() - self._heard_at)
         try:
             path = screen_export.save(screen_export.text_of(self.screen), now_s)
         except OSError as error:
-            self._say(f"not saved in {os.getcwd()}: {error.strerror}")
+            self._say(f"cannot save the screen in {os.getcwd()}: {error.strerror}")
         else:
             self._say(f"saved as {plain(path)}")
 
@@ -418,7 +421,7 @@ class Console(Board):
         elif (member := self._member()) is not None:
             self._lead_to("members", member["id"], key)
         else:
-            await self._open_lines("Now", details.of_attention(self.rows, key))
+            await self._open_lines("Alert", details.of_attention(self.rows, key))
 
     def _lead_to(self, pane: str, row: Hashable, need: tuple[str, str]) -> None:
         """Select a row in another pane, and remember which alert led there."""
@@ -461,7 +464,7 @@ class Console(Board):
 
     async def action_palette(self) -> None:
         if len(self.screen_stack) == 1:
-            await self.push_screen(CommandPalette(placeholder="an order or a pane"))
+            await self.push_screen(CommandPalette(placeholder="search commands and panes"))
 
     async def action_help(self) -> None:
         async def fetch(_: int) -> Text:
@@ -475,7 +478,7 @@ class Console(Board):
             title = f"Show {pane.capitalize()}"
             yield SystemCommand(title, "", lambda pane=pane: self.action_pane(pane))
         yield SystemCommand("Save the screen as text", "", self.action_save)
-        yield SystemCommand("Help", "keys and marks", self.action_help)
+        yield SystemCommand("Help", "keys and symbols", self.action_help)
         yield SystemCommand("Quit", "", self.action_quit)
 
 

@@ -35,7 +35,7 @@ class Column:
     least: int = 12
     """A flexible column's minimum width."""
     prose: bool = False
-    """Whether the cells are sentences, in which long names are abbreviated before the end is cut.
+    """Whether the cells are sentences, which are wrapped or else abbreviated.
     """
 
 
@@ -46,7 +46,11 @@ def columns(pane: str, rows: Rows, width: int) -> Sequence[Column]:
     """
     match pane:
         case "now":
-            return (Column("what", 10), Column("why", 0, prose=True), Column("for", 4, 1, True))
+            return (
+                Column("severity", 10),
+                Column("alert", 0, prose=True),
+                Column("age", 4, 1, True),
+            )
         case "endpoints":
             return _endpoint_columns(rows, width)
         case "members":
@@ -55,7 +59,7 @@ def columns(pane: str, rows: Rows, width: int) -> Sequence[Column]:
             wide = Column("record", 0, weight=2) if width >= 100 else Column("record", 20)
             return (Column("state", 12), wide, Column("change", 0, weight=3), Column("when", 16, 1))
         case _:
-            return (Column("utc", 8), Column("kind", 11, 1), Column("event", 0, prose=True))
+            return (Column("time UTC", 8), Column("kind", 11, 1), Column("event", 0, prose=True))
 
 
 _MEMBERS = (
@@ -63,8 +67,8 @@ _MEMBERS = (
     Column("role", 9),
     Column("suffrage", 8, 3),
     Column("state", 13),
-    Column("behind", 6, 1, True),
-    Column("heard", 5, 2, True),
+    Column("lag", 6, 1, True),
+    Column("last seen", 9, 2, True),
     Column("version", 7, 4),
     Column("config", 8, 5),
     Column("address", 21, 6),
@@ -78,12 +82,9 @@ def _endpoint_columns(rows: Rows, width: int) -> Sequence[Column]:
     votes = [Column(head, max(len(head), 6)) for head in heads]
     room = width - _WITHOUT_VOTES - sum([column.width + 2 for column in votes])
     rows.per_agent = len(agents) <= AGENT_COLUMNS_MAX and room >= 0
-    if len(agents) == 1 and not rows.per_agent:  # an initial is pointless with a single agent
-        votes = [Column("vote", 4, 3)]
-    elif not rows.per_agent:
-        initials = "".join(name[-1] for name in agents)
-        title = initials if _distinct(initials) else "votes"[: len(agents)]
-        votes = [Column(title, len(agents), 3)]
+    if not rows.per_agent:
+        title = "vote" if len(agents) == 1 else "votes"
+        votes = [Column(title, max(len(agents), len(title)), 3)]
     title = f"down, {rows.minutes}m" if rows.minutes > 8 else f"{rows.minutes} min"
     history = [Column(title, rows.minutes, 2)] * rows.picture.tells_history
     return (
@@ -92,7 +93,7 @@ def _endpoint_columns(rows: Rows, width: int) -> Sequence[Column]:
         *votes,
         *history,
         Column("dns", 11),
-        Column("for", 4, 1, True),
+        Column("age", 4, 1, True),
     )
 
 
@@ -100,7 +101,3 @@ def _head(name: str, agents: Sequence[str]) -> str:
     """Shorten an agent's name to nine characters, using its end if the start is ambiguous."""
     alike = sum(other[:9] == name[:9] for other in agents) > 1
     return name[-9:] if alike else name[:9]
-
-
-def _distinct(letters: str) -> bool:
-    return len({*letters}) == len(letters)

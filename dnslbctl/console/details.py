@@ -26,15 +26,18 @@ UNASKED: Votes = MappingProxyType({})
 """The placeholder for detailed votes that have not been fetched yet."""
 
 
-def of_attention(rows: Rows, key: tuple[str, str]) -> list[Line]:
+def of_attention(rows: Rows, key: tuple[str, str], *, with_message: bool = True) -> list[Line]:
     if (row := rows.attention(key)) is None:
         return []
-    helps = ("enter", "shows what died") if row["kind"] == OUTAGE else None
+    helps = ("enter", "shows the failed endpoints") if row["kind"] == OUTAGE else None
     if step := rows.step_of(row):
-        helps = ("x", f"{step.lower()}s it here")
+        helps = ("x", f"opens the form to {step.lower()} it")
         if step == REPAIR:
-            helps = ("x", "shows the commands that help")
-    return attention_lines(row, rows.subject_of(row), rows, helps, [*_kept_out(rows, row)])
+            helps = ("x", "shows troubleshooting commands")
+    message: list[Line] = [[(plain(row["sentence"]), "")]] if with_message else []
+    return attention_lines(
+        row, rows.subject_of(row), rows, helps, [*message, *_kept_out(rows, row)]
+    )
 
 
 def _kept_out(rows: Rows, row: messages.Attention) -> Iterator[Line]:
@@ -47,7 +50,10 @@ def _kept_out(rows: Rows, row: messages.Attention) -> Iterator[Line]:
         if out := [one for one in balancer.rows if one.state == "up" and one.override]:
             order = out[0].override
             subject = f"site:{order['site']}" if order and order.get("site") else out[0].id
-            text = f"up, but taken out by hand: {count(len(out), 'endpoint')} of {plain(name)}"
+            text = (
+                f"healthy, but withdrawn by an override: {count(len(out), 'endpoint')} of "
+                f"{plain(name)}"
+            )
             yield [("note  ", "dim"), (text, "warn")]
             yield [("next  ", "dim"), (plain(verb_line("clear", subject, lb=name)), "key")]
 

@@ -17,7 +17,7 @@ from dnslbctl.pages.headline import DRY_RUN, headline, is_health_unknown
 from dnslbctl.pages.overview import hurt
 from dnslbctl.quorum import is_lost, is_unseen
 
-_MEANWHILE = "Trying again; x shows what helps."
+_MEANWHILE = "Reconnecting; press x to troubleshoot."
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,8 +52,7 @@ def header(rows: Rows, width: int) -> list[Span]:
     elif leader is None:
         parts.append((0, [("no leader", "bad")]))
     else:
-        what = "leader " if status["election"] == "raft" else "holder "
-        parts.append((0, [(what, "dim"), (plain(leader["id"]), "bold")]))
+        parts.append((0, [("leader ", "dim"), (plain(leader["id"]), "bold")]))
         if leader["id"] == status["instance_id"]:
             parts.append((1, [(" (here)", "dim")]))
     if status["election"] == "raft" and rows.picture.voters():
@@ -66,8 +65,10 @@ def header(rows: Rows, width: int) -> list[Span]:
         parts.append((2, [("no provider", "warn")]))
     elif not status["fenced"]:
         parts.append((1, [("unfenced", "warn")]))
-    parts.append((5, [(f"{plain(status['provider'] or '')} {plain(status['version'])}", "dim")]))
-    parts.append((6, [(f"up {brief(_uptime_s(rows))}", "dim")]))
+    if status["provider"] is not None:
+        parts.append((5, [(f"provider {plain(status['provider'])}", "dim")]))
+    parts.append((5, [(f"version {plain(status['version'])}", "dim")]))
+    parts.append((6, [(f"uptime {brief(_uptime_s(rows))}", "dim")]))
     while parts and _width(parts) > width:
         parts.remove(max(parts, key=lambda part: part[0]))
     spans: list[Span] = []
@@ -100,9 +101,9 @@ def _voters(rows: Rows) -> list[tuple[int, list[Span]]]:
     spare = rows.picture.spare(len(voters) - lost - unseen)
     tone = "bad" if spare + unseen < 0 else "warn" if spare <= 0 else ""
     reached = f"{len(voters) - lost - unseen}/{len(voters)}"
-    bears = f", {spare} may be lost" if spare > 0 else ", none may be lost"
+    bears = f", failure tolerance {spare}"
     if spare < 0:
-        bears = ", no quorum" if spare + unseen < 0 else ", quorum not seen"
+        bears = ", no quorum" if spare + unseen < 0 else ", quorum unconfirmed"
     seen = tone or ("warn" if lost or unseen else "")
     return [
         (0 if seen else 1, [("voters ", "dim"), (reached, seen)]),
@@ -139,7 +140,7 @@ def counts(rows: Rows) -> dict[str, tuple[str, Span]]:
     return {
         "now": ("", (str(urgent) if urgent else "", worst)),
         "endpoints": (f"{total:,}", (up if living < total else "", "warn")),
-        "members": (str(len(picture.members)), (f"{lost} lost" if lost else "", "bad")),
+        "members": (str(len(picture.members)), (f"{lost} down" if lost else "", "bad")),
         "changes": (str(status["pending_changes"] or ""), (stuck, "held" if held else "bad")),
         "events": ("", ("", "")),
     }
@@ -160,37 +161,37 @@ def _banner(rows: Rows, trouble: Trouble | None) -> Span | None:
         if trouble.age_s is None:
             return f"NO CONNECTION: {why} {_MEANWHILE}", "bad"
         age = brief(trouble.age_s)
-        text = f"NO CONNECTION: {why} This was so {age} ago."
-        return f"{text} Orders are off. {_MEANWHILE}", "bad"
+        text = f"NO CONNECTION: {why} Showing data from {age} ago;"
+        return f"{text} commands are disabled. {_MEANWHILE}", "bad"
     status = rows.picture.status
     if status["role"] == "removed":
         return (
-            "REMOVED: this instance was taken out of its cluster and knows nothing of it any more.",
+            "REMOVED: this instance was removed from its cluster and receives no updates.",
             "bad",
         )
     if status["role"] == "dry-run":
-        return "DRY RUN: this instance takes no part in its cluster and writes nothing.", "warn"
+        return "DRY RUN: this instance does not join its cluster or write to DNS.", "warn"
     if status["dry_run"]:
-        return "DRY RUN: this instance writes nothing.", "warn"
+        return "DRY RUN: this instance does not write to DNS.", "warn"
     if status["role"] == "waiting":
         info = next((a for a in status["attention"] if a["kind"] == "raft-waiting"), None)
         step = f" {info['next'][:1].upper()}{info['next'][1:]}" if info is not None else ""
         return (
-            f"{plain(status['instance_id'])} waits to be added to a cluster.{plain(step)}",
+            f"{plain(status['instance_id'])} is waiting to be added to a cluster.{plain(step)}",
             "warn",
         )
     if status["leader"] is None:
         return (
-            "NO LEADER: nobody may write, and DNS stays as it is. Orders are refused.",
+            "NO LEADER: DNS is not being updated, and commands are refused.",
             "bad",
         )
     if status["pauses"]:
         pause = status["pauses"][0]
-        scope = plain(pause["scope"]) or "ALL DNS CHANGES"
+        scope = plain(pause["scope"]) or "ALL DNS UPDATES"
         ends = until(pause["expires_at"], rows.picture.at)
         more = f" (and {len(status['pauses']) - 1} more)" if len(status["pauses"]) > 1 else ""
         text = f"PAUSED: {scope} by {plain(pause['by'])}, {ends}: {plain(pause['reason'])}{more}."
-        return f"{text} What fails now stays in DNS. p resumes.", "held"
+        return f"{text} Failed endpoints stay in DNS. Press p to resume.", "held"
     if status["gate"] and status["role"] == "leader":
-        return f"Nothing is written yet: {plain(status['gate'])}", "warn"
+        return f"DNS updates have not started: {plain(status['gate'])}", "warn"
     return None

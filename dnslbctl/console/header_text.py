@@ -11,7 +11,7 @@ from rich.text import Text
 from dnslbctl.console import header_bars
 from dnslbctl.console.header_bars import Trouble
 from dnslbctl.console.row_selection import PANES
-from dnslbctl.console.rows import Rows
+from dnslbctl.console.rows import DECIDE, Rows
 from dnslbctl.console.styles import Ink
 from dnslbctl.console.widgets.styled_text import GO
 
@@ -42,7 +42,7 @@ _HINTS: dict[str, tuple[Hint, ...]] = {
         ("r", "Remove", "remove"),
     ),
     "changes": (
-        ("x", "Decide", "decide"),
+        ("x", DECIDE, "decide"),
         ("w", "Why", "why"),
         ("p", "Pause", "pause"),
         ("S", "Sync", "sync"),

@@ -9,32 +9,32 @@ from dnslbctl.console.styles import Ink
 
 _SEE = (
     ("1 2 3 4 5", "Now, Endpoints, Members, Changes, Events"),
-    ("tab  z", "next pane; one pane, or all of them"),
-    ("j k g G", "move; g: to the worst row, where the cursor stays"),
-    ("enter", "details; in Now: to the thing itself"),
-    ("w", "why is this name as it is"),
-    ("/  esc", "filter: all words must occur; esc clears it"),
-    ("s", "sort: problems, names, newest; or click a heading"),
-    ("left right", "fold, unfold"),
+    ("tab  z", "next pane; zoom between one pane and all"),
+    ("j k g G", "down, up; most urgent row; last row"),
+    ("enter", "show details; on an alert, go to its subject"),
+    ("w", "explain this name's DNS records"),
+    ("/  esc", "filter (all words must match); clear the filter"),
+    ("s", "change the sort order (or click a heading)"),
+    ("left right", "collapse or expand a load balancer"),
     ("y  e", "copy the address; save the screen as a text file"),
-    (":  ctrl+p", "everything by name"),
-    ("ctrl+z  q", "to the shell and back; quit"),
+    (":  ctrl+p", "search all commands"),
+    ("ctrl+z  q", "suspend; quit (also ctrl+c)"),
 )
 _ACT = (
-    ("x", "do what the row asks for, or show the commands for it"),
-    ("d  f  c", "drain, prolong or put back; force up or down; clear"),
-    ("space  v", "mark a row, or all up to here, for d f c x"),
-    ("p", "pause DNS changes, or resume them"),
-    ("S", "compare with the provider now"),
-    ("a  n", "add a voter, a non-voter"),
+    ("x", "act on the alert, or show troubleshooting commands"),
+    ("d  f  c", "drain; force up or down; clear the override"),
+    ("space  v", "mark a row, or a range of rows, for d f c x"),
+    ("p", "pause or resume DNS updates"),
+    ("S", "sync with the provider now"),
+    ("a  n", "add a voter; add a non-voter"),
     ("t  m  r", "transfer leadership; demote; remove"),
 )
 _MARKS = (
     ("good", "ok", "up, done"),
     ("bad", "bad", "down, failed, critical"),
     ("warn", "warn", "degraded, warning, catching up"),
-    ("held", "held", "held: waits for you; drained, forced"),
-    ("unknown", "warn", "unknown: not down, so it stays as it is"),
+    ("held", "held", "held for approval, drained, forced"),
+    ("unknown", "warn", "unknown: not treated as down; DNS is unchanged"),
 )
 _SIGNS = {
     "good": ("✓", "+"),
@@ -47,16 +47,16 @@ _SIGNS = {
 
 def help_text(ink: Ink) -> Text:
     text = Text()
-    _section(text, ink, "See", _SEE)
-    _section(text, ink, "Act: each first shows what follows, and the dnslbctl verb", _ACT)
-    text.append("Marks\n", ink.style("bold"))
+    _section(text, ink, "Navigation", _SEE)
+    _section(text, ink, "Commands (each shows a preview and its dnslbctl equivalent first)", _ACT)
+    text.append("Symbols\n", ink.style("bold"))
     for name, tone, meaning in _MARKS:
         sign = _SIGNS[name][0 if ink.unicode else 1]
         text.append(f"  {sign}           ", ink.style(tone))
         text.append(f"{meaning}\n")
     strip = sparkline.health((1, 0.5, 0, None), ink.unicode)
     text.append(f"  {strip:12}", ink.style("warn"))
-    text.append("how many said down, minute by minute; the last one: nobody knew")
+    text.append("share of down votes per minute (last symbol: no data)")
     return text
 
 

@@ -37,8 +37,8 @@ def run(clients: Sequence[Client], terminal: Terminal, *, read_only: bool = Fals
     frames = "".join(traceback.format_tb(console.crash.__traceback__))
     kind = type(console.crash).__name__
     sys.stderr.write(
-        f"{frames}dnslbctl: the console failed ({kind}); this is a defect, please report it. "
-        "The daemon is not touched by it: dnslbctl status goes on to work\n"
+        f"{frames}dnslbctl: the console crashed ({kind}). This is a bug; please report it. The "
+        "daemon is not affected, and dnslbctl status still works\n"
     )
     return 1
 

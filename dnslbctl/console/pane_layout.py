@@ -17,35 +17,41 @@ from textual.widgets import Label
 
 from dnslbctl.console import background, details, header_bars, row_selection, theme
 from dnslbctl.console.actions import Actions
-from dnslbctl.console.columns import columns
+from dnslbctl.console.columns import AGENT_COLUMNS_MAX, columns
 from dnslbctl.console.connection import Connection
 from dnslbctl.console.header_text import Frame
 from dnslbctl.console.multiselect import Marks
+from dnslbctl.console.pane_heights import Demand, allocate
 from dnslbctl.console.rows import REPAIR, Rows
 from dnslbctl.console.screens.base import BaseScreen
 from dnslbctl.console.screens.form import FormScreen
 from dnslbctl.console.styles import DARK, Ink
-from dnslbctl.console.widgets.pane import Pane
+from dnslbctl.console.widgets.pane import DETAIL_LINES, Pane
 from dnslbctl.console.widgets.rowlist import RowList
 from dnslbctl.console.widgets.styled_text import Prose
 from dnslbctl.console.widgets.text_input import Entry
-from dnslbctl.output import Line, Terminal
+from dnslbctl.output import Line, Terminal, plain
+from dnslbctl.pages.headline import headline
 from dnslbctl.pages.overview import overview, users
 from dnslbctl.viewmodel import Picture
 
 PAINT_S = 0.2
 """The minimum number of seconds between repaints caused by events."""
-MEMBERS_MAX = 9
 WIDE, TALL, ROOMY = 130, 36, 30
 """The minimum columns and lines for showing all panes, and the minimum lines for endpoint details.
 """
-SIDES = {"left": ("now", "endpoints"), "right": ("members", "changes", "events")}
+CONTAINERS = {
+    "left": ("now", "endpoints"),
+    "right": ("members", "changes"),
+    "sides": ("now", "endpoints", "members", "changes"),
+}
+"""The panes inside each layout container, by the container's id."""
 _EMPTY = {
-    "now": "nothing needs you",
-    "endpoints": "no endpoint",
-    "members": "no member",
-    "changes": "no change is under way",
-    "events": "nothing happened yet",
+    "now": "no alerts",
+    "endpoints": "no endpoints",
+    "members": "no members",
+    "changes": "no changes",
+    "events": "no events",
 }
 _DEPENDS = {
     "now": {"status"},
@@ -112,6 +118,8 @@ class Board(Actions):
         self._base: Screen[object]
         bars = ("header", "tabs", "banner", "keys")
         self._bars = {name: Prose(self.ink, name=name, classes="bar") for name in bars}
+        self._summary = Prose(self.ink, name="summary")
+        self._summary.border_title = "Summary"
         row_of: dict[str, Callable[[Any], Any]] = {
             "now": self.rows.now,
             "endpoints": self.rows.endpoint,
@@ -147,18 +155,20 @@ class Board(Actions):
         yield self._bars["header"]
         yield self._bars["tabs"]
         yield self._bars["banner"]
-        with Horizontal(id="panes"):
-            with Vertical(id="left"):
-                yield self._panes["now"]
-                yield self._panes["endpoints"]
-            with Vertical(id="right"):
-                yield self._panes["members"]
-                yield self._panes["changes"]
-                yield self._panes["events"]
+        with Vertical(id="panes"):
+            with Horizontal(id="sides"):
+                with Vertical(id="left"):
+                    yield self._panes["now"]
+                    yield self._panes["endpoints"]
+                with Vertical(id="right"):
+                    yield self._summary
+                    yield self._panes["members"]
+                    yield self._panes["changes"]
+            yield self._panes["events"]
         with Horizontal(id="filter"):
             yield Label(" / ")
             yield Entry(
-                placeholder="words that must all occur; enter keeps them, esc shows all",
+                placeholder="words that must all match; enter applies, esc clears",
                 compact=True,
                 id="words",
             )
@@ -207,18 +217,46 @@ class Board(Actions):
         for name, pane in self._panes.items():
             pane.set_class(name == self.active, "active")
             pane.detail.display = self._has_detail(name)
-        for side, panes in SIDES.items():
+        for side, panes in CONTAINERS.items():
             self._base.query_one(f"#{side}").set_class(self.active in panes, "active")
-        self._fit_members()
+        self._panes["now"].rows.wraps = wide
+        self._panes["events"].rows.wraps = True
+        self._size_panes()
         if self.picture.known:
             # Repaint now, or a pane that becomes visible would briefly show outdated details.
             self._paint_details()
         self.call_after_refresh(self.paint)
 
-    def _fit_members(self) -> None:
-        """Size the members pane to its content when all panes are shown."""
-        lines = min(max(len(self.picture.members), 1), MEMBERS_MAX) + 5
-        self._panes["members"].styles.height = lines if self._wide else "1fr"
+    def _size_panes(self) -> None:
+        """Set each pane's height from its content when all panes are shown."""
+        panes = self._panes
+        panes["now"].reserved_lines = (
+            panes["now"].detail.line_count + 1 if self._wide else DETAIL_LINES
+        )
+        if not self._wide:
+            for pane in panes.values():
+                pane.styles.height = "1fr"
+            return
+        lines = self._base.query_one("#panes").size.height
+        agents = min(len(self.picture.agents), AGENT_COLUMNS_MAX)
+        alerts = panes["now"].full_height(lines, 3)
+        left = [
+            Demand(min(alerts, lines // 3), alerts),
+            Demand(12, panes["endpoints"].full_height(lines, agents + 2)),
+        ]
+        members = panes["members"].full_height(lines)
+        right = [
+            Demand(4, self._summary.line_count + 2),
+            Demand(min(members, lines // 2), members),
+            Demand(8, panes["changes"].full_height(lines, 6)),
+        ]
+        # Events get a fifth of the screen, and whatever the other panes leave unused.
+        needed = max(sum(demand.full for demand in side) for side in (left, right))
+        events = max(lines // 5, lines - needed)
+        heights = [*allocate(lines - events, left), *allocate(lines - events, right), events]
+        now, endpoints, *others = panes.values()
+        for box, height in zip((now, endpoints, self._summary, *others), heights, strict=True):
+            box.styles.height = height
 
     def _has_detail(self, pane: str) -> bool:
         if pane == "events":
@@ -264,11 +302,8 @@ class Board(Actions):
             if name in self._outdated and not self._is_used(name):
                 self._outdated.discard(name)
                 pane.rows.show(self._keys_of(name))
-                if name == "members":
-                    self._fit_members()
             elif self._in_sight(name):
                 pane.rows.touch()
-            pane.fit()
             self._paint_edge(name)
         self._paint_details()
         for screen in self.screen_stack[-1:]:  # the stack is empty during shutdown
@@ -328,7 +363,7 @@ class Board(Actions):
         text, marks = self._words.get(pane, ""), self.marks.get(pane)
         said = f"filter: {text}" if text else self._sorts.get(pane, "")
         if marks:
-            said = f"{len(marks)} marked, esc ends that{'; ' if said else ''}{said}"
+            said = f"{len(marks)} marked (esc unmarks){'; ' if said else ''}{said}"
         self._panes[pane].say(said)
 
     def _paint_bars(self, trouble: header_bars.Trouble | None) -> None:
@@ -368,6 +403,17 @@ class Board(Actions):
         for name, pane in self._panes.items():
             if pane.detail.display and self._in_sight(name):
                 pane.detail.show(self._detail_of(name, pane.rows.key))
+        if self._wide:
+            self._summary.show_table(self._summary_lines())
+        self._size_panes()
+        self._panes["now"].fit()
+
+    def _summary_lines(self) -> list[Line]:
+        """Return the overview that a large terminal shows in a box of its own."""
+        picture, rows = self.picture, self.rows
+        detail = plain(headline(picture.status, picture.members).detail)
+        status: list[Line] = [[(f"{'status':12}", "dim"), (detail, "")]] if detail else []
+        return [*status, *users(picture, rows), *overview(picture, rows)]
 
     def _page_of(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""
@@ -378,6 +424,8 @@ class Board(Actions):
         match pane:
             case "members":
                 return details.of_members(self.rows)
+            case "now" if self._wide:
+                return details.of_attention(self.rows, key, with_message=False) if key else []
             case "now":
                 about = details.of_attention(self.rows, key) if key else []
                 between: list[Line] = [[]] if about else []

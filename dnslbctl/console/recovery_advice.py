@@ -62,8 +62,8 @@ class Remedies:
                 return self._start_server(row["about"].get("server"))
             case "certificate-ends":
                 member = row["subject"]
-                made = "in the folder where the cluster was made"
-                there = f"on {self._place(member)}, with the file that this makes"
+                made = "in the directory where the cluster's certificates were created"
+                there = f"on {self._place(member)}, with the file from the previous step"
                 return [
                     _step(made, "dnslb", "cluster", "renew", member),
                     _step(there, "dnslb", "cluster", "join", f"{member}.dnslb"),
@@ -88,12 +88,15 @@ class Remedies:
         ]
         here = status["leader"]["id"] if status["leader"] else status["instance_id"]
         dead = dict.fromkeys(_attempt(one) for _, one in about if one.state == "down")
-        ask = f"on {self._place(here)}: see what a dead endpoint answers"
+        ask = f"on {self._place(here)}: test a failed endpoint"
         names = dict.fromkeys(name for name, _ in about)
         return [
             *(_step(ask, *attempt) for attempt in islice(dead, _ENDPOINTS_MAX)),
-            *(_step("see who says what", "dnslbctl", "why", name) for name in islice(names, 1)),
-            self._look(here, "see what dnslb says about it"),
+            *(
+                _step("show each agent's vote", "dnslbctl", "why", name)
+                for name in islice(names, 1)
+            ),
+            self._look(here, "check the logs"),
         ]
 
     def start_daemon(self, host: str) -> Sequence[Step]:
@@ -105,13 +108,15 @@ class Remedies:
         where = f"on {host}" if host else "here"
         others = [one for one in self.picture.members if one["id"] != name and not is_lost(one)]
         if self._is_pod(name):
-            steps = [self._start(name), self._look(name, "see why it ended")]
+            steps = [self._start(name), self._look(name, "check the logs for why it stopped")]
         else:
             steps = [
                 _step(f"{where}: start it", "systemctl", "start", "dnslb"),
-                _step(f"{where}: see why it ended", *_journal("dnslb")),
+                _step(f"{where}: check the logs for why it stopped", *_journal("dnslb")),
             ]
-        there = (_step(f"on {self._place(one['id'])}: look on there", "dnslbctl") for one in others)
+        there = (
+            _step(f"on {self._place(one['id'])}: open a console", "dnslbctl") for one in others
+        )
         return [*steps, *there]
 
     def _return_members(self, subject: str) -> list[Step]:
@@ -122,13 +127,16 @@ class Remedies:
             absent = [m["id"] for m in self.picture.members if is_lost(m) or is_unseen(m)]
         if not absent:
             here = self.picture.status["instance_id"]
-            return [self._look(here, "see why the members do not agree")]
+            return [self._look(here, "check the logs for why no leader is elected")]
         steps = [
             *(self._start(one) for one in absent),
-            self._look(absent[0], "see why it ended, or whom it does not reach"),
+            self._look(absent[0], "check the logs for a crash or connection errors"),
         ]
         if leader is not None:
-            gone = f"only if {absent[0]} never returns: take it out of the cluster (3, then r)"
+            gone = (
+                f"only if {absent[0]} is permanently lost: remove it from the cluster (press 3, "
+                "then r)"
+            )
             steps.append(_step(gone, "dnslbctl", "raft", "remove_server", absent[0]))
         elif not self.in_pods:
             steps += self._recover(absent)
@@ -142,8 +150,8 @@ class Remedies:
         here = self.picture.status["instance_id"]
         dead = [word for one in voters if one != here for word in ("--dead", one)]
         what = (
-            "only if the others are off and stay off: make a new cluster of this member, as "
-            "docs/cluster.md says of a lost majority"
+            "only if the other members are stopped for good: recover the cluster from this "
+            "member (see docs/cluster.md)"
         )
         return [_step(what, "dnslb", "raft", "recover", "-cfg", _CONFIG, *dead)]
 
@@ -155,14 +163,17 @@ class Remedies:
         host = (self._address(member) or "").rpartition(":")[0].strip("[]")
         if leader is None or not host:
             return []
-        here = f"on {self._place(leader['id'])}: see which lines differ"
+        here = f"on {self._place(leader['id'])}: compare the configuration files"
         command = f"ssh {shlex.quote(plain(host))} cat {_CONFIG} | diff {_CONFIG} -"
-        there = f"on {self._place(member)}, once its file is right: put it in force"
+        there = f"on {self._place(member)}, after fixing its file: reload it"
         return [Step(plain(here), command), _step(there, "dnslbctl", "reload")]
 
     def _return_agents(self, names: Sequence[str]) -> list[Step]:
         steps = [self._start(name) for name in names]
-        return [*steps, *(self._look(name, "see why it is silent") for name in names[:1])]
+        return [
+            *steps,
+            *(self._look(name, "check the logs for why it is not reporting") for name in names[:1]),
+        ]
 
     def _free_agent(self, name: str) -> list[Step]:
         """Return the steps to diagnose an agent that disagrees, probably because of its own
@@ -171,9 +182,13 @@ class Remedies:
         row = self._seen_by_others(name)
         where = f"on {self._place(name)}"
         return [
-            *([_step(f"{where}: try what other agents see up", *_attempt(row))] if row else ()),
-            _step(f"{where}: see its links and routes", "ip", "route"),
-            self._look(name, "see what the agent says"),
+            *(
+                [_step(f"{where}: test an endpoint that other agents report as up", *_attempt(row))]
+                if row
+                else ()
+            ),
+            _step(f"{where}: check its routes", "ip", "route"),
+            self._look(name, "check the agent's logs"),
         ]
 
     def _seen_by_others(self, name: str) -> Row | None:
@@ -200,8 +215,11 @@ class Remedies:
         missing = lag["names"][0].split() if lag and lag["names"] else [zone, "SOA"]
         steps = self._ask(host, port, *missing)
         if lag is None or lag["silent"]:
-            return [*_of_named(host, "start its name server, if that is BIND"), *steps]
-        return [*steps, _step(f"on {host}: see what it says of transfers", *_journal("named"))]
+            return [*_of_named(host, "start the name server (for BIND)"), *steps]
+        return [
+            *steps,
+            _step(f"on {host}: check the logs for zone transfer errors", *_journal("named")),
+        ]
 
     def _ask(self, host: str, port: str, name: str, rtype: str) -> list[Step]:
         """Return a step that queries a name server from the leader, which is the member that
@@ -210,13 +228,13 @@ class Remedies:
         if (leader := self.picture.status["leader"]) is None:
             return []
         words = ("dig", "+tcp", "+norecurse", f"@{host}", "-p", port, name, rtype)
-        return [_step(f"on {self._place(leader['id'])}: see what it answers", *words)]
+        return [_step(f"on {self._place(leader['id'])}: query the name server", *words)]
 
     # ------------------------------------------------------------------------- members and agents
 
     def _start(self, name: str) -> Step:
         if self._is_pod(name):
-            return _step(f"start {name} anew", "kubectl", "-n", "dns", "delete", "pod", name)
+            return _step(f"restart {name}", "kubectl", "-n", "dns", "delete", "pod", name)
         return _step(f"on {self._place(name)}: start it", "systemctl", "start", self._unit(name))
 
     def _look(self, name: str, what: str) -> Step:
@@ -255,7 +273,7 @@ def _address_of(server: str) -> tuple[str, str]:
 def _of_named(host: str, what: str = "start BIND") -> list[Step]:
     return [
         _step(f"on {host}: {what}", "systemctl", "start", "named"),
-        _step(f"on {host}: see why it ended", *_journal("named")),
+        _step(f"on {host}: check the logs for why it stopped", *_journal("named")),
     ]
 
 

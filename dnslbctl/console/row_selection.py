@@ -15,7 +15,7 @@ from dnslbctl.viewmodel import OPEN, Balancer, Key, Picture
 PANES = ("now", "endpoints", "members", "changes", "events")
 PROBLEMS, NAMES, NEWEST = "problems first", "by name", "newest first"
 SORTS: dict[str, dict[str, str]] = {
-    "endpoints": {PROBLEMS: "state", NAMES: "endpoint", NEWEST: "for"},
+    "endpoints": {PROBLEMS: "state", NAMES: "endpoint", NEWEST: "age"},
     "members": {PROBLEMS: "state", NAMES: "member"},
     "changes": {PROBLEMS: "state", NAMES: "record", NEWEST: "when"},
 }

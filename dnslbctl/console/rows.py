@@ -11,8 +11,8 @@ from typing import Any
 from dnslb.api import messages
 from dnslb.api.codec import from_time
 from dnslbctl import display_terms as words, sparkline
-from dnslbctl.display_terms import FORCED, SEVERITIES, STATES, Sight, up_count
-from dnslbctl.output import Span, Terminal, brief, plain
+from dnslbctl.display_terms import FORCED, SEVERITIES, STATES, Sight
+from dnslbctl.output import Span, Terminal, brief, plain, time_left
 from dnslbctl.pages.changes import difference
 from dnslbctl.pages.endpoints import is_odd, strip
 from dnslbctl.viewmodel import Balancer, Key, Picture, Row
@@ -22,10 +22,10 @@ BEHIND_ENTRIES = 100
 VOTES = {"u": ("good", "dim"), "d": ("bad", "bad"), "?": ("unknown", "dim")}
 CHANGES = {**words.CHANGES, "applying": ("to", "key"), "applied": ("good", "ok")}
 """The symbol and tone of each change state; the console highlights changes in progress."""
-DECIDE, CLEAR, RELEASE = "Decide", "Clear", "Release"
-RESUME, SYNC, PROLONG = "Resume", "Sync", "Prolong"
+DECIDE, CLEAR, RELEASE = "Review", "Clear", "Release"
+RESUME, SYNC, PROLONG = "Resume", "Sync", "Extend"
 """Labels of what ``x`` does about an alert. Code compares them by these names only."""
-REPAIR = "Repair"
+REPAIR = "Troubleshoot"
 """The label of `x` for alerts that have no form, where it shows suggested shell commands."""
 ZONE_ERRORS = ("zone-error", "zone-errors")
 _UNNAMED = ("outage", "server-silent")
@@ -121,7 +121,9 @@ class Rows(Sight):
     def _heading(self, balancer: Balancer) -> Sequence[Span]:
         head = balancer.head
         mark, tone = STATES[head["state"]]
-        word = f"{up_count(head['state'], balancer.living_count)}/{len(balancer.rows)} up"
+        word = f"{balancer.living_count}/{len(balancer.rows)} up"
+        if head["state"] == "unknown" and not balancer.living_count:
+            word = "unknown"
         if head["frozen"]:
             mark, tone, word = "bad", "bad", "frozen"
         votes = len(self.picture.agents) if self.per_agent else 1
@@ -144,7 +146,7 @@ class Rows(Sight):
         if row.override is not None:
             mark, tone, word = "held", "held", FORCED[row.override["kind"]]
         elif row.settles_at is not None and row.state != "unknown":
-            word = f"{word} in {brief(from_time(row.settles_at) - self.now_s)}"
+            word = f"{word} in {time_left(from_time(row.settles_at) - self.now_s)}"
         levels = row.levels(int(self.now_s // 60), self.minutes)
         return (
             (f"  {plain(row.named)}", ""),
@@ -186,7 +188,7 @@ class Rows(Sight):
             if change["state"] == "applied":
                 continue  # `published` already reflects an applied change
             if (goes and row.published) or (comes and not row.published):
-                state = {"pending": "waits", "applying": "now"}.get(change["state"])
+                state = {"pending": "soon", "applying": "now"}.get(change["state"])
                 to = self.mark("to")
                 return f"{word} {to} {state or change['state']}", CHANGES[change["state"]][1]
         return word, "warn" if is_odd(row.counts_as, published=row.published) else "dim"
@@ -240,9 +242,9 @@ class Rows(Sight):
         """
         match change["state"]:
             case "held":
-                return "waits for you", "held"
+                return "needs approval", "held"
             case "pending" if change["not_before"]:
-                return f"in {brief(from_time(change['not_before']) - self.now_s)}", ""
+                return f"in {time_left(from_time(change['not_before']) - self.now_s)}", ""
             case "published" if change["published_at"]:
                 took = from_time(change["published_at"]) - from_time(change["created_at"])
                 return f"{self.since(change['published_at'])} ago, in {took:.1f}s", "dim"
@@ -284,15 +286,15 @@ def is_lagging(member: messages.Member) -> bool:
 def condition(member: messages.Member) -> tuple[str, str, str]:
     """Return the symbol, label and tone of a member's connection state."""
     if member["self"]:
-        return "good", "here", "ok"
+        return "good", "this member", "ok"
     reached = member.get("reached")  # older daemons omit this field
     if reached is None:
-        return "unknown", "not seen", "dim"
+        return "unknown", "unknown", "dim"
     if not reached:
-        return "bad", "lost", "bad"
+        return "bad", "unreachable", "bad"
     if is_lagging(member):
         return "warn", "catching up", "warn"
-    return "good", "ok", "ok"
+    return "good", "up", "ok"
 
 
 RowOf = Callable[[Any], Sequence[Span]]

@@ -40,11 +40,12 @@ def attention_lines(
     subject: str,
     sight: Sight,
     step: tuple[str, str] | None = None,
-    notes: Sequence[Line] = (),
+    body: Sequence[Line] = (),
 ) -> list[Line]:
     """Render one alert for the console's details pane.
 
     `subject` is its display name. `step` is the key that addresses it, with that key's description.
+    `body` is shown between the heading and the next step.
     """
     mark, word, tone = SEVERITIES[row["severity"]]
     lines: list[Line] = [
@@ -53,8 +54,7 @@ def attention_lines(
             (plain(subject), "bold"),
             (f"{_kind(row, subject)}, for {sight.since(row['since'])}", "dim"),
         ],
-        [(plain(row["sentence"]), "")],
-        *notes,
+        *body,
     ]
     if step is not None:
         key, does = step

@@ -175,7 +175,7 @@ def change_lines(change: messages.Change, mark: str, tone: str, sight: Sight) ->
             decides: Line = [
                 ("after approval: ", "held"),
                 ("x", "key"),
-                (" approves or rejects", "held"),
+                (" approves or drops it", "held"),
             ]
             lines.append([("when  ", "dim"), *decides])
         case "pending" if change["not_before"]:

@@ -40,9 +40,6 @@ class Clear(Foretold):
         order: Order = {"kind": "clear", "subjects": [self.subject]}
         return (order if self.lb is None else {**order, "lb": self.lb},)
 
-    def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
-        return self.subject
-
 
 def clear(key: Key, override: messages.EndpointOverride, at: str) -> Form:
     what = _what(key, override, at)
@@ -83,15 +80,15 @@ class Drained(Form):
         request = command("drain", [subject], lb=lb, reason=reason, for_seconds=length.seconds)
         known = find_drain(picture, subject, lb)
         if known is None:
-            forbids = "it is not drained any more: close this form, and d drains it anew"
+            forbids = "the drain is no longer active; close this form and press d to drain again"
             return Judgement(verb, request, forbids=forbids)
-        so = ends(length, picture, "it returns")
+        so = ends(length, picture, "the drain expires")
         if (end := known["expires_at"]) is None:
-            so.append(say("without this it stays out until somebody puts it back"))
+            so.append(say("the current drain has no expiry"))
         else:
-            so.append(say(f"without this it returns at {clock(end, picture.at)}"))
+            so.append(say(f"the current drain expires at {clock(end, picture.at)}"))
             if length.seconds is not None and picture.now_s() + length.seconds < from_time(end):
-                so.append(warn("that is sooner: the time counts from now, not from the old end"))
+                so.append(warn("this shortens the drain: the duration counts from now"))
         return Judgement(verb, request, tuple(so), length.wrong or ("" if reason else WHY))
 
 
@@ -118,10 +115,10 @@ def drained(key: Key, override: messages.EndpointOverride, picture: Picture) -> 
     ending = clear(key, override, picture.at)
     if order is None:  # the list of overrides arrives with the next event
         return ending
-    acts = (("clear", "put it back"), ("drain", "prolong the drain"))
+    acts = (("clear", "clear the drain"), ("drain", "extend the drain"))
     fields = (
-        Field("act", "what", "clear", choices=acts),
-        Field("for", "for", "2h", "from now on: 30m, 2h, 1d, forever"),
-        Field("reason", "why", override["reason"]),
+        Field("act", "action", "clear", choices=acts),
+        Field("for", "duration", "2h", "from now: 30m, 2h, 1d, forever"),
+        Field("reason", "reason", override["reason"]),
     )
     return Drained("Drained", ending.what, fields, subject=subject, lb=order["lb"], ending=ending)

@@ -34,10 +34,6 @@ class Decide(Foretold):
         asked = self.ids[:1] if values.get("which") == "one" else self.ids
         return [{"kind": values["act"], "subjects": [id_]} for id_ in asked]
 
-    def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
-        change = picture.held_change(done[0]["subjects"][0]) if len(done) == 1 else None
-        return plain(change["name"]) if change is not None else f"all {len(done)}"
-
     def sent(
         self, values: Mapping[str, str], orders: Sequence[Order], insists: Sequence[Order]
     ) -> Judgement:
@@ -46,16 +42,16 @@ class Decide(Foretold):
         return Judgement(verb_line(kind, *ids), command(kind, ids))
 
 
-_ACTS = (("drop", "drop: DNS stays"), ("approve", "approve: let it go out"))
+_ACTS = (("drop", "drop: keep DNS as is"), ("approve", "approve: update DNS"))
 
 
 def decide_together(said: str, held: Sequence[messages.Change]) -> Decide:
     """Build the form for exactly these held changes. `said` is the alert's explanation, if any."""
     return Decide(
-        f"Decide {count(len(held), 'held change')}",
+        f"Review {count(len(held), 'held change')}",
         ([(plain(said), "")],) if said else (),
-        (Field("act", "decide", "drop", choices=_ACTS),),
-        "Decide",
+        (Field("act", "action", "drop", choices=_ACTS),),
+        "Submit",
         danger=True,
         ids=tuple(change["id"] for change in held),
     )
@@ -67,12 +63,12 @@ def decide(change: messages.Change, picture: Picture) -> Decide:
     ids = (change["id"], *others[: APPROVED_MAX - 1])
     reason: Line = [(plain(change["reason"]), "")]
     what = [record(change), *difference_lines(change), reason]
-    fields = [Field("act", "decide", "drop", choices=_ACTS)]
+    fields = [Field("act", "action", "drop", choices=_ACTS)]
     if len(ids) > 1:
-        which = (("one", "this one"), ("all", f"all {len(ids)} that are held"))
-        fields.insert(0, Field("which", "what", "one", choices=which))
+        which = (("one", "this change"), ("all", f"all {len(ids)} held changes"))
+        fields.insert(0, Field("which", "scope", "one", choices=which))
     return Decide(
-        "Decide a held change", tuple(what), tuple(fields), "Decide", danger=True, ids=ids
+        "Review a held change", tuple(what), tuple(fields), "Submit", danger=True, ids=ids
     )
 
 
@@ -86,17 +82,14 @@ class Return(Foretold):
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
         return ({"kind": values["act"], "subjects": [self.subject]},)
 
-    def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
-        return self.subject
-
 
 def come_back(row: messages.Attention) -> Return:
-    acts = (("approve", "approve: let them return"), ("drop", "drop: DNS stays"))
+    acts = (("approve", "approve: publish them again"), ("drop", "drop: keep DNS as is"))
     return Return(
-        "Decide what returns",
+        "Review recovered addresses",
         ([(plain(row["sentence"]), "")],),
-        (Field("act", "decide", "approve", choices=acts),),
-        "Decide",
+        (Field("act", "action", "approve", choices=acts),),
+        "Submit",
         subject=row["subject"],
     )
 
@@ -113,14 +106,11 @@ class Release(Foretold):
         order: Order = {"kind": "release", "subjects": [self.name]}
         return ({**order, "delete": True} if values["records"] == "delete" else order,)
 
-    def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
-        return plain(self.name)
-
 
 def release(name: str) -> Release:
     choices = (("keep", "keep its records"), ("delete", "delete its records"))
     what: tuple[Line, ...] = (
-        [(plain(name), "bold"), (" left the configuration; its records are still in DNS", "")],
+        [(plain(name), "bold"), (" is no longer configured; its records are still in DNS", "")],
     )
-    fields = (Field("records", "and", "keep", choices=choices),)
+    fields = (Field("records", "records", "keep", choices=choices),)
     return Release("Release a name", what, fields, "Release", danger=True, name=name)

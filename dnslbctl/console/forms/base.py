@@ -73,7 +73,8 @@ class Judgement:
     """A prompt for input that is missing or invalid."""
     forbids: str = ""
     """The reason why the command cannot be run at all."""
-    typed: str = ""
+    needs_confirmation: bool = False
+    """Whether the command is risky, so that the user must confirm it with "y"."""
     unused: frozenset[str] = frozenset()
     """The fields to hide, because other values make them irrelevant."""
     what: tuple[Line, ...] = ()
@@ -93,7 +94,7 @@ class Form(ABC):
     what: tuple[Line, ...] = ()
     """The description of the form's target, shown above the fields."""
     fields: tuple[Field, ...] = ()
-    button: str = "Do it"
+    button: str = "Submit"
     danger: bool = False
     """Whether the form gets a warning frame."""
 
@@ -122,11 +123,11 @@ def length_of(text: str) -> Length:
     if text == cli.FOREVER:
         return Length(text=text)
     if not text:
-        return Length(wrong="say for how long: 30m, 2h, forever")
+        return Length(wrong="enter a duration, such as 30m, 2h or forever")
     try:
         return Length(cli.duration_s(text), text=text)
     except ValueError:
-        return Length(wrong=f"{text} is no duration: 30m, 2h, 1h30m, 7d, forever")
+        return Length(wrong=f"invalid duration '{text}'; examples: 30m, 2h, 1h30m, 7d, forever")
 
 
 def command(kind: str, subjects: list[str], **more: object) -> Request:

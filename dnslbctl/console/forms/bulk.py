@@ -31,9 +31,6 @@ class Together(Foretold):
         keys = sorted(self.keys, key=lambda key: names.index(key[0]))
         return [{"kind": kind, "subjects": [id_], "lb": lb} for lb, id_ in keys]
 
-    def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
-        return f"all {len(done)}"
-
     def present(self, picture: Picture) -> tuple[Line, ...]:
         there = [lb for lb, id_ in self.keys if picture.find((lb, id_)) is not None]
         names = f" of {count(len({*there}), 'name')}"
@@ -56,9 +53,9 @@ class Together(Foretold):
 def drain(keys: Sequence[Key]) -> Together:
     fields = (REASON, LENGTH)
     return Together(
-        *("Drain several", (), fields, "Drain"),
+        *("Drain endpoints", (), fields, "Drain"),
         danger=True,
-        then="each returns",
+        then="the drains expire",
         keys=tuple(keys),
         kind="drain",
     )
@@ -66,17 +63,17 @@ def drain(keys: Sequence[Key]) -> Together:
 
 def force(keys: Sequence[Key]) -> Together:
     fields = (
-        Field("kind", "to", "force-down", choices=KINDS),
+        Field("kind", "state", "force-down", choices=KINDS),
         REASON,
-        Field("for", "for", "1h", "30m, 2h, 1d, forever"),
+        Field("for", "duration", "1h", "30m, 2h, 1d, forever"),
     )
     return Together(
-        *("Force several", (), fields, "Force"),
+        *("Force endpoints", (), fields, "Force"),
         danger=True,
-        then="the agents decide again",
+        then="the overrides expire",
         keys=tuple(keys),
     )
 
 
 def clear(keys: Sequence[Key]) -> Together:
-    return Together("Clear several", (), (), "Clear", keys=tuple(keys), kind="clear")
+    return Together("Clear overrides", (), (), "Clear", keys=tuple(keys), kind="clear")

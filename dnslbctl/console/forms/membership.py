@@ -23,8 +23,8 @@ from dnslbctl.viewmodel import Picture
 TARGET = "/raft"
 PREVIOUS = "previous_index"
 INDEX_DIGITS_MAX = 18
-_INDEX = Field(PREVIOUS, "prev. index", "0", "0: whatever the configuration is", settled=True)
-NOT_RAFT = "{election}: this instance has no members to administer"
+_INDEX = Field(PREVIOUS, "prev. index", "0", "0 skips the index check", settled=True)
+NOT_RAFT = "membership commands need Raft; this instance uses election = {election}"
 
 
 def raft(command: str, *arguments: str) -> Request:
@@ -32,11 +32,11 @@ def raft(command: str, *arguments: str) -> Request:
 
 
 _OUTCOMES = {
-    "add_voter": "{id} is a voter now",
-    "add_nonvoter": "{id} is a non-voter now",
-    "demote_voter": "{id} is a non-voter now, and votes no more",
-    "remove_server": "{id} is no member any more",
-    "snapshot": "the snapshot is written, and the log shortened",
+    "add_voter": "{id} is now a voter",
+    "add_nonvoter": "{id} is now a non-voter",
+    "demote_voter": "{id} was demoted to non-voter",
+    "remove_server": "{id} was removed from the cluster",
+    "snapshot": "snapshot written and log compacted",
 }
 
 
@@ -44,27 +44,27 @@ def outcome(body: Mapping[str, object], values: Mapping[str, object]) -> str:
     """Describe the result of a successful Raft command in one sentence."""
     command, arguments = str(body["command"]), body["arguments"]
     if "term" in values:
-        return f"{values['id']} leads now, in term {values['term']}"
+        return f"{values['id']} is now the leader (term {values['term']})"
     id_ = arguments[0] if isinstance(arguments, list) and arguments else ""
     sentence = _OUTCOMES[command].format(id=id_)
-    return f"{sentence} (configuration {values['index']})" if "index" in values else sentence
+    return f"{sentence} (configuration index {values['index']})" if "index" in values else sentence
 
 
 def leaderless(picture: Picture) -> str:
     """Explain why there is no leader to run commands, and what to do about it."""
     status, voters = picture.status, picture.voters()
     if status["election"] != "raft":
-        return "nobody holds the lease, so nobody can carry it out; dnslbctl status says why"
+        return "there is no leader: no instance holds the Lease; see dnslbctl status"
     if status["role"] in ("waiting", "removed"):
-        return f"{plain(status['instance_id'])} is in no cluster: open the console at a member"
+        return f"{plain(status['instance_id'])} is not in a cluster; open the console on a member"
     away = [plain(m["id"]) for m in voters if is_lost(m) or is_unseen(m)]
     missing = quorum(len(voters)) - (len(voters) - len(away))
     if missing <= 0:
-        return "there is no leader now; the members elect one, mostly within seconds"
+        return "there is no leader; an election usually completes within seconds"
     which = "them" if missing == len(away) else f"{'one' if missing == 1 else missing} of them"
     return (
-        f"there is no leader: {' and '.join(away)} {'is' if len(away) == 1 else 'are'} not reached "
-        f"from here. Start {which}, or, if they run, open the console there"
+        f"there is no leader: {' and '.join(away)} {'is' if len(away) == 1 else 'are'} "
+        f"unreachable from here. Start {which}, or open the console there if already running"
     )
 
 
@@ -94,10 +94,10 @@ def _index_of(values: Mapping[str, str]) -> tuple[str, str, Line]:
     """Validate the previous-index field; return its text, an error or "", and an explanation."""
     text = values[PREVIOUS]
     if not (text.isascii() and text.isdecimal() and len(text) <= INDEX_DIGITS_MAX):
-        return text, "the previous index is a whole number; 0: any", say("")
+        return text, "the previous index must be a whole number (0 skips the check)", say("")
     if int(text) == 0:
-        return text, "", say("whatever the configuration is by then")
-    return text, "", say(f"refused if the configuration is not at index {int(text):,} any more")
+        return text, "", say("concurrent membership changes are not checked (index 0)")
+    return text, "", say(f"fails if the membership has changed since index {int(text):,}")
 
 
 @dataclass(frozen=True)
@@ -113,11 +113,11 @@ class Add(Form):
         request = raft(self.command, id_, address, index)
         lacks = wrong
         if not id_ or not _is_address(address):
-            lacks = "give the member's id, and HOST:PORT where the others reach it"
+            lacks = "enter the member's id and its Raft address (HOST:PORT)"
         known = next((m for m in picture.members if m["id"] == id_), None)
         owner = next((m for m in picture.members if m["address"] == address), None)
         if owner is not None and owner["id"] != id_:
-            forbids = f"{plain(address)} is the address of {plain(owner['id'])}"
+            forbids = f"{plain(address)} is already used by {plain(owner['id'])}"
             return Judgement(verb, request, (), lacks, forbids)
         so = self._so(id_, address, known, picture)
         return Judgement(verb, request, (*so, meaning), lacks)
@@ -130,21 +130,21 @@ class Add(Form):
         if known is not None and known["address"] != address:
             return [
                 warn(
-                    f"{plain(id_)} is at {plain(known['address'])} now: this changes its "
-                    "address, in stages"
+                    f"{plain(id_)} is currently at {plain(known['address'])}; this changes its "
+                    "address in several steps"
                 )
             ]
         if known is not None and (votes == (self.command == "add_voter")):
-            return [say("it is that already: nothing changes")]
+            return [say("it already has this role; nothing changes")]
         if self.command == "add_nonvoter":
             if votes:
-                return [warn("it is a voter: demote it instead")]
-            return [say("it is kept current and never votes; add_voter promotes it")]
+                return [warn("it is a voter; demote it instead")]
+            return [say("it replicates the log but does not vote; add_voter promotes it")]
         lost = sum(map(is_lost, voters))
         so = _arithmetic(voters, lost, len(voters) + 1)
         if lost:
-            so.append(warn("a voter is lost: should it be removed first?"))
-        so.append(say("it joins once it is reached, is really that id, and has caught up"))
+            so.append(warn("a voter is unreachable; consider removing it first"))
+        so.append(say("it joins after it responds with this id and catches up"))
         return so
 
 
@@ -165,7 +165,7 @@ def add(picture: Picture, command: str) -> Add:
         Field("address", "address", first["address"] if first else "", "10.20.4.5:3648"),
         _INDEX,
     )
-    what: tuple[Line, ...] = (say("start the new member first, without -raft-bootstrap", "dim"),)
+    what: tuple[Line, ...] = (say("start the new member first, without --raft-bootstrap", "dim"),)
     button = "Add voter" if command == "add_voter" else "Add non-voter"
     return Add(button, what, fields, button, command=command)
 
@@ -184,7 +184,7 @@ class Leave(Form):
         request = raft(self.command, self.id, index)
         member = next((m for m in picture.members if m["id"] == self.id), None)
         if member is None:
-            forbids = f"{plain(self.id)} is no member any more"
+            forbids = f"{plain(self.id)} is no longer a member"
             return Judgement(verb, request, forbids=forbids)
         so: list[Line] = []
         forbids = ""
@@ -202,7 +202,7 @@ class Leave(Form):
             so.append(warn("it is the leader: DNS updates pause while it hands over"))
         if self.command == "remove_server":
             so.append(say("stop it afterwards; add_voter can add it back with its data"))
-        return Judgement(verb, request, (*so, meaning), wrong, forbids, plain(self.id))
+        return Judgement(verb, request, (*so, meaning), wrong, forbids, needs_confirmation=True)
 
 
 def leave(member: messages.Member, command: str) -> Leave:
@@ -227,26 +227,28 @@ class Transfer(Form):
         leader = picture.status["leader"]
         who = plain(leader["id"]) if leader else "the leader"
         if leader and leader["id"] == to:
-            return Judgement(verb, request, forbids=f"{who} leads already: choose another")
+            return Judgement(
+                verb, request, forbids=f"{who} is already the leader; choose another voter"
+            )
         if member is None:
-            forbids = f"{plain(to)} cannot lead now: it is no voter that is reached"
+            forbids = f"{plain(to)} cannot become leader: it is not a reachable voter"
             return Judgement(verb, request, forbids=forbids)
         so = [
-            say(f"{who} stops writing, and {plain(to)} is elected"),
-            say("for a second or two nothing is written; what DNS answers stays"),
+            say(f"{who} steps down, and {plain(to)} becomes the leader"),
+            say("DNS updates pause for a second or two; records are unchanged"),
         ]
         if (member["lag"] or 0) >= BEHIND_ENTRIES:
             so.append(warn(f"it is {member['lag']:,} entries behind and must catch up first"))
         if member["version"] != picture.status["version"]:
             so.append(
                 warn(
-                    f"it runs {plain(member['version'])}, this one "
+                    f"it runs version {plain(member['version'])}; this member runs "
                     f"{plain(picture.status['version'])}"
                 )
             )
         digests = {m["config_digest"] for m in picture.members if m["id"] in (to, who)}
         if len(digests) > 1:
-            so.append(warn("its configuration differs: changes that come from that are held"))
+            so.append(warn("its configuration differs; resulting DNS changes will need approval"))
         return Judgement(verb, request, tuple(so))
 
 
@@ -270,7 +272,7 @@ def transfer(able: Sequence[messages.Member], chosen: str) -> Transfer:
 
 
 def _behind(member: messages.Member) -> str:
-    return f"  {member['lag']:,} behind" if member["lag"] else ""
+    return f"  lag {member['lag']:,}" if member["lag"] else ""
 
 
 class Snapshot(Form):
@@ -278,10 +280,11 @@ class Snapshot(Form):
 
     def judge(self, values: Mapping[str, str], picture: Picture) -> Judgement:
         so = say(
-            f"{plain(picture.status['instance_id'])} writes its state as one and shortens its log"
+            f"{plain(picture.status['instance_id'])} writes a snapshot of its state and "
+            "compacts its Raft log"
         )
         return Judgement(verb_line("raft", "snapshot"), raft("snapshot"), (so,))
 
 
 def snapshot() -> Snapshot:
-    return Snapshot("Take a snapshot", (), (), "Take it")
+    return Snapshot("Take a snapshot", (), (), "Snapshot")

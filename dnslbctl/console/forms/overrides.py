@@ -12,9 +12,9 @@ from dnslbctl.output import Line, count, plain, until
 from dnslbctl.pages.changes import difference
 from dnslbctl.viewmodel import Key, Picture, Row
 
-REASON = Field("reason", "why", hint="INC-1234 disk swap")
-LENGTH = Field("for", "for", "2h", "30m, 2h, 1d, forever")
-KINDS = (("force-down", "down: treat as dead"), ("force-up", "up: treat as living"))
+REASON = Field("reason", "reason", hint="INC-1234 disk swap")
+LENGTH = Field("for", "duration", "2h", "30m, 2h, 1d, forever")
+KINDS = (("force-down", "down: treat as failed"), ("force-up", "up: treat as healthy"))
 _SHOWN_MAX = 5
 
 
@@ -39,17 +39,14 @@ class OnEndpoint(Foretold):
         if row.override is None:
             return (state,)
         said = plain(said_of(row.override, picture.at))
-        return state, [(said, "held"), (": this takes its place", "")]
-
-    def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
-        return self.key[0]
+        return state, [(said, "held"), ("; this replaces it", "")]
 
 
 @dataclass(frozen=True)
 class Drain(OnEndpoint):
     """The form that drains an endpoint, or optionally its whole `site`."""
 
-    then: str = "it returns"
+    then: str = "the drain expires"
     site: str = ""
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
@@ -58,28 +55,22 @@ class Drain(OnEndpoint):
         lb, id_ = self.key
         return ({"kind": "drain", "subjects": [id_], "lb": lb},)
 
-    def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
-        return self.site if values.get("which") == "site" else self.key[0]
-
 
 def drain(key: Key, row: Row) -> Drain:
     fields: tuple[Field, ...] = (REASON, LENGTH)
     if row.site:
         which = (("endpoint", "this endpoint"), ("site", f"all of site {plain(row.site)}"))
-        fields = (*fields, Field("which", "what", "endpoint", choices=which))
+        fields = (*fields, Field("which", "scope", "endpoint", choices=which))
     return Drain("Drain", (), fields, "Drain", danger=True, key=key, site=row.site or "")
 
 
 @dataclass(frozen=True)
 class DrainSite(Foretold):
-    then: str = "it returns"
+    then: str = "the drain expires"
     site: str = ""
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
         return ({"kind": "drain", "subjects": [f"site:{self.site}"]},)
-
-    def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
-        return self.site
 
 
 def drain_site(site: str) -> DrainSite:
@@ -90,7 +81,7 @@ def drain_site(site: str) -> DrainSite:
 
 @dataclass(frozen=True)
 class Force(OnEndpoint):
-    then: str = "the agents decide again"
+    then: str = "the override expires"
 
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
         lb, id_ = self.key
@@ -100,9 +91,9 @@ class Force(OnEndpoint):
 def force(key: Key, row: Row) -> Force:
     first = "force-down" if row.state == "up" else "force-up"
     fields = (
-        Field("kind", "to", first, choices=KINDS),
+        Field("kind", "state", first, choices=KINDS),
         REASON,
-        Field("for", "for", "1h", "30m, 2h, 1d, forever"),
+        Field("for", "duration", "1h", "30m, 2h, 1d, forever"),
     )
     return Force("Force", (), fields, "Force", danger=True, key=key)
 
@@ -112,27 +103,27 @@ class Pause(Form):
         scope, reason, length = values["scope"], values["reason"], length_of(values["for"])
         where = plain(scope) or "everything"
         so = [
-            say(f"nothing is written for {where}; checks and votes go on"),
-            warn("what fails meanwhile STAYS in DNS"),
+            say(f"DNS updates stop for {where}; health checks continue"),
+            warn("no failover while paused: failed endpoints STAY in DNS"),
         ]
         if waiting := [c for c in picture.changes if c["state"] in ("pending", "applying")]:
-            so.append(say(f"{count(len(waiting), 'change')} under way now"))
-        so += ends(length, picture, "it resumes")
+            so.append(say(f"{count(len(waiting), 'change')} currently in progress"))
+        so += ends(length, picture, "the pause expires")
         subjects = [scope] if scope else []
         verb = verb_line("pause", *subjects, reason=reason, **{"for": length.text})
         request = command("pause", subjects, reason=reason, for_seconds=length.seconds)
-        typed = "forever" if length.seconds is None and not length.wrong else ""
+        is_endless = length.seconds is None and not length.wrong
         lacks = length.wrong or ("" if reason else WHY)
-        return Judgement(verb, request, tuple(so), lacks, typed=typed)
+        return Judgement(verb, request, tuple(so), lacks, needs_confirmation=is_endless)
 
 
 def pause(scopes: tuple[tuple[str, str], ...]) -> Pause:
     fields = (
-        Field("scope", "what", "", choices=scopes, settled=len(scopes) == 1),
-        Field("reason", "why", hint="INC-1234 move of the data centre"),
-        Field("for", "for", "30m", "30m, 2h, 1d, forever"),
+        Field("scope", "scope", "", choices=scopes, settled=len(scopes) == 1),
+        Field("reason", "reason", hint="INC-1234 data centre move"),
+        Field("for", "duration", "30m", "30m, 2h, 1d, forever"),
     )
-    return Pause("Pause DNS changes", (), fields, "Pause", danger=True)
+    return Pause("Pause DNS updates", (), fields, "Pause", danger=True)
 
 
 class Resume(Form):
@@ -142,9 +133,9 @@ class Resume(Form):
         subjects = [] if scope in ("*", "") else [scope]
         verb, request = verb_line("resume", *subjects), command("resume", subjects)
         if not any(scope in ("*", pause["scope"]) for pause in pauses):
-            return Judgement(verb, request, forbids="nothing is paused any more")
+            return Judgement(verb, request, forbids="DNS updates are no longer paused")
         if scope == "":
-            return Judgement(verb, request, (say("every pause ends"), *_to_write(picture)))
+            return Judgement(verb, request, (say("this lifts all pauses"), *_to_write(picture)))
         return Judgement(verb, request, tuple(_to_write(picture)))
 
 
@@ -152,8 +143,8 @@ def _to_write(picture: Picture) -> list[Line]:
     """List the pending changes that resuming may write; some may have other reasons to wait."""
     waiting = [c for c in picture.changes if c["state"] == "pending"]
     if not waiting:
-        return [say("nothing waits to be written")]
-    lines = [say(f"{count(len(waiting), 'change')} may be written at once:")]
+        return [say("no changes are pending")]
+    lines = [say(f"{count(len(waiting), 'pending change')} may be applied immediately:")]
     lines += [
         say(f"  {plain(c['name'])} {c['type']} {plain(difference(c))}")
         for c in waiting[:_SHOWN_MAX]
@@ -171,10 +162,10 @@ def resume(picture: Picture) -> Resume:
         scope = plain(p["scope"]) or "everything"
         what.append([(scope, "held"), (f" by {plain(p['by'])}, {ends}: {plain(p['reason'])}", "")])
     choices = tuple((p["scope"], p["scope"] or "everything") for p in pauses)
-    fields = (Field("scope", "what", "*", choices=(("*", "all of them"), *choices)),)
+    fields = (Field("scope", "scope", "*", choices=(("*", "all pauses"), *choices)),)
     if len(pauses) == 1:
-        fields = (Field("scope", "what", choices[0][0], choices=choices),)
-    return Resume("Resume DNS changes", tuple(what), fields, "Resume")
+        fields = (Field("scope", "scope", choices[0][0], choices=choices),)
+    return Resume("Resume DNS updates", tuple(what), fields, "Resume")
 
 
 class Sync(Form):
@@ -182,13 +173,13 @@ class Sync(Form):
         zone = values["zone"]
         subjects = [zone] if zone else []
         so = [
-            say(f"{plain(zone) or 'every zone'} is read from the provider and compared now"),
-            say("what differs from what is wanted is treated as -drift says"),
+            say(f"reads {plain(zone) or 'every zone'} from the provider now"),
+            say("unexpected records are handled according to --drift"),
         ]
         return Judgement(verb_line("sync", *subjects), command("sync", subjects), tuple(so))
 
 
 def sync(picture: Picture) -> Sync:
     zones = tuple((zone["name"], plain(zone["name"])) for zone in picture.status["zones"][:20])
-    fields = (Field("zone", "what", "", choices=(("", "all zones"), *zones)),)
-    return Sync("Compare with the provider", (), fields, "Compare")
+    fields = (Field("zone", "zone", "", choices=(("", "all zones"), *zones)),)
+    return Sync("Sync with the provider", (), fields, "Sync")

@@ -27,10 +27,12 @@ from dnslbctl.console.forms.base import (
 from dnslbctl.output import Line, clock, plain
 from dnslbctl.viewmodel import Picture
 
-WHY = "say why: everybody who looks is shown it"
-_ASKED = "asking the daemon what follows"
+WHY = "enter a reason; other operators will see it"
+_ASKED = "loading the preview"
 UNKNOWN: messages.Preview = {
-    "effects": [{"text": "this daemon does not say beforehand what follows", "warns": True}],
+    "effects": [
+        {"text": "no preview: this daemon cannot predict the command's effect", "warns": True}
+    ],
     "forbids": None,
     "confirm": True,
     "left_out": [],
@@ -52,9 +54,9 @@ def ends(length: Length, picture: Picture, then: str) -> list[Line]:
     if length.wrong:
         return []
     if length.seconds is None:
-        return [warn("without an end: after an hour it stands in status until somebody ends it")]
+        return [warn("no expiry: after an hour it raises an alert until it is lifted")]
     at = to_time(picture.now_s() + length.seconds)
-    return [say(f"{then} by itself at {clock(at, picture.at)}")]
+    return [say(f"{then} at {clock(at, picture.at)}")]
 
 
 def key_of(orders: Sequence[Order]) -> bytes:
@@ -94,10 +96,6 @@ class Foretold(Form):
     def orders(self, values: Mapping[str, str]) -> Sequence[Order]:
         """Return the commands to preview, each with one subject and without reason or duration."""
 
-    @abstractmethod
-    def word(self, values: Mapping[str, str], done: Sequence[Order], picture: Picture) -> str:
-        """What is typed to confirm ``done``, where that lowers safety."""
-
     def present(self, picture: Picture) -> tuple[Line, ...]:
         """Describe the current state of the form's target; if empty, `Form.what` is shown."""
         return ()
@@ -119,7 +117,7 @@ class Foretold(Form):
             so=tuple(so),
             lacks=lacks,
             forbids=forbids,
-            typed=self.word(values, done, picture) if told["confirm"] and not forbids else "",
+            needs_confirmation=told["confirm"] and not forbids,
             what=self.present(picture),
         )
 

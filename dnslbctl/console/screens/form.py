@@ -31,6 +31,7 @@ State = Literal["opening", "open", "sent", "done"]
 Judge = Callable[[Form, dict[str, str]], Judgement]
 Send = Callable[[Judgement], Awaitable[Sequence[Outcome]]]
 Propose = Callable[[], Awaitable[tuple[str, str] | None]]
+_YES = ("y", "yes")
 _OUTCOMES_MAX = 6
 """The maximum number of outcome lines in the footer; more would hide its button at 80 x 24."""
 ROOMY = 20
@@ -84,7 +85,7 @@ class FormScreen(OverScreen):
                 yield Prose(self._ink, name="what")
                 for field in self.form.fields:
                     yield from self._row(field)
-                yield from self._row(Field(CONFIRM, "to confirm"))
+                yield from self._row(Field(CONFIRM, "confirm", hint="y/N"))
                 yield Prose(self._ink, name="so")
                 yield Prose(self._ink, name="verb")
             with Vertical(id="foot"):
@@ -153,16 +154,15 @@ class FormScreen(OverScreen):
         self.query_one("#so", Prose).show(found.so)
         self.query_one("#so").display = bool(found.so)
         confirm = self.query_one(f"#{CONFIRM}", Input)
-        confirm.placeholder = found.typed
         if not found.forbids:
             # Keep the confirmation row while the command is blocked, so that it does not lose the
             # focus.
-            self.query_one(f"#row-{CONFIRM}").display = bool(found.typed)
+            self.query_one(f"#row-{CONFIRM}").display = found.needs_confirmation
         for field in self.form.fields:
             self.query_one(f"#row-{field.name}").display = field.name not in found.unused
         lacks = found.lacks
-        if not lacks and found.typed and confirm.value.strip() != found.typed:
-            lacks = f"type {found.typed} to confirm it"
+        if not lacks and found.needs_confirmation and confirm.value.strip().lower() not in _YES:
+            lacks = "type y to confirm"
         verdict: list[Line] = [*self._refused]
         if found.forbids:
             verdict.append([("✗ " if self._ink.unicode else "x ", "bad"), (found.forbids, "bad")])
@@ -182,8 +182,14 @@ class FormScreen(OverScreen):
         self.query_one("#verdict", Prose).show(lines)
         self.query_one("#verdict").display = bool(lines)
 
-    @on(Input.Changed)
     @on(Choice.Changed)
+    def _withdraw_confirmation(self) -> None:
+        """Clear the confirmation, which was given for a different choice."""
+        for confirm in self.query(f"#{CONFIRM}").results(Input):
+            confirm.value = ""
+        self._typed()
+
+    @on(Input.Changed)
     def _typed(self) -> None:
         self._refused = []
         self.consider()
@@ -232,7 +238,7 @@ class FormScreen(OverScreen):
             return
         box, body, foot = (self.query_one(name) for name in (".form", "#body", "#foot"))
         body.styles.max_height = max(self.size.height - foot.outer_size.height - 2, 1)
-        more = "PgUp PgDn: the rest" if body.max_scroll_y else ""
+        more = "PgUp/PgDn to scroll" if body.max_scroll_y else ""
         # assigning always repaints, so skip it if unchanged
         if (box.border_subtitle or "") != more:
             box.border_subtitle = more
@@ -269,8 +275,8 @@ class FormScreen(OverScreen):
         assert self.judgement is not None
         self._state = "sent"
         self._enable(False)
-        self._show_verdict([[("waiting until its effect shows", "key")]])
-        self.query_one("#cancel", Button).label = "Leave"
+        self._show_verdict([[("waiting for the command to take effect", "key")]])
+        self.query_one("#cancel", Button).label = "Hide"
         self.set_focus(self.query_one("#cancel"))
         # Run this in the app's worker, so that it survives closing the screen.
         background.start(self.app, partial(self._carry_out, self.judgement))
@@ -284,7 +290,13 @@ class FormScreen(OverScreen):
         try:
             outcomes = await self._send(judgement)
         except Unreached as error:
-            self._end([[(plain(str(error)), "bad")], [("5 Events and 1 Now tell", "")]], "error")
+            self._end(
+                [
+                    [(plain(str(error)), "bad")],
+                    [("check Events (5) and alerts (1) to see whether it was applied", "")],
+                ],
+                "error",
+            )
         except Failed as error:
             self._refuse(str(error))
         else:
@@ -296,7 +308,7 @@ class FormScreen(OverScreen):
         failed = [[(bad, "bad"), (plain(one.text), "bad")] for one in outcomes if not one.is_good]
         done = [[(good, "ok"), (plain(one.text), "ok")] for one in outcomes if one.is_good]
         if failed:
-            failed.insert(0, [(f"{len(done)} of {len(outcomes)} done:", "bold")])
+            failed.insert(0, [(f"{len(done)} of {len(outcomes)} succeeded:", "bold")])
         self._end([*failed, *done], "error" if failed else "information")
 
     def _refuse(self, sentence: str) -> None:

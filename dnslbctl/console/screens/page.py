@@ -38,7 +38,7 @@ class Page(OverScreen):
         with VerticalScroll(classes="page") as box:
             box.border_title = Content(self._title)  # a str would be parsed as markup
             box.border_subtitle = "esc closes"
-            yield Static("asking the daemon", id="text", markup=False)
+            yield Static("loading...", id="text", markup=False)
 
     def on_mount(self) -> None:
         self.set_focus(self.query_one(VerticalScroll))

@@ -42,8 +42,8 @@ class Repair(ModalScreen[None]):
 
     def compose(self) -> ComposeResult:
         with VerticalScroll(classes="page") as box:
-            box.border_title = Content("Repair")
-            box.border_subtitle = "j k choose, y copies, esc closes"
+            box.border_title = Content("Troubleshoot")
+            box.border_subtitle = "j/k select, y copies, esc closes"
             yield Prose(self._ink, name="about")
             for number in range(len(self._steps)):
                 yield Prose(self._ink, name=f"step-{number}")

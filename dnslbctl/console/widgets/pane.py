@@ -14,6 +14,7 @@ from dnslbctl.console.styles import Ink
 from dnslbctl.console.widgets.rowlist import RowList
 from dnslbctl.console.widgets.styled_text import Prose
 
+_BORDER_LINES = 2
 DETAIL_LINES = 6
 """The number of lines reserved for details, however long the list is."""
 
@@ -32,6 +33,8 @@ class Pane(Vertical):
         self._ink = ink
         self._is_told = is_told
         self._said = ""
+        self.reserved_lines = DETAIL_LINES
+        """The lines that the list leaves to the details, if `is_told` is set."""
         self.rows = rows
         self.detail = Prose(ink, classes="detail")
 
@@ -87,6 +90,15 @@ class Pane(Vertical):
         self.fit()
 
     def fit(self) -> None:
+        """Give the list only the lines that it needs, if the details get the rest."""
         if self._is_told:
-            room = self.content_size.height - DETAIL_LINES
-            self.rows.styles.height = max(min(len(self.rows.keys) + 1, room), 2)
+            room = self.content_size.height - self.reserved_lines
+            self.rows.styles.height = max(self.rows.full_height(room), 2)
+
+    def full_height(self, limit: int, detail_lines_min: int = 0) -> int:
+        """Return the height that shows all content, counting at most `limit` lines of rows.
+
+        `detail_lines_min` reserves room, so that the height stays the same as the cursor moves.
+        """
+        details = max(self.detail.line_count, detail_lines_min) + 1 if self.detail.display else 0
+        return _BORDER_LINES + max(self.rows.full_height(limit), 2) + details

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Container, Hashable, Sequence
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from rich.cells import cell_len, set_cell_size
+from rich.console import Console
 from rich.segment import Segment
 from rich.style import Style
+from rich.text import Text
 from textual.binding import Binding, BindingType
 from textual.events import (
     Blur,
@@ -45,8 +48,18 @@ JUMPED_S = 1.5
 """Seconds after the selected row changes by itself during which a key is assumed to mean the old
 row.
 """
+_MEASURE = Console()
+"""The console that Rich requires for wrapping; nothing is printed to it."""
 _HERE, _FOCUSED = 1, 2
 """The states of the selected row: in an unfocused list, and in the focused list."""
+
+
+@lru_cache(maxsize=512)
+def _wrap(text: str, width: int) -> tuple[str, ...]:
+    """Break text into lines of at most `width` cells, at spaces where possible."""
+    if cell_len(text) <= width:
+        return (text,)
+    return tuple(line.plain.rstrip() for line in Text(text).wrap(_MEASURE, width))
 
 
 class Moved(Message):
@@ -116,6 +129,10 @@ class RowList(Widget, can_focus=True):
         self.empty = ""
         self.sorted_by = ""
         """The title of the column that has the sort indicator."""
+        self.wraps = False
+        """Whether a long sentence continues on further lines instead of being cut."""
+        self._lines: list[tuple[int, int]] = []
+        """For each visible line below the heading: its row's index, and its number in that row."""
         self.row_of = row_of
         self._columns_of = columns_of
         self._ink = ink
@@ -203,6 +220,7 @@ class RowList(Widget, can_focus=True):
             # Textual does not always send a resize event when a hidden widget is shown again.
             self.on_resize()
             return
+        self._map_lines()
         for y in range(self._room.height):
             if self._drawn.get(y) != self._look(y):
                 self._repaint(y)
@@ -229,31 +247,76 @@ class RowList(Widget, can_focus=True):
             if not cells:
                 cells = column.least + spare * column.weight // weights
             self._layout.append((i, cells))
+        self._scroll_to_cursor()
         self._drawn.clear()
         self._base = None
         self.refresh()
 
     # ----------------------------------------------------------------------------------- drawing
 
+    def _lines_of(self, index: int) -> list[Sequence[Span]]:
+        """Return the cells of each line of a row. Continuation lines hold only the sentence."""
+        cells = self.row_of(self.keys[index])
+        prose = [(i, width) for i, width in self._layout if self.columns[i].prose]
+        if not (self.wraps and cells and prose):
+            return [cells]
+        at, width = prose[0]
+        text, tone = cells[at]
+        first, *rest = _wrap(self._ink.words(text), width)
+        return [
+            (*cells[:at], (first, tone), *cells[at + 1 :]),
+            *((*[("", "")] * at, (line, tone)) for line in rest),
+        ]
+
+    def _height_of(self, index: int) -> int:
+        return len(self._lines_of(index)) if self.wraps else 1
+
+    def full_height(self, limit: int) -> int:
+        """Return the lines needed for the heading and all rows, but at most `limit`."""
+        return min(1 + sum(map(self._height_of, range(min(len(self.keys), limit)))), limit)
+
+    def _map_lines(self) -> None:
+        """Assign the rows from the scroll position onwards to the visible lines."""
+        self._lines = []
+        for index in range(self._top, len(self.keys)):
+            if len(self._lines) >= self._view_rows:
+                break
+            self._lines += [(index, part) for part in range(self._height_of(index))]
+
+    def _top_to_show(self, last: int) -> int:
+        """Return the smallest scroll position at which row `last` is completely visible."""
+        room = self._view_rows
+        for index in range(last, -1, -1):
+            room -= self._height_of(index)
+            if room < 0:
+                return min(index + 1, last)
+        return 0
+
     def _look(self, y: int) -> object:
         """Return a comparable description of line `y`, used to draw it and to detect changes."""
-        n = y - 1 + self._top
         thumb = self._has_thumb(y)
         if y == 0 and self.keys:
             return True, self.sorted_by, thumb
-        if not 0 <= n < len(self.keys):
+        if not 0 < y <= len(self._lines):
             return False, self.empty if y == 0 else "", thumb
-        key = self.keys[n]
+        index, part = self._lines[y - 1]
+        key, lines = self.keys[index], self._lines_of(index)
         here = (_FOCUSED if self.has_focus else _HERE) if key == self.key else 0
-        return tuple(self.row_of(key)), here, thumb, key in self._marked
+        edge = (">" if here and not part else " ") + (self._mark if key in self._marked else " ")
+        # The row may have become shorter since its lines were mapped.
+        return tuple(lines[part]) if part < len(lines) else (), here, thumb, edge
 
     def _has_thumb(self, y: int) -> bool:
         """Return whether the scrollbar thumb covers line `y`."""
         view, total = self._view_rows, len(self.keys)
-        if y == 0 or total <= view:
+        if y == 0 or total <= self._rows_in_view:
             return False
         first = self._top * view // total
-        return first < y <= first + max(view * view // total, 1)
+        return first < y <= first + max(view * self._rows_in_view // total, 1)
+
+    @property
+    def _rows_in_view(self) -> int:
+        return self._lines[-1][0] - self._top + 1 if self._lines else 0
 
     @property
     def _view_rows(self) -> int:
@@ -263,11 +326,10 @@ class RowList(Widget, can_focus=True):
         look = self._drawn[y] = self._look(y)
         base = self._base = self._base or self.rich_style
         match look:
-            case (tuple() as cells, int() as here, bool() as thumb, bool() as is_marked):
+            case (tuple() as cells, int() as here, bool() as thumb, str() as edge):
                 style = base
                 if here:
                     style += self._ink.cursor(has_focus=here == _FOCUSED)
-                edge = (">" if here else " ") + (self._mark if is_marked else " ")
                 return self._strip(cells, style, edge, thumb=thumb)
             case (True, _, _):
                 cells = tuple((self._heading(column), "head") for column in self.columns)
@@ -338,21 +400,24 @@ class RowList(Widget, can_focus=True):
         self.post_message(Moved(self, self.key))
 
     def _scroll_to_cursor(self) -> None:
-        view = self._view_rows
-        self._top = max(min(self._top, self._index), self._index - view + 1)
-        self._top = max(0, min(self._top, len(self.keys) - view))
+        if self.keys:
+            self._top = max(min(self._top, self._index), self._top_to_show(self._index))
+        self._top = min(self._top, self._top_to_show(len(self.keys) - 1))
+        self._map_lines()
 
     def _scroll(self, rows: int) -> None:
         """Scroll the view, moving the cursor only as far as needed to keep it visible."""
-        view = self._view_rows
-        self._top = max(0, min(self._top + rows, len(self.keys) - view))
-        self._go(max(self._top, min(self._index, self._top + view - 1)))
+        self._top = max(0, min(self._top + rows, self._top_to_show(len(self.keys) - 1)))
+        index = max(self._top, min(self._index, self._top + self._view_rows - 1))
+        while index > self._top and self._top_to_show(index) > self._top:
+            index -= 1
+        self._go(index)
 
     def action_move(self, rows: int) -> None:
         self._go(self._index + rows)
 
     def action_page(self, pages: int) -> None:
-        self._go(self._index + pages * max(self._view_rows - 1, 1))
+        self._go(self._index + pages * max(self._rows_in_view - 1, 1))
 
     def action_edge(self, last: bool) -> None:
         if last:
@@ -372,7 +437,6 @@ class RowList(Widget, can_focus=True):
         self._room = self.size
         if not self._is_moved:
             self._top = 0  # while hidden, the list may have scrolled its first heading out of view
-        self._scroll_to_cursor()
         self.lay_out()
         self.post_message(Moved(self, self.key))
 
@@ -389,7 +453,9 @@ class RowList(Widget, can_focus=True):
         self.set_reactive(RowList.has_focus, has_focus)
         if self.parent is not None:
             self.parent.post_message(told)
-        self._repaint(self._index - self._top + 1)
+        for y, (index, _) in enumerate(self._lines, 1):
+            if index == self._index:
+                self._repaint(y)
 
     def on_click(self, event: Click) -> None:
         offset = event.get_content_offset(self)
@@ -399,9 +465,8 @@ class RowList(Widget, can_focus=True):
             if (column := self._column_at(offset.x)) is not None:
                 self.post_message(Sorted(self, column.title))
             return
-        index = offset.y - 1 + self._top
-        if index < len(self.keys):
-            self._go(index)
+        if offset.y <= len(self._lines):
+            self._go(self._lines[offset.y - 1][0])
             if event.chain == 2:
                 self.action_pick()
 

@@ -11,6 +11,7 @@ from textual.widgets import Static
 from dnslbctl.console.styles import Ink
 from dnslbctl.output import Line
 
+_VALUE_WIDTH_MIN = 20
 GO = "go"
 """The style metadata key that names the action to run when the text is clicked.
 
@@ -30,6 +31,26 @@ class Prose(Static):
 
     def show(self, lines: Iterable[Line]) -> None:
         self.show_text(self._ink.text(lines))
+
+    def show_table(self, lines: Iterable[Line]) -> None:
+        """Show lines that start with a padded label, wrapping each value within its own column."""
+        rows = []
+        for label, *value in lines:
+            indent = len(label[0])
+            width = max(self.content_region.width - indent, _VALUE_WIDTH_MIN)
+            first, *rest = self._ink.text([value]).wrap(self.app.console, width)
+            rows += [self._ink.text([[label]]) + first, *(Text(" " * indent) + one for one in rest)]
+        self.show_text(Text("\n").join(rows))
+
+    @property
+    def line_count(self) -> int:
+        """The number of lines that the text takes at the widget's current width."""
+        width = self.content_region.width
+        if self._shown is None or not width:
+            return 0
+        if width == self._fits[0]:
+            return self._fits[1]
+        return len(self._shown.wrap(self.app.console, width))
 
     def show_text(self, text: Text) -> None:
         if text == self._shown and text.spans == (self._shown.spans if self._shown else None):
