@@ -412,7 +412,9 @@ class Board(Actions):
         """Return the overview that a large terminal shows in a box of its own."""
         picture, rows = self.picture, self.rows
         detail = plain(headline(picture.status, picture.members).detail)
-        status: list[Line] = [[(f"{'status':12}", "dim"), (detail, "")]] if detail else []
+        status: list[Line] = []
+        if detail and not self._panes["now"].rows.keys:  # otherwise the alerts explain the status
+            status = [[(f"{'status':12}", "dim"), (detail, "")]]
         return [*status, *users(picture, rows), *overview(picture, rows)]
 
     def _page_of(self, pane: str, key: Any) -> list[Line]:

@@ -127,7 +127,7 @@ class Remedies:
             absent = [m["id"] for m in self.picture.members if is_lost(m) or is_unseen(m)]
         if not absent:
             here = self.picture.status["instance_id"]
-            return [self._look(here, "check the logs for why no leader is elected")]
+            return [self._look(here, "check the logs for errors between the members")]
         steps = [
             *(self._start(one) for one in absent),
             self._look(absent[0], "check the logs for a crash or connection errors"),

@@ -34,14 +34,14 @@ def test_a_form_goes_on_where_it_was_when_another_member_answers(
             async def hand(hands: Hands) -> None:
                 await hands.press("3", "g", "r")
                 assert hands.console.focused is hands.form.query_one("#confirm")
-                await hands.write("ams")
+                await hands.write("ye")
                 await first.cut()
-                await hands.until_shown("there is no connection", "What you typed stays")
-                await hands.write("-3")
+                await hands.until_shown("no connection to the daemon", "input")
+                await hands.write("s")
                 assert hands.form.query_one("#do", Button).disabled
                 await second.start()
                 await hands.until(lambda: not hands.form.query_one("#do", Button).disabled)
-                assert hands.form_value() == "ams-3"
+                assert hands.form_value() == "yes"
 
             clients = [Client(str(path), 10.0) for path in (first.path, second.path)]
             await driven(Connection(clients), hand)
@@ -59,8 +59,8 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
         # At once: the field for the duration is there as soon as it is called for.
         await hands.burst("j", "tab", "4", "h")
         await hands.until_shown(
-            "returns by itself at 04:00:00Z",
-            "without this it returns at 00:30:00Z",
+            "the drain expires at 04:00:00Z",
+            "the current drain expires at 00:30:00Z",
             f"dnslbctl --lb {lb} drain {endpoint}",
         )
         await order(hands)
@@ -92,9 +92,9 @@ def test_a_transfer_names_who_will_lead(daemon: Daemon) -> None:
         ):
             await hands.press(*key.split())
             assert hands.form.values()["to"] == who, key
-        await hands.until_shown("fra-1 stops writing, and fra-2 is elected")
+        await hands.until_shown("fra-1 steps down, and fra-2 becomes the leader")
         await order(hands)
-        await hands.until_shown("fra-2 leads now")
+        await hands.until_shown("fra-2 is now the leader")
 
     drive(daemon.path, hand)
 
@@ -104,15 +104,15 @@ def test_a_form_is_usable_in_any_size(daemon: Daemon) -> None:
 
     async def hand(hands: Hands) -> None:
         await hands.press("4", "x", "right", "tab")
-        await hands.write("shop.exam")
+        await hands.write("ye")
         for size in ((60, 15), (80, 24), (60, 15)):
             await hands.pilot.resize_terminal(*size)
-            await hands.until_shown("shop.exam", "type shop.example.org to confirm it", "Cancel")
+            await hands.until_shown(" ye ", "type y to confirm", "Cancel")
         await hands.press("pagedown")
         await hands.until_shown("dnslbctl approve 5f1c9a02")
         field = hands.form.query_one("#confirm", Input)
         assert hands.console.focused is field
-        await hands.write("ple.org")
+        await hands.write("s")
         await hands.press("enter", "enter")
         await hands.until_shown("Close")
 
@@ -158,9 +158,9 @@ def test_a_daemon_of_before_does_not_say_what_follows(
         await to_endpoint(hands, "www", "192.0.2.11")
         await hands.press("d")
         await hands.write("disk swap")
-        await hands.until_shown("does not say beforehand", "type www.example.org to confirm it")
+        await hands.until_shown("no preview", "type y to confirm")
         await hands.press("tab", "tab")
-        await hands.write("www.example.org")
+        await hands.write("y")
         await order(hands)
         await hands.until_shown("done")
 

@@ -42,16 +42,24 @@ def words(found: Picture) -> tuple[str, str]:
 @pytest.mark.parametrize(
     ("others", "head", "pane"),
     [
-        ((True, True), "voters 3/3, 1 may be lost", "3 voters up; quorum 2, failure tolerance 1"),
-        ((True, None), "voters 2/3, none may be lost", "1 unknown; quorum 2, failure tolerance 0"),
+        (
+            (True, True),
+            "voters 3/3, failure tolerance 1",
+            "3 voters up; quorum 2, failure tolerance 1",
+        ),
+        (
+            (True, None),
+            "voters 2/3, failure tolerance 0",
+            "1 unknown; quorum 2, failure tolerance 0",
+        ),
         (
             (True, False),
-            "voters 2/3, none may be lost",
+            "voters 2/3, failure tolerance 0",
             "2 of 3 voters up; quorum 2, failure tolerance 0",
         ),
         (
             (False, None),
-            "voters 1/3, quorum not seen",
+            "voters 1/3, quorum unconfirmed",
             "1 of 3 voters up, 1 unknown; quorum 2 unconfirmed",
         ),
         ((False, False), "voters 1/3, no quorum", "1 of 3 voters up; quorum 2 not met"),
@@ -81,5 +89,5 @@ def test_that_all_are_seen_is_no_reserve_where_they_do_not_see_each_other() -> N
     kind, subject = "raft-no-reserve", "cluster"
     row = Attention(severity="warning", kind=kind, subject=subject, since="", sentence="", next="")
     in_header, in_pane = counted(True, True, needs=(row,))
-    assert "voters 3/3, none may be lost" in in_header
+    assert "voters 3/3, failure tolerance 0" in in_header
     assert "3 of 3 voters up; quorum 2, failure tolerance 0" in in_pane

@@ -67,7 +67,9 @@ def test_an_endpoint_is_dead(live: Live, watch: Watch) -> None:
 def test_one_agent_is_blind(live: Live, watch: Watch) -> None:
     live.servers.unheard = b"X-Member: m3\r\n"
     watch.sees("ACTION REQUIRED", "m3 reports all endpoints down", "from the host of agent m3")
-    watch.press("x", "on m3 (localhost): try what other agents see up", "> curl -vk")
+    watch.press(
+        "x", "on m3 (localhost): test an endpoint that other agents report as up", "> curl -vk"
+    )
 
 
 def test_half_of_everything_is_dead(live: Live, watch: Watch) -> None:
@@ -76,7 +78,7 @@ def test_half_of_everything_is_dead(live: Live, watch: Watch) -> None:
     watch.sees(
         "ACTION REQUIRED", "15/40", "CRITICAL", "25 of 40 endpoints failed together", "5 held"
     )
-    watch.tmux.until_shown("x Decide")
+    watch.tmux.until_shown("x Review")
     watch.press("x", "dnslbctl drop")
 
 
@@ -89,19 +91,19 @@ def test_somebody_edits_a_record_by_hand(live: Live, watch: Watch) -> None:
 
 def test_the_leader_is_killed(live: Live, watch: Watch) -> None:
     leader = live.kill_leader()
-    watch.sees("ACTION REQUIRED", "voters 2/3", "1 lost", "is not responding to the leader")
+    watch.sees("ACTION REQUIRED", "voters 2/3", "1 down", "is not responding to the leader")
     watch.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
     watch.back()
-    watch.press("3", "✗ lost", "none may be lost")
+    watch.press("3", "✗ unreachable", "failure tolerance 0")
 
 
 def test_the_quorum_is_lost(live: Live, watch: Watch) -> None:
     live.kill("m1", "m3")
-    watch.sees("NO LEADER", "no quorum", "nobody may write, and DNS stays as it is")
+    watch.sees("NO LEADER", "no quorum", "DNS is not being updated")
     watch.tmux.until_shown("m2 has no leader")
     watch.press("x", *(f"on {m} (localhost): start it" for m in ("m1", "m3")))
     watch.back()
-    watch.press("3", "✗ lost", "m1", "m3")
+    watch.press("3", "✗ unreachable", "m1", "m3")
 
 
 def test_the_dns_server_is_down(live: Live, watch: Watch) -> None:
@@ -119,8 +121,8 @@ def add(tmux: Tmux, address: str) -> str:
     tmux.write(address)
     tmux.until_shown(f"add_voter m4 {address}")
     tmux.keys("Tab", "Tab", "Tab", "Enter")
-    screen = tmux.until(lambda screen: "m4 is a voter now" in screen or " ✗ " in screen)
-    return "" if "m4 is a voter now" in screen else " ".join(re.split(r"[\s│┃]+", screen))
+    screen = tmux.until(lambda screen: "m4 is now a voter" in screen or " ✗ " in screen)
+    return "" if "m4 is now a voter" in screen else " ".join(re.split(r"[\s│┃]+", screen))
 
 
 def test_a_fourth_member_is_added(live: Live, watch: Watch) -> None:
@@ -130,7 +132,7 @@ def test_a_fourth_member_is_added(live: Live, watch: Watch) -> None:
     while (said := add(watch.tmux, live.cluster["m4"].address)) and MOVING.search(said):
         watch.back()
         watch.tmux.keys("a")
-    watch.sees("m4 is a voter now")
+    watch.sees("m4 is now a voter")
     watch.tmux.keys("Enter")
     watch.press("3", "voters 4/4", "m4")
 
@@ -146,22 +148,22 @@ def test_why_a_change_is_not_published(live: Live, watch: Watch) -> None:
     words = ("pause", "--reason", "move of the data centre", "--for", "1h")
     assert live.cluster.ctl(WATCHED, *words).returncode == 0
     live.servers.close("127.0.2.5")
-    watch.sees("PAUSED", "move of the data centre", "p resumes", "127.0.2.5")
-    watch.press("p", "Resume DNS changes", "-127.0.2.5")
+    watch.sees("PAUSED", "move of the data centre", "resume.", "127.0.2.5")
+    watch.press("p", "Resume DNS updates", "-127.0.2.5")
 
 
 def test_a_server_is_drained_and_the_drain_extended(live: Live, watch: Watch) -> None:
     watch.tmux.keys("2", "/")
     watch.tmux.write("127.0.5.2")
     watch.tmux.keys("Enter", "Down")
-    watch.press("d", "Drain", "healthy 6 → 5", "say why")
+    watch.press("d", "Drain", "healthy 6 → 5", "enter a reason")
     watch.tmux.write("disk swap")
     watch.tmux.until_shown("'disk swap' --for 2h")
     watch.tmux.keys("Tab", "Tab", "Tab", "Enter")
     watch.sees("drained", "Close")
     watch.tmux.keys("Enter")
     watch.sees("‖ drained", "out")
-    watch.press("d", "Drained", "disk swap", "prolong the drain")
+    watch.press("d", "Drained", "disk swap", "extend the drain")
     watch.tmux.keys("Right")
     watch.tmux.until_shown("'disk swap' --for 2h")
     watch.tmux.keys("Tab")
@@ -174,7 +176,7 @@ def test_a_server_is_drained_and_the_drain_extended(live: Live, watch: Watch) ->
 
 
 def test_a_form_is_used_while_the_terminal_changes(watch: Watch) -> None:
-    watch.press("p", "Pause DNS changes")
+    watch.press("p", "Pause DNS updates")
     watch.tmux.write("disk swap")
     watch.resize(60, 15)
     watch.tmux.until_shown("disk swap")
@@ -188,7 +190,7 @@ def test_a_member_is_watched_from_elsewhere(live: Live, watch: Watch) -> None:
     try:
         remote.until_shown("UNVERIFIED", "voters 3/3")
         live.kill("m1")
-        Watch(remote, "a-member-from-elsewhere").sees("voters 2/3", "1 lost")
+        Watch(remote, "a-member-from-elsewhere").sees("voters 2/3", "1 down")
         remote.keys("q")
         remote.until_shown("left with 0")
     finally:

@@ -22,7 +22,7 @@ def test_a_healthy_screen_says_what_dnslb_looks_after(daemon: Daemon) -> None:
     daemon.shown.show(replace(well, operator=CROWD.operator))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("nothing needs you", "www.example.org A, published after 1.8 s")
+        await hands.until_shown("no alerts", "www.example.org A, published after 1.8 s")
         for shown in (
             "names       1, all healthy",
             "endpoints   3, all up",

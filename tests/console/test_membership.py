@@ -39,12 +39,12 @@ async def add_another(hands: Hands) -> None:
 
 async def demote(hands: Hands) -> None:
     await hands.press("3", "g", "m")
-    await hands.write("ams-3")
+    await hands.write("y")
 
 
 async def remove(hands: Hands) -> None:
     await hands.press("3", "g", "r")
-    await hands.write("ams-3")
+    await hands.write("y")
 
 
 async def transfer(hands: Hands) -> None:
@@ -70,33 +70,33 @@ ORDERS = [
         add_voter,
         "add_voter",
         ("waw-4", "10.20.4.5:3648", INDEX),
-        "waw-4 is a voter now (configuration 184211)",
+        "waw-4 is now a voter (configuration index 184211)",
     ),
     (
         add_another,
         "add_nonvoter",
         ("ber-5", "10.20.5.5:3648", INDEX),
-        "ber-5 is a non-voter now (configuration 184211)",
+        "ber-5 is now a non-voter (configuration index 184211)",
     ),
     (
         demote,
         "demote_voter",
         ("ams-3", INDEX),
-        "ams-3 is a non-voter now, and votes no more (configuration 184211)",
+        "ams-3 was demoted to non-voter (configuration index 184211)",
     ),
     (
         remove,
         "remove_server",
         ("ams-3", INDEX),
-        "ams-3 is no member any more (configuration 184211)",
+        "ams-3 was removed from the cluster (configuration index 184211)",
     ),
     (
         transfer,
         "leadership_transfer_to_server",
         ("fra-2", "10.20.2.5:3648"),
-        "fra-2 leads now, in term 43",
+        "fra-2 is now the leader (term 43",
     ),
-    (snapshot, "snapshot", (), "the snapshot is written, and the log shortened"),
+    (snapshot, "snapshot", (), "snapshot written and log compacted"),
 ]
 SOME_OR_ALL = pytest.mark.parametrize(
     "orders", [ORDERS[::3], pytest.param(ORDERS, marks=pytest.mark.long)], ids=("some", "all")
@@ -210,7 +210,7 @@ def test_the_arithmetic_is_shown(daemon: Daemon) -> None:
             "voters 3 → 4, quorum 2 → 3",
             "once it has joined, 3 of 4 up: failure tolerance 0 (now 0)",
             "4 voters tolerate no more failures than 3",
-            "a voter is lost: should it be removed first?",
+            "a voter is unreachable; consider removing it first",
         )
         await hands.press("escape", "3", "G", "r")
         await hands.until_shown("no quorum would remain: 1 of 2 other voters are down")
@@ -226,7 +226,7 @@ def test_enter_goes_through_the_fields_to_the_order_and_never_cancels(daemon: Da
         await hands.press("escape", "t", "enter")
         assert hands.console.focused is hands.form.query_one("#do", Button)
         await hands.press("enter")
-        await hands.until_shown("leads now, in term 43", "Close")
+        await hands.until_shown("is now the leader (term 43", "Close")
 
     drive(daemon.path, hand)
 
@@ -270,9 +270,9 @@ def test_nothing_is_handed_over_where_there_is_no_leader(daemon: Daemon) -> None
     daemon.shown.members = replace(RAFT, role="follower", leader=None)
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("Orders are refused.")
+        await hands.until_shown("commands are refused.")
         await hands.press("t")
-        await hands.until_shown("there is no leader now; the members elect one")
+        await hands.until_shown("there is no leader; an election usually")
         assert hands.form.query_one("#do", Button).disabled
 
     drive(daemon.path, hand)
@@ -289,7 +289,7 @@ def test_transfer_warns_of_what_differs(daemon: Daemon) -> None:
         await hands.press("3", "g", "down", "t")
         await hands.until_shown(
             "it is 5,000 entries behind and must catch up first",
-            "it runs 0.2.0, this one 0.1.0",
+            "it runs version 0.2.0; this member runs 0.1.0",
             "its configuration differs",
         )
         assert hands.forms == 1
@@ -304,7 +304,8 @@ def test_where_there_are_no_members_it_is_said(daemon: Daemon, election: str) ->
             await hands.press("3", key)
             assert hands.forms == 0
             hands.clock_s[0] += 5
-        assert hands.told == [f"{election}: this instance has no members to administer"] * 5
+        refusal = f"membership commands need Raft; this instance uses election = {election}"
+        assert hands.told == [refusal] * 5
 
     drive(daemon.path, hand)
     assert daemon.shown.cluster_commands == []

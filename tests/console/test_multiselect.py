@@ -49,7 +49,7 @@ def test_what_fails_for_one_is_told_and_the_rest_is_done(daemon: Daemon) -> None
             MAIL,
         )
         await order(hands)
-        await hands.until_shown("1 of 2 done", "no, not this one", f"{WWW} is drained")
+        await hands.until_shown("1 of 2 succeeded", "no, not this one", f"{WWW} is drained")
         await hands.press("enter")
         assert "1 marked" in hands.text
         await hands.press("escape")
@@ -91,7 +91,7 @@ def test_a_name_stands_for_its_endpoints_and_is_never_drained_as_a_whole(daemon:
         assert hands.form.query_one("#do", Button).disabled
         await hands.press("escape", "f", "tab")
         await hands.write("move")
-        await hands.until_shown("mail.example.org  healthy 3 → 0", "type all 3 to confirm it")
+        await hands.until_shown("mail.example.org  healthy 3 → 0", "type y to confirm")
 
     drive(daemon.path, hand, size=(100, 40))
     assert daemon.shown.commands == []
@@ -103,9 +103,9 @@ def test_marked_changes_are_approved_together(daemon: Daemon) -> None:
 
     async def hand(hands: Hands) -> None:
         await hands.press("4", "space", "space", "x")
-        await hands.until_shown("Decide 2 held changes")
+        await hands.until_shown("Review 2 held changes")
         await hands.press("right", "tab")
-        await hands.write("all 2")
+        await hands.write("y")
         await order(hands)
         await hands.until_shown("done")
 
@@ -126,7 +126,7 @@ def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
         await hands.write("power")
         await hands.until_shown("site fra", "withdraws 1 endpoint of 1 name")
         await hands.press("tab", "tab")
-        await hands.write("fra")
+        await hands.write("y")
         await order(hands)
         await hands.until_shown("done")
 

@@ -59,7 +59,7 @@ async def pause(hands: Hands) -> None:
 
 async def decide(hands: Hands) -> None:
     await hands.press("4", "x", "right", "tab")
-    await hands.write("shop.example.org")
+    await hands.write("y")
 
 
 async def drop(hands: Hands) -> None:
@@ -72,7 +72,7 @@ async def release(hands: Hands) -> None:
 
 async def delete(hands: Hands) -> None:
     await hands.press("down", "down", "x", "right", "tab")
-    await hands.write("old.example.org")
+    await hands.write("y")
 
 
 async def sync(hands: Hands) -> None:
@@ -153,7 +153,7 @@ def test_without_a_leader_a_form_says_whom_to_start(daemon: Daemon, orders: list
         for fill, _ in orders:
             await fill(hands)
             daemon.shown.members = replace(RAFT, role="candidate", leader=None, members=alone)
-            await hands.until_shown("fra-2 and ams-3 are not reached", "What you typed")
+            await hands.until_shown("fra-2 and ams-3 are unreachable", "input")
             assert hands.form.query_one("#do", Button).disabled
             daemon.shown.members = RAFT
             await hands.until(lambda: not hands.form.query_one("#do", Button).disabled)
@@ -217,9 +217,11 @@ def test_resume_says_what_will_be_written(daemon: Daemon) -> None:
     daemon.shown.show(PAUSED)
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("PAUSED: ALL DNS CHANGES by kim", "INC-4471 move")
+        await hands.until_shown("PAUSED: ALL DNS UPDATES by kim", "INC-4471 move")
         await hands.press("p")
-        await hands.until_shown("1 change may be written at once", "api.example.org A -192.0.2.12")
+        await hands.until_shown(
+            "1 pending change may be applied immediately", "api.example.org A -192.0.2.12"
+        )
         await order(hands)
         await hands.until_shown("done")
 
@@ -241,9 +243,9 @@ def test_what_lowers_safety_is_typed(daemon: Daemon) -> None:
         button = hands.form.query_one("#do", Button)
         assert button.disabled
         await hands.press("tab", "tab")
-        await hands.write("api.example.or")
+        await hands.write("n")
         assert button.disabled
-        await hands.write("g")
+        await hands.press("backspace", "y")
         await order(hands)
         await hands.until_shown("done")
 
@@ -305,7 +307,7 @@ def test_while_the_daemon_is_gone_nothing_is_ordered(tmp_path: Path, daemon: Dae
 async def _cut_under_a_form(hands: Hands, between: Wire) -> None:
     await drain(hands)
     await between.cut()
-    await hands.until_shown("orders are off: there is no connection")
+    await hands.until_shown("commands are disabled: no connection")
     assert hands.form.query_one("#do", Button).disabled
     await between.start()
     await hands.until(lambda: not hands.console.offline)
@@ -325,7 +327,7 @@ def test_an_order_outlives_its_form(daemon: Daemon) -> None:
                 await drain(hands)
                 between.hold()
                 await order(hands)
-                await hands.until_shown("waiting until its effect shows", "Leave")
+                await hands.until_shown("waiting for the command to take effect", "Hide")
                 await hands.press("escape")
                 assert hands.forms == 0
                 between.release()

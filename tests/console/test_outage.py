@@ -45,7 +45,7 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
     foretell(form, found, STATUS)
     judgement = form.judge({"act": "approve"}, found)
     assert judgement.request.body["subjects"] == [*IDS]
-    assert judgement.typed == "all 3"
+    assert judgement.needs_confirmation
     said = ["".join(text for text, _ in line) for line in judgement.so]
     assert said[-3:] == [
         f"{name} A  -192.0.{number}.1 -192.0.{number}.2" for number, name in enumerate(NAMES)
@@ -55,7 +55,7 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
     foretell(form, found, replace(STATUS, changes=(other, *HELD[1:])))
     judgement = form.judge({"act": "approve"}, found)
     assert judgement.request.body["subjects"] == [*IDS[1:]]
-    assert judgement.typed == "all 2"
+    assert judgement.needs_confirmation
     foretell(form, found, replace(STATUS, changes=(other,)))
     assert form.judge({"act": "approve"}, found).forbids
 
@@ -78,7 +78,7 @@ def test_one_key_decides_all_that_an_outage_holds(daemon: Daemon) -> None:
         await hands.until_shown("26 of 40")
         await hands.press("x", "right", "tab")
         await hands.until_shown(WORDS, "img A  -192.0.1.1 -192.0.1.2")
-        await hands.write("all 3")
+        await hands.write("y")
         await hands.press("enter", "enter")
         await hands.until_shown("6 addresses left DNS")
 

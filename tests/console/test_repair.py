@@ -54,7 +54,7 @@ def seen(about: Attention, cluster: ClusterView = RAFT) -> Picture:
             RAFT,
             {
                 "on ams-3 (10.20.3.5): start it": "systemctl start dnslb",
-                "only if ams-3 never returns": "dnslbctl raft remove_server ams-3",
+                "only if ams-3 is permanently lost": "dnslbctl raft remove_server ams-3",
             },
         ),
         (
@@ -63,7 +63,7 @@ def seen(about: Attention, cluster: ClusterView = RAFT) -> Picture:
             ),
             RAFT,
             {
-                "in the folder where the cluster was made": "dnslb cluster renew ams-3",
+                "in the directory where the cluster's": "dnslb cluster renew ams-3",
                 "on ams-3 (10.20.3.5), with the file": "dnslb cluster join ams-3.dnslb",
             },
         ),
@@ -71,8 +71,8 @@ def seen(about: Attention, cluster: ClusterView = RAFT) -> Picture:
             row("warning", "config-differs", "ams-3"),
             RAFT,
             {
-                "on fra-1 (10.20.1.5): see which lines differ": "ssh 10.20.3.5 cat",
-                "on ams-3 (10.20.3.5), once its file is right": "dnslbctl reload",
+                "on fra-1 (10.20.1.5): compare the configuration files": "ssh 10.20.3.5 cat",
+                "on ams-3 (10.20.3.5), after fixing its file": "dnslbctl reload",
             },
         ),
         (row("info", "raft-refused", "ams-3"), RAFT, {"on ams-3 (10.20.3.5): start it": ""}),
@@ -82,7 +82,7 @@ def seen(about: Attention, cluster: ClusterView = RAFT) -> Picture:
             {
                 "on fra-2 (10.20.2.5): start it": "systemctl start dnslb",
                 "on ams-3 (10.20.3.5): start it": "systemctl start dnslb",
-                "only if the others are off and stay off": (
+                "only if the other members are stopped for good": (
                     "dnslb raft recover -cfg /etc/dnslb/dnslb.toml --dead fra-2 --dead ams-3"
                 ),
             },
@@ -90,7 +90,7 @@ def seen(about: Attention, cluster: ClusterView = RAFT) -> Picture:
         (
             row("warning", "raft-no-reserve", "cluster"),
             replace(RAFT, members=tuple(replace(m, reached=True) for m in RAFT.members)),
-            {"on fra-1 (10.20.1.5): see why": "journalctl -u dnslb -n 50 --no-pager"},
+            {"on fra-1 (10.20.1.5): check the logs": "journalctl -u dnslb -n 50 --no-pager"},
         ),
         (
             row("warning", "agent-silent", "ams-3"),
@@ -105,14 +105,14 @@ def seen(about: Attention, cluster: ClusterView = RAFT) -> Picture:
         (
             row("warning", "agent-suspect", "fra-1"),
             RAFT,
-            {"on fra-1 (10.20.1.5): see its links and routes": "ip route"},
+            {"on fra-1 (10.20.1.5): check its routes": "ip route"},
         ),
         (
             SILENT,
             RAFT,
             {
                 "on 192.0.2.53: start BIND": "systemctl start named",
-                "on fra-1 (10.20.1.5): see what it answers": (
+                "on fra-1 (10.20.1.5): query the name server": (
                     "dig +tcp +norecurse @192.0.2.53 -p 5353 example.org SOA"
                 ),
             },
@@ -148,7 +148,9 @@ def test_a_blind_agent_tries_what_others_see() -> None:
     }.items():
         balancer.rows[0] = balancer.rows[0]._replace(endpoint=url, votes="ud?")
         first = Remedies(picture).of(picture.status["attention"][0])[0]
-        assert first.what.startswith("on fra-2 (10.20.2.5): try what other agents see up")
+        assert first.what.startswith(
+            "on fra-2 (10.20.2.5): test an endpoint that other agents report as up"
+        )
         assert first.command == command
 
 
@@ -187,12 +189,12 @@ def test_one_key_shows_them_and_another_copies(daemon: Daemon) -> None:
     daemon.shown.show(replace(CROWD, attention=(SILENT,)))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("x shows the commands that help")
+        await hands.until_shown("x shows troubleshooting commands")
         await hands.press("x")
         await hands.until_shown("on 192.0.2.53: start BIND", "> systemctl start named")
         await hands.press("y", "j", "y")
         assert hands.console.clipboard == "journalctl -u named -n 50 --no-pager"
-        assert hands.told[0].startswith("systemctl start named: sent to the terminal")
+        assert hands.told[0].endswith("OSC 52): systemctl start named")
         await hands.press("escape")
         assert hands.forms == 0
 
@@ -225,7 +227,7 @@ def test_every_problem_leads_to_something(daemon: Daemon) -> None:
     daemon.shown.show(replace(CROWD, attention=(about,)))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("x shows the commands that help", "x Repair")
+        await hands.until_shown("x shows troubleshooting commands", "x Troubleshoot")
         await hands.press("x")
         await hands.until_shown("look at the cable", "curl -vk", "https://192.0.2.12:443")
         await hands.until_shown("dnslbctl why api.example.org", "journalctl -u dnslb")
@@ -241,10 +243,10 @@ def test_a_daemon_that_is_gone_can_be_started(tmp_path: Path, daemon: Daemon, kn
         async def hand(hands: Hands) -> None:
             if known:
                 await between.cut()
-            await hands.until_shown("NO CONNECTION", "x shows what helps", "x Repair")
+            await hands.until_shown("NO CONNECTION", "troubleshoot.", "x Troubleshoot")
             await hands.press("3", "x")
             await hands.until_shown("here: start it", "> systemctl start dnslb")
-            there = "on fra-2 (10.20.2.5): look on there"
+            there = "on fra-2 (10.20.2.5): open a console"
             assert (there in hands.text) == known
 
         if known:
@@ -261,7 +263,7 @@ def test_the_drain_of_a_site_is_prolonged_from_its_row(daemon: Daemon) -> None:
     daemon.shown.show(replace(CROWD, attention=(about,), loadbalancers={"a": lb("a", endpoint)}))
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("x prolongs it here")
+        await hands.until_shown("x opens the form to extend it")
         await hands.press("x")
         assert hands.forms == 1
         assert "site fra" in hands.text
@@ -282,5 +284,5 @@ def test_a_name_is_down_while_a_person_keeps_living_endpoints_out() -> None:
         rows = Rows(found, Terminal(width=80, colour=True, unicode=True))
         lines = details.of_attention(rows, ("outage", "203.0.113.12"))
         said = "".join(text for line in lines for text, _ in line)
-        assert "taken out by hand: 1 endpoint of img.example.org" in said
+        assert "withdrawn by an override: 1 endpoint of img.example.org" in said
         assert f"dnslbctl --lb {name} clear {'site:fra' if site else url}" in said

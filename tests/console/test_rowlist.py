@@ -89,7 +89,7 @@ def test_a_row_that_left_hands_its_line_on(daemon: Daemon) -> None:
         await hands.settle()
         assert "203.0.113.12:25" in marked(hands)
         daemon.shown.show(replace(CROWD, loadbalancers={}))
-        await hands.until_shown("no endpoint")
+        await hands.until_shown("no endpoints")
         assert rows(hands).key is None
         await hands.press("down", "enter", "d", "w", "y")
 
@@ -151,7 +151,7 @@ def test_the_mouse(daemon: Daemon) -> None:
         await hands.pilot.click("#keys", offset=(keys.index("Force"), 0))
         await hands.settle()
         await hands.until_shown("it is treated as down")
-        await hands.pilot.click("#kind", offset=(25, 0))
+        await hands.pilot.click("#kind", offset=(30, 0))
         await hands.until_shown("it is published regardless of its health checks")
         await hands.pilot.click("#cancel")
         await hands.settle()
@@ -210,7 +210,7 @@ def test_from_a_need_to_the_thing_itself(daemon: Daemon) -> None:
         await hands.press("1", "down", "enter")
         assert (hands.console.active, hands.console.cursor()) == ("members", "ams-3")
         await hands.press("1", "down", "down", "enter")
-        await hands.until_shown("dnslbctl why api.example.org", "in DNS  192.0.2.10")
+        await hands.until_shown("dnslbctl why api.example.org", "in DNS   192.0.2.10")
 
     drive(daemon.path, hand)
 

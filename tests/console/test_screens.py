@@ -117,7 +117,7 @@ def test_forms_and_pages(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         for name, keys in steps:
             await hands.press(*keys)
-            await hands.until(lambda: "asking the daemon" not in hands.text)
+            await hands.until(lambda: "loading" not in hands.text)
             hold(hands, name)
             await hands.press("escape", "1", "g")
         await hands.press("2", "slash")
@@ -151,12 +151,12 @@ def test_without_unicode_there_is_ascii_alone(daemon: Daemon) -> None:
             assert hands.text.isascii(), hands.text
         for keys in (("4", "x"), ("2", "d"), ("question_mark",), ("2", "w"), ("3", "t")):
             await hands.press(*keys)
-            await hands.until(lambda: "asking the daemon" not in hands.text)
+            await hands.until(lambda: "loading" not in hands.text)
             assert hands.text.isascii(), hands.text
             await hands.press("escape")
         # What was said above ends after some seconds, on a slow machine before this picture.
         hands.console.clear_notifications()
-        await hands.until(lambda: "put the cursor" not in hands.text)
+        await hands.until(lambda: "select a" not in hands.text)
         await hands.press("4", "x")
         hold(hands, "ascii-decide")
         await hands.press("escape", "colon")
@@ -273,10 +273,10 @@ def test_a_gate_is_said_only_by_the_one_that_would_write(daemon: Daemon) -> None
     leads = daemon.shown.members
 
     async def hand(hands: Hands) -> None:
-        await hands.until_shown("Nothing is written yet: no full round yet")
+        await hands.until_shown("updates have not started", "no full round yet")
         daemon.shown.members = replace(leads, role="follower")
         daemon.shown.show(replace(CROWD, revision=CROWD.revision + 1, gate="no full round yet"))
-        await hands.until(lambda: "Nothing is written yet" not in hands.text)
+        await hands.until(lambda: "updates have not started" not in hands.text)
 
     drive(daemon.path, hand)
 
@@ -284,8 +284,8 @@ def test_a_gate_is_said_only_by_the_one_that_would_write(daemon: Daemon) -> None
 def test_a_reason_that_asks_is_followed_by_no_full_stop() -> None:
     rows = Rows(Picture(), Terminal(width=80, colour=True, unicode=True))
     for why, said in (
-        ("is dnslb running?", "is dnslb running? T"),
-        ("it is gone", "it is gone. T"),
+        ("is dnslb running?", "is dnslb running? R"),
+        ("it is gone", "it is gone. R"),
     ):
         banner = header_bars.banner(rows, header_bars.Trouble(why, None))
         assert banner is not None
@@ -303,11 +303,11 @@ def test_an_endpoint_is_shown_as_it_is_written() -> None:
 
 def test_how_long_it_is_up_goes_on_by_itself(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
-        before = hands.rows()[0].partition("  up ")[2].split()[0]
+        before = hands.rows()[0].partition("  uptime ")[2].split()[0]
         hands.clock_s[0] += 3 * 86400
         hands.console.paint()
         await hands.settle()
-        after = hands.rows()[0].partition("  up ")[2].split()[0]
+        after = hands.rows()[0].partition("  uptime ")[2].split()[0]
         assert before
         assert after.endswith("d")
         assert after != before
@@ -341,7 +341,7 @@ def test_the_column_of_one_agent_s_votes_is_called_vote() -> None:
     seen.agents = [{"name": "solo"}]  # type: ignore[typeddict-item]
     rows = Rows(seen, Terminal(width=80, colour=True, unicode=True))
     found = columns("endpoints", rows, 76)
-    assert [column.title for column in found] == ["endpoint", "state", "vote", "dns", "for"]
+    assert [column.title for column in found] == ["endpoint", "state", "vote", "dns", "age"]
 
 
 def test_a_member_that_waits_says_what_to_do(daemon: Daemon) -> None:
@@ -353,7 +353,7 @@ def test_a_member_that_waits_says_what_to_do(daemon: Daemon) -> None:
 
     async def hand(hands: Hands) -> None:
         text = " ".join(hands.text.split())
-        assert f"fra-1 waits to be added to a cluster. At {step[3:]}" in text
+        assert f"fra-1 is waiting to be added to a cluster. At {step[3:]}" in text
         assert "voters" not in hands.rows()[0]
 
     drive(daemon.path, hand)
@@ -367,7 +367,7 @@ def test_the_key_line_says_what_x_does_with_the_row(daemon: Daemon) -> None:
             shown.append(hands.rows()[-1].partition("w Why")[0].strip())
             assert bool(shown[-1]) == ("next  x" in hands.text)
             await hands.press("down")
-        assert shown == ["x Decide", "x Repair", "x Release", ""]
+        assert shown == ["x Review", "x Troubleshoot", "x Release", ""]
 
     drive(daemon.path, hand)
 
@@ -383,10 +383,10 @@ def test_a_daemon_that_is_gone_and_comes_back(tmp_path: Path, daemon: Daemon) ->
                 hands.clock_s[0] += 37
                 hands.console.paint()
                 shown = hands.text.replace(str(between.path), "SOCKET")
-                assert "This was so 37s ago" in " ".join(shown.split())
+                assert "Showing data from 37s ago" in " ".join(shown.split())
                 assert "192.0.2.10:443" in shown, "the last picture stays"
                 await hands.press("d")
-                await hands.until_shown("refused: there is no connection")
+                await hands.until_shown("commands are disabled: no connection")
                 assert hands.forms == 0
                 await between.start()
                 await hands.until_shown("ACTION REQUIRED")

@@ -51,7 +51,7 @@ def test_a_key_is_not_for_a_row_that_has_just_come(daemon: Daemon) -> None:
         assert "192.0.2.10" in marked(hands)
         await hands.press("d")
         assert hands.forms == 0
-        assert "another row came under the cursor just now" in hands.told[0]
+        assert "the selected row just changed" in hands.told[0]
         await hands.press("d")
         await hands.until_shown("192.0.2.10:80 of www.example.org")
 

@@ -180,7 +180,7 @@ def test_a_whole_site_can_be_drained() -> None:
     judgement = form.judge(values, found)
     assert judgement.request.body["subjects"] == ["site:fra"]
     assert "lb" not in judgement.request.body
-    assert judgement.typed == "fra"
+    assert judgement.needs_confirmation
     assert judgement.verb == "dnslbctl drain site:fra --reason power --for 2h"
     said = "\n".join(text for line in judgement.so for text, _ in line)
     assert "2 endpoints of 2 names" in said

@@ -35,7 +35,7 @@ def test_no_key_of_a_read_only_console_changes_anything(
                 assert any("read-only" in said for said in hands.told)
 
             client = Connection([Client(str(between.path), 10.0)], read_only=True)
-            await driven(client, hand, size=(100, 24), read_only=True)
+            await driven(client, hand, read_only=True)
             assert not [first for first in between.requests if "POST" in first]
 
     asyncio.run(main())
