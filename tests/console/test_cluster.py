@@ -135,7 +135,7 @@ async def change_members(hands: Hands, cluster: Cluster) -> None:
 
 # Each order of membership is also given to a double, and two of them to a cluster in tmux.
 @pytest.mark.long
-def test_members_come_go_and_hand_over(cluster: Cluster) -> None:
+def test_members_are_added_removed_and_leadership_is_transferred(cluster: Cluster) -> None:
     found(cluster)
 
     async def hand(hands: Hands) -> None:
@@ -229,7 +229,7 @@ async def lose_members(hands: Hands, cluster: Cluster) -> None:
     await hands.until_shown("leader m", "voters 2/3")
 
 
-def test_a_follower_shows_and_decides_all_and_outlives_the_leader(
+def test_console_on_follower_runs_commands_and_survives_leader_loss(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(control_api, "QUIET_S", 10.0)
@@ -246,7 +246,7 @@ def test_a_follower_shows_and_decides_all_and_outlives_the_leader(
 
 
 @pytest.mark.long
-def test_over_the_network_the_next_member_is_watched(tmp_path: Path, cluster: Cluster) -> None:
+def test_remote_console_fails_over_to_next_member(tmp_path: Path, cluster: Cluster) -> None:
     cluster.certificates = make_pki(tmp_path / "pki", "m1", "m2", "m3")
     pki("issue", "eve", "-role", "operator", "-dir", str(tmp_path / "pki"))
     names = ("ca.crt", "eve.crt", "eve.key")
@@ -282,7 +282,7 @@ def tmux(tmp_path: Path, cluster: Cluster) -> Iterator[Tmux]:
 
 
 @pytest.mark.long
-def test_a_night_in_tmux(tmux: Tmux, cluster: Cluster) -> None:
+def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Cluster) -> None:
     """One after the other what test_incidents.py tries by itself."""
     tmux.until_shown("UNVERIFIED", "leader m1 (here)", "voters 2/2", "no alerts")
     cluster.wait(lambda: answer(cluster) == {"1", "2", "3"})

@@ -27,7 +27,7 @@ async def drain(events: AsyncGenerator[object, None]) -> None:
         pass
 
 
-def test_asking(tmp_path: Path) -> None:
+def test_requests_return_replies_or_raise_typed_errors(tmp_path: Path) -> None:
     with running(tmp_path / "s", STATUS) as daemon:
         client = Connection([Client(str(daemon.path), 10.0)])
 
@@ -50,7 +50,7 @@ def test_asking(tmp_path: Path) -> None:
         asyncio.run(ask())
 
 
-def test_watching(tmp_path: Path) -> None:
+def test_watch_yields_snapshot_then_events_until_shutdown(tmp_path: Path) -> None:
     with running(tmp_path / "s", STATUS) as daemon:
 
         async def watch() -> None:
@@ -69,7 +69,9 @@ def test_watching(tmp_path: Path) -> None:
         asyncio.run(watch())
 
 
-def test_a_cut_wire_is_told_as_such(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_interrupted_connection_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(control_api, "QUIET_S", 0.3)
     with running(tmp_path / "s", STATUS) as daemon:
 
@@ -119,7 +121,7 @@ def saying(data: bytes) -> Serve:
         (HEAD + b"\r\n7", "unexpected type"),
     ],
 )
-def test_what_is_no_answer(tmp_path: Path, said: bytes, told: str) -> None:
+def test_malformed_response_raises_error(tmp_path: Path, said: bytes, told: str) -> None:
     async def ask() -> None:
         path = tmp_path / "s"
         async with await asyncio.start_unix_server(saying(said), path):
@@ -140,7 +142,7 @@ def test_what_is_no_answer(tmp_path: Path, said: bytes, told: str) -> None:
         (b'data: {"seq":1}', "is shutting down"),
     ],
 )
-def test_what_is_no_stream(tmp_path: Path, said: bytes, told: str) -> None:
+def test_malformed_event_stream_raises_error(tmp_path: Path, said: bytes, told: str) -> None:
     async def watch() -> None:
         path = tmp_path / "s"
         async with await asyncio.start_unix_server(saying(HEAD + b"\r\n" + said), path):
@@ -151,7 +153,7 @@ def test_what_is_no_stream(tmp_path: Path, said: bytes, told: str) -> None:
     asyncio.run(watch())
 
 
-def test_a_daemon_that_never_answers(tmp_path: Path) -> None:
+def test_request_to_unresponsive_daemon_times_out(tmp_path: Path) -> None:
     async def ask() -> None:
         gone = asyncio.Event()
 

@@ -42,7 +42,7 @@ def cat(directory: Path, name: str, said: str) -> tuple[str, str]:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_terminal_shows_the_same(tmp_path: Path, seed: int) -> None:
+def test_diffed_output_renders_same_screen_as_full_output(tmp_path: Path, seed: int) -> None:
     if shutil.which("tmux") is None:
         pytest.skip("there is no tmux here")
     luck, painted = random.Random(seed), Painted((WIDTH, HEIGHT))
@@ -52,7 +52,7 @@ def test_a_terminal_shows_the_same(tmp_path: Path, seed: int) -> None:
     assert cat(tmp_path, "less", reduced) == cat(tmp_path, "all", "".join(frames))
 
 
-def test_the_same_is_not_sent_again_unless_the_terminal_has_changed() -> None:
+def test_unchanged_content_is_resent_only_after_terminal_change() -> None:
     painted = Painted((WIDTH, HEIGHT))
     said = "\x1b[3;5H\x1b[1;38;5;9mfor 12s\x1b[0m\x1b[1;1H"
     everything = painted.reduced(said)
@@ -66,7 +66,7 @@ def test_the_same_is_not_sent_again_unless_the_terminal_has_changed() -> None:
     assert "for 12s" in painted.reduced(f"\x1b[?1049h{said}")
 
 
-def test_what_was_drawn_for_a_larger_terminal_is_sent_again() -> None:
+def test_drawing_beyond_terminal_size_forces_resend() -> None:
     """It went to the last line or the last column."""
     painted, said = Painted((WIDTH, HEIGHT)), f"\x1b[{HEIGHT};1H  keys\x1b[1;1H"
     everything = painted.reduced(said)
@@ -77,7 +77,7 @@ def test_what_was_drawn_for_a_larger_terminal_is_sent_again() -> None:
 
 
 @pytest.mark.parametrize("odd", ["\x1b]8;;https://example.org\x07", "\x1bP1$r\x1b\\", "\t"])
-def test_what_is_not_understood_is_sent_whole(odd: str) -> None:
+def test_output_with_unknown_sequence_is_passed_through(odd: str) -> None:
     painted, said = Painted((WIDTH, HEIGHT)), "\x1b[1;1Hup\x1b[1;1H"
     painted.reduced(said)
     assert painted.reduced(said + odd) == said + odd

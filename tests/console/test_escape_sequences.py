@@ -22,7 +22,7 @@ from tests.patience import looks
         ("\x1b", ["escape"]),
     ],
 )
-def test_pieces(typed: str, expected: list[str]) -> None:
+def test_split_escape_sequence_is_reassembled_into_one_key(typed: str, expected: list[str]) -> None:
     sent: list[Message] = []
     pieces = Pieces(sent.append)
     for character in typed:

@@ -23,7 +23,7 @@ from tests.dnslbctl.daemon import Daemon
 from tests.doubles.operations import WALL
 
 
-def test_a_form_goes_on_where_it_was_when_another_member_answers(
+def test_form_keeps_its_state_after_failover_to_another_member(
     tmp_path: Path, daemon: Daemon
 ) -> None:
     async def main() -> None:
@@ -75,7 +75,7 @@ def test_a_drain_is_prolonged_or_ended(daemon: Daemon) -> None:
     ]
 
 
-def test_a_transfer_names_who_will_lead(daemon: Daemon) -> None:
+def test_transfer_form_names_the_next_leader(daemon: Daemon) -> None:
     """Of those that have the whole log the daemon would take the last by name."""
     every = tuple(replace(m, reached=True, lag=0, suffrage="voter") for m in RAFT.members)
     daemon.shown.members = replace(RAFT, members=every)
@@ -121,7 +121,7 @@ def test_a_form_is_usable_in_any_size(daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "0", "2x", "h", "-1h", "99999999999d", "\u0663h", "1h 2m"])
-def test_what_is_no_duration_is_said(text: str) -> None:
+def test_invalid_duration_is_flagged(text: str) -> None:
     assert length_of(text).wrong
 
 
@@ -136,14 +136,14 @@ def test_what_is_no_duration_is_said(text: str) -> None:
         ("address", "::1:3648"),
     ],
 )
-def test_what_is_no_member_is_said(field: str, text: str) -> None:
+def test_invalid_member_field_is_flagged(field: str, text: str) -> None:
     values = {"id": "fra-4", "address": "fra-4:3648", PREVIOUS: "0"}
     form = add(Picture(), "add_nonvoter")
     assert not form.judge(values, Picture()).lacks
     assert form.judge({**values, field: text}, Picture()).lacks
 
 
-def test_a_daemon_of_before_does_not_say_what_follows(
+def test_commands_work_with_older_daemon_without_preview(
     daemon: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Every order goes on to work, and has to be confirmed."""

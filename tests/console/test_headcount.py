@@ -65,7 +65,7 @@ def words(found: Picture) -> tuple[str, str]:
         ((False, False), "voters 1/3, no quorum", "1 of 3 voters up; quorum 2 not met"),
     ],
 )
-def test_who_is_not_seen_is_not_counted_as_present(
+def test_unobserved_member_is_not_counted_as_up(
     others: tuple[bool | None, bool | None], head: str, pane: str
 ) -> None:
     in_header, in_pane = counted(*others)
@@ -73,7 +73,7 @@ def test_who_is_not_seen_is_not_counted_as_present(
     assert pane in in_pane
 
 
-def test_who_does_not_write_says_who_compares() -> None:
+def test_follower_shows_that_leader_reads_the_zones() -> None:
     found = Picture()
     found.apply(parsed(b"".join(snapshot_pieces(1, sight(picture())))))
     rows = Rows(found, Terminal(width=120, colour=True, unicode=True))
@@ -85,7 +85,7 @@ def test_who_does_not_write_says_who_compares() -> None:
         assert compared.endswith(words)
 
 
-def test_that_all_are_seen_is_no_reserve_where_they_do_not_see_each_other() -> None:
+def test_failure_tolerance_is_zero_if_voters_cannot_reach_each_other() -> None:
     kind, subject = "raft-no-reserve", "cluster"
     row = Attention(severity="warning", kind=kind, subject=subject, since="", sentence="", next="")
     in_header, in_pane = counted(True, True, needs=(row,))

@@ -58,13 +58,13 @@ def watch(live: Live, console: Tmux, request: pytest.FixtureRequest) -> Watch:
     return found
 
 
-def test_an_endpoint_is_dead(live: Live, watch: Watch) -> None:
+def test_failed_endpoint_is_shown_with_explanation(live: Live, watch: Watch) -> None:
     live.servers.close("127.0.2.3")
     watch.sees("DEGRADED", "39/40", f"127.0.2.3 of {WWW} failed: withdrawn, 11 of 12 healthy")
     watch.press("w", f"dnslbctl why {WWW}", "127.0.2.3")
 
 
-def test_one_agent_is_blind(live: Live, watch: Watch) -> None:
+def test_agent_reporting_all_down_is_shown_with_repair_steps(live: Live, watch: Watch) -> None:
     live.servers.unheard = b"X-Member: m3\r\n"
     watch.sees("ACTION REQUIRED", "m3 reports all endpoints down", "from the host of agent m3")
     watch.press(
@@ -72,7 +72,7 @@ def test_one_agent_is_blind(live: Live, watch: Watch) -> None:
     )
 
 
-def test_half_of_everything_is_dead(live: Live, watch: Watch) -> None:
+def test_mass_outage_is_shown_with_held_changes(live: Live, watch: Watch) -> None:
     live.cluster.wait(lambda: live.withdrawn() == 0)
     live.servers.close(*(a for there in NAMES.values() for a in there[: len(there) * 2 // 3]))
     watch.sees(
@@ -82,14 +82,14 @@ def test_half_of_everything_is_dead(live: Live, watch: Watch) -> None:
     watch.press("x", "dnslbctl drop")
 
 
-def test_somebody_edits_a_record_by_hand(live: Live, watch: Watch) -> None:
+def test_external_record_edit_is_shown(live: Live, watch: Watch) -> None:
     live.edit(WWW, "127.0.2.1", "192.0.2.66")
     live.cluster.wait(lambda: live.published(WWW) == NAMES[WWW])
     watch.sees(f"{WWW} A was changed outside dnslb")
     watch.press("4", WWW, "-1 +11 addresses")
 
 
-def test_the_leader_is_killed(live: Live, watch: Watch) -> None:
+def test_killed_leader_is_shown_with_repair_steps(live: Live, watch: Watch) -> None:
     leader = live.kill_leader()
     watch.sees("ACTION REQUIRED", "voters 2/3", "1 down", "is not responding to the leader")
     watch.press("x", f"on {leader} (localhost): start it", "> systemctl start dnslb")
@@ -97,7 +97,7 @@ def test_the_leader_is_killed(live: Live, watch: Watch) -> None:
     watch.press("3", "✗ unreachable", "failure tolerance 0")
 
 
-def test_the_quorum_is_lost(live: Live, watch: Watch) -> None:
+def test_lost_quorum_is_shown_with_repair_steps(live: Live, watch: Watch) -> None:
     live.kill("m1", "m3")
     watch.sees("NO LEADER", "no quorum", "DNS is not being updated")
     watch.tmux.until_shown("m2 has no leader")
@@ -106,7 +106,7 @@ def test_the_quorum_is_lost(live: Live, watch: Watch) -> None:
     watch.press("3", "✗ unreachable", "m1", "m3")
 
 
-def test_the_dns_server_is_down(live: Live, watch: Watch) -> None:
+def test_dns_server_outage_is_shown_with_repair_steps(live: Live, watch: Watch) -> None:
     live.named.stop()
     live.servers.close("127.0.4.4")
     watch.sees("CRITICAL", "nothing can be changed in DNS now")
@@ -137,14 +137,14 @@ def test_a_fourth_member_is_added(live: Live, watch: Watch) -> None:
     watch.press("3", "voters 4/4", "m4")
 
 
-def test_a_server_is_searched(watch: Watch) -> None:
+def test_endpoint_is_found_by_filter(watch: Watch) -> None:
     watch.tmux.keys("2", "/")
     watch.tmux.write("127.0.4.7")
     watch.tmux.keys("Enter")
     watch.sees("http://127.0.4.7:", "filter: 127.0.4.7")
 
 
-def test_why_a_change_is_not_published(live: Live, watch: Watch) -> None:
+def test_pause_is_shown_as_reason_for_unpublished_change(live: Live, watch: Watch) -> None:
     words = ("pause", "--reason", "move of the data centre", "--for", "1h")
     assert live.cluster.ctl(WATCHED, *words).returncode == 0
     live.servers.close("127.0.2.5")
@@ -175,7 +175,7 @@ def test_a_server_is_drained_and_the_drain_extended(live: Live, watch: Watch) ->
     assert from_time(order["expires_at"]) - time.time() > 3 * 3600
 
 
-def test_a_form_is_used_while_the_terminal_changes(watch: Watch) -> None:
+def test_form_keeps_input_when_terminal_is_resized(watch: Watch) -> None:
     watch.press("p", "Pause DNS updates")
     watch.tmux.write("disk swap")
     watch.resize(60, 15)
@@ -184,7 +184,7 @@ def test_a_form_is_used_while_the_terminal_changes(watch: Watch) -> None:
     watch.back()
 
 
-def test_a_member_is_watched_from_elsewhere(live: Live, watch: Watch) -> None:
+def test_remote_console_shows_loss_of_a_member(live: Live, watch: Watch) -> None:
     words = (*CONSOLE, "--leader", live.cluster.multi("m1", "m2", "m3"))
     remote = Tmux(live.directory, *words, **environ())
     try:
@@ -197,7 +197,7 @@ def test_a_member_is_watched_from_elsewhere(live: Live, watch: Watch) -> None:
         remote.close()
 
 
-def test_a_poor_terminal_shows_it_too(live: Live) -> None:
+def test_monochrome_ascii_terminal_shows_failed_endpoint(live: Live) -> None:
     """Neither colours nor signs beyond ASCII."""
     live.servers.close("127.0.3.5")
     words = (*CONSOLE, "--socket", str(live.cluster[WATCHED].socket))

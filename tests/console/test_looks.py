@@ -17,7 +17,7 @@ CONTRAST_MIN = 4.5
 """What the Web Content Accessibility Guidelines ask for text."""
 
 
-def test_a_healthy_screen_says_what_dnslb_looks_after(daemon: Daemon) -> None:
+def test_healthy_screen_summarizes_managed_names_and_last_change(daemon: Daemon) -> None:
     well = picture(lb("www.example.org", *of("192.0.2", 3)), changes=CROWD.changes[-1:])
     daemon.shown.show(replace(well, operator=CROWD.operator))
 
@@ -72,7 +72,7 @@ def contrast(one: str, other: str) -> float:
 
 
 @pytest.mark.parametrize("palette", [DARK, LIGHT], ids=["dark", "light"])
-def test_every_tone_can_be_read_on_every_ground(palette: Palette) -> None:
+def test_every_text_colour_has_enough_contrast_on_every_background(palette: Palette) -> None:
     tones = ("foreground", "muted", "blue", "orange", "vermilion", "purple")
     texts = {name: getattr(palette, name) for name in tones}
     grounds = {name: getattr(palette, name) for name in ("surface", "panel", "cursor", "field")}
@@ -95,7 +95,7 @@ def test_every_tone_can_be_read_on_every_ground(palette: Palette) -> None:
         ({"DNSLB_THEME": "light"}, True),
     ],
 )
-def test_the_ground_is_told_by_the_terminal_or_by_a_person(
+def test_light_background_is_detected_from_environment(
     environ: dict[str, str], light: bool
 ) -> None:
     assert Terminal.of(environ, columns=80, encoding="utf-8").light is light

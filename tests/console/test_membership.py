@@ -103,7 +103,7 @@ SOME_OR_ALL = pytest.mark.parametrize(
 )
 
 
-def test_an_order_arrives_and_its_outcome_is_told(daemon: Daemon) -> None:
+def test_membership_command_is_sent_and_result_is_shown(daemon: Daemon) -> None:
     cluster = daemon.shown
 
     async def hand(hands: Hands) -> None:
@@ -141,7 +141,7 @@ def test_a_form_cancelled_sends_nothing(daemon: Daemon, orders: list[Any]) -> No
 
 
 @SOME_OR_ALL
-def test_a_refused_order_stays_to_be_corrected(daemon: Daemon, orders: list[Any]) -> None:
+def test_refused_command_keeps_form_open_for_correction(daemon: Daemon, orders: list[Any]) -> None:
     real = daemon.shown.execute
 
     async def refuse(command: ClusterCommand) -> ClusterReply:
@@ -163,7 +163,7 @@ def test_a_refused_order_stays_to_be_corrected(daemon: Daemon, orders: list[Any]
 
 
 @SOME_OR_ALL
-def test_an_answer_that_is_lost_is_not_called_done(
+def test_lost_response_is_not_reported_as_success(
     tmp_path: Path, daemon: Daemon, orders: list[Any]
 ) -> None:
     shown = daemon.shown
@@ -189,7 +189,7 @@ def test_an_answer_that_is_lost_is_not_called_done(
     assert sent == [name for _, name, *_ in orders], "each once"
 
 
-def test_who_changed_the_configuration_meanwhile_makes_it_refuse(daemon: Daemon) -> None:
+def test_concurrent_configuration_change_causes_refusal(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await add_voter(hands)
         await until_index(hands)
@@ -203,7 +203,7 @@ def test_who_changed_the_configuration_meanwhile_makes_it_refuse(daemon: Daemon)
     drive(daemon.path, hand)
 
 
-def test_the_arithmetic_is_shown(daemon: Daemon) -> None:
+def test_form_shows_resulting_voter_count_and_quorum(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await add_voter(hands)
         await hands.until_shown(
@@ -219,7 +219,7 @@ def test_the_arithmetic_is_shown(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_enter_goes_through_the_fields_to_the_order_and_never_cancels(daemon: Daemon) -> None:
+def test_enter_advances_through_fields_to_submit_and_never_cancels(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("n", "enter", "enter", "enter", "enter")
         assert hands.forms == 1, "what lacks is said, and where one was one stays"
@@ -231,7 +231,7 @@ def test_enter_goes_through_the_fields_to_the_order_and_never_cancels(daemon: Da
     drive(daemon.path, hand)
 
 
-def test_details_say_where_a_member_is_and_with_what_it_runs(daemon: Daemon) -> None:
+def test_member_details_show_address_and_config_digest(daemon: Daemon) -> None:
     one = RAFT.members[1]
 
     async def hand(hands: Hands) -> None:
@@ -242,7 +242,7 @@ def test_details_say_where_a_member_is_and_with_what_it_runs(daemon: Daemon) -> 
     drive(daemon.path, hand)
 
 
-def test_a_row_about_a_member_leads_to_it(daemon: Daemon) -> None:
+def test_member_alert_navigates_to_that_member(daemon: Daemon) -> None:
     silent = row("warning", "raft-silent", "ams-3")
     daemon.shown.show(replace(CROWD, attention=(silent,)))
 
@@ -257,7 +257,7 @@ def test_a_row_about_a_member_leads_to_it(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_removing_says_how_a_member_returns(daemon: Daemon) -> None:
+def test_remove_form_explains_how_to_add_member_back(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await remove(hands)
         await hands.until_shown("stop it afterwards; add_voter can add it back with its data")
@@ -266,7 +266,7 @@ def test_removing_says_how_a_member_returns(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_nothing_is_handed_over_where_there_is_no_leader(daemon: Daemon) -> None:
+def test_leadership_transfer_is_disabled_without_leader(daemon: Daemon) -> None:
     daemon.shown.members = replace(RAFT, role="follower", leader=None)
 
     async def hand(hands: Hands) -> None:
@@ -278,7 +278,7 @@ def test_nothing_is_handed_over_where_there_is_no_leader(daemon: Daemon) -> None
     drive(daemon.path, hand)
 
 
-def test_transfer_warns_of_what_differs(daemon: Daemon) -> None:
+def test_transfer_form_warns_about_lagging_or_differing_target(daemon: Daemon) -> None:
     members = tuple(
         replace(m, suffrage="voter", lag=5000, role="follower") if m.id == "waw-4" else m
         for m in RAFT.members
@@ -298,7 +298,7 @@ def test_transfer_warns_of_what_differs(daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize("election", ["singleton", "k8s"])
-def test_where_there_are_no_members_it_is_said(daemon: Daemon, election: str) -> None:
+def test_membership_keys_show_notice_without_raft(daemon: Daemon, election: str) -> None:
     async def hand(hands: Hands) -> None:
         for key in ("a", "n", "t", "m", "r"):
             await hands.press("3", key)

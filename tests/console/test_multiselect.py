@@ -25,7 +25,7 @@ async def mark(hands: Hands, *words: str) -> None:
     await hands.press("enter", "down", "space", "escape")
 
 
-def test_what_fails_for_one_is_told_and_the_rest_is_done(daemon: Daemon) -> None:
+def test_failed_row_is_reported_and_other_marked_rows_are_processed(daemon: Daemon) -> None:
     """And it stays marked."""
 
     async def perform(command: Command, timeout_s: float) -> CommandReply:
@@ -64,7 +64,7 @@ def test_what_fails_for_one_is_told_and_the_rest_is_done(daemon: Daemon) -> None
     ]
 
 
-def test_a_range_leaves_out_what_comes_later(daemon: Daemon) -> None:
+def test_range_selection_excludes_rows_added_later(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("2", "slash")
         await hands.write("api")
@@ -81,7 +81,7 @@ def test_a_range_leaves_out_what_comes_later(daemon: Daemon) -> None:
     drive(daemon.path, hand, size=(100, 40))
 
 
-def test_a_name_stands_for_its_endpoints_and_is_never_drained_as_a_whole(daemon: Daemon) -> None:
+def test_drain_of_all_endpoints_of_a_name_is_disabled(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("2", "slash")
         await hands.write("mail")

@@ -106,7 +106,7 @@ async def back(hands: Hands) -> None:
 
 
 @SOME_OR_ALL
-def test_escape_cancels(daemon: Daemon, orders: list[Any]) -> None:
+def test_escape_closes_form_without_sending_command(daemon: Daemon, orders: list[Any]) -> None:
     async def hand(hands: Hands) -> None:
         for fill, command in orders:
             await fill(hands)
@@ -119,7 +119,7 @@ def test_escape_cancels(daemon: Daemon, orders: list[Any]) -> None:
     assert daemon.shown.commands == []
 
 
-def test_an_order_arrives_as_filled_in_and_a_refused_one_can_be_corrected(daemon: Daemon) -> None:
+def test_command_is_sent_as_entered_and_can_be_corrected_if_refused(daemon: Daemon) -> None:
     refused = [ORDERS[1][1]]
 
     async def hand(hands: Hands) -> None:
@@ -146,7 +146,7 @@ def test_an_order_arrives_as_filled_in_and_a_refused_one_can_be_corrected(daemon
 
 
 @SOME_OR_ALL
-def test_without_a_leader_a_form_says_whom_to_start(daemon: Daemon, orders: list[Any]) -> None:
+def test_form_without_leader_names_members_to_start(daemon: Daemon, orders: list[Any]) -> None:
     alone = tuple(replace(m, reached=m.id == "fra-1", role="follower") for m in RAFT.members)
 
     async def hand(hands: Hands) -> None:
@@ -164,7 +164,7 @@ def test_without_a_leader_a_form_says_whom_to_start(daemon: Daemon, orders: list
 
 
 @SOME_OR_ALL
-def test_an_answer_that_is_lost_is_not_called_done(
+def test_lost_response_is_not_reported_as_success(
     tmp_path: Path, daemon: Daemon, orders: list[Any]
 ) -> None:
     async def main() -> None:
@@ -186,7 +186,7 @@ def test_an_answer_that_is_lost_is_not_called_done(
     assert len(daemon.shown.commands) == len(orders)
 
 
-def test_keys_that_come_all_at_once_do_what_each_was_meant_for(daemon: Daemon) -> None:
+def test_burst_of_keys_has_same_effect_as_slow_typing(daemon: Daemon) -> None:
     """Over a slow line they do: the pane, the row, the form and its fields are those that whoever
     typed them slowly would have met."""
 
@@ -230,7 +230,7 @@ def test_resume_says_what_will_be_written(daemon: Daemon) -> None:
     assert (found.kind, found.subjects) == ("resume", ())
 
 
-def test_what_lowers_safety_is_typed(daemon: Daemon) -> None:
+def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await to_endpoint(hands, "api", "192.0.2.10")
         view = CROWD.loadbalancers["api.example.org"]
@@ -254,7 +254,7 @@ def test_what_lowers_safety_is_typed(daemon: Daemon) -> None:
     assert found.insist
 
 
-def test_the_last_living_endpoint_is_not_drained(daemon: Daemon) -> None:
+def test_last_healthy_endpoint_cannot_be_drained(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await to_endpoint(hands, "shop", "198.51.100.12")
         await hands.press("d")
@@ -267,7 +267,7 @@ def test_the_last_living_endpoint_is_not_drained(daemon: Daemon) -> None:
     assert daemon.shown.commands == []
 
 
-def test_a_form_is_judged_by_the_newest_picture(daemon: Daemon) -> None:
+def test_open_form_is_revalidated_against_latest_status(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("4", "x")
         assert not hands.form.query_one("#do", Button).disabled
@@ -278,7 +278,7 @@ def test_a_form_is_judged_by_the_newest_picture(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_a_form_is_about_what_it_was_opened_for(daemon: Daemon) -> None:
+def test_form_keeps_its_subject_when_rows_change(daemon: Daemon) -> None:
     """Rows move beneath it, and the endpoint may die or leave the configuration."""
 
     async def hand(hands: Hands) -> None:
@@ -295,7 +295,7 @@ def test_a_form_is_about_what_it_was_opened_for(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_while_the_daemon_is_gone_nothing_is_ordered(tmp_path: Path, daemon: Daemon) -> None:
+def test_no_command_is_sent_while_daemon_is_unreachable(tmp_path: Path, daemon: Daemon) -> None:
     async def main() -> None:
         async with wire(tmp_path / "w", daemon.path) as between:
             await driven(between.path, lambda hands: _cut_under_a_form(hands, between))
@@ -316,7 +316,7 @@ async def _cut_under_a_form(hands: Hands, between: Wire) -> None:
     assert not hands.form.query_one("#do", Button).disabled
 
 
-def test_an_order_outlives_its_form(daemon: Daemon) -> None:
+def test_command_result_is_shown_after_form_is_closed(daemon: Daemon) -> None:
     """Whoever leaves the form early is told the outcome all the same."""
 
     async def main() -> None:

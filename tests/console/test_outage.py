@@ -60,7 +60,7 @@ def test_every_address_is_listed_and_only_these_are_approved() -> None:
     assert form.judge({"act": "approve"}, found).forbids
 
 
-def test_a_daemon_of_before_holds_the_same() -> None:
+def test_held_changes_of_outage_are_found_with_older_daemon() -> None:
     """It does not say what its rows are about."""
     event = snapshot(STATUS)
     for one in event["status"]["attention"]:
@@ -70,7 +70,7 @@ def test_a_daemon_of_before_holds_the_same() -> None:
     assert [change["id"] for change in found.held_in(found.status["attention"][0])] == [*IDS]
 
 
-def test_one_key_decides_all_that_an_outage_holds(daemon: Daemon) -> None:
+def test_one_form_approves_all_held_changes_of_an_outage(daemon: Daemon) -> None:
     daemon.shown.show(STATUS)
     daemon.shown.answer = CommandReply(True, ("6 addresses left DNS",))
 
@@ -86,7 +86,7 @@ def test_one_key_decides_all_that_an_outage_holds(daemon: Daemon) -> None:
     assert [replace(c, by="") for c, _ in daemon.shown.commands] == [Command("approve", IDS, "")]
 
 
-def test_enter_goes_to_what_died(daemon: Daemon) -> None:
+def test_enter_on_outage_navigates_to_failed_endpoint(daemon: Daemon) -> None:
     daemon.shown.show(STATUS)
 
     async def hand(hands: Hands) -> None:

@@ -44,7 +44,7 @@ def alice(pki: Pki) -> Credentials:
     return Credentials(*(str(pki.directory / f) for f in ("ca.crt", "alice.crt", "alice.key")))
 
 
-def test_watched_and_steered_over_tls(member: Member, pki: Pki) -> None:
+def test_console_watches_and_sends_commands_over_tls(member: Member, pki: Pki) -> None:
     client = Connection([RemoteClient(member.address, 10.0, alice(pki))])
 
     async def hand(hands: Hands) -> None:
@@ -59,7 +59,7 @@ def test_watched_and_steered_over_tls(member: Member, pki: Pki) -> None:
     assert (found.kind, found.by) == ("drain", "alice")
 
 
-def test_without_tls_an_order_goes_through_the_socket(tmp_path: Path) -> None:
+def test_without_tls_command_is_sent_through_control_socket(tmp_path: Path) -> None:
     member = Member(tmp_path / "s", shown=Shown(CROWD, ENTRIES, RAFT))
     with running(member):
         client = Connection([RemoteClient(member.address, 10.0)])
@@ -73,7 +73,7 @@ def test_without_tls_an_order_goes_through_the_socket(tmp_path: Path) -> None:
     assert len(member.shown.commands) == 1
 
 
-def test_what_goes_wrong_is_told_as_by_the_verbs(member: Member, pki: Pki) -> None:
+def test_connection_errors_match_those_of_the_cli(member: Member, pki: Pki) -> None:
     async def why(client: RemoteClient) -> str:
         with pytest.raises(Unreached) as raised:
             async with aclosing(Connection([client]).watch()) as events:
@@ -94,7 +94,7 @@ def test_a_thread_s_failure_is_raised_where_it_is_awaited(member: Member, pki: P
         asyncio.run(client.get("/why/nobody"))
 
 
-def test_of_several_members_the_next_is_watched_when_one_goes_away(tmp_path: Path) -> None:
+def test_console_fails_over_to_next_member_and_sends_commands_there(tmp_path: Path) -> None:
     """And the orders go there, too."""
     (tmp_path / "b").mkdir()
     first = Member(tmp_path / "s", shown=Shown(CROWD, ENTRIES, RAFT))
@@ -118,7 +118,7 @@ def test_of_several_members_the_next_is_watched_when_one_goes_away(tmp_path: Pat
     assert (len(first.shown.commands), len(second.shown.commands)) == (0, 1)
 
 
-def test_of_several_members_whoever_is_there_is_watched(tmp_path: Path) -> None:
+def test_console_connects_to_any_reachable_member_without_leader(tmp_path: Path) -> None:
     """Also while nobody leads: then a picture of the cluster is wanted most."""
     leaderless = replace(RAFT, role="candidate", leader=None)
     member = Member(tmp_path / "s", shown=Shown(CROWD, ENTRIES, leaderless))
@@ -133,7 +133,7 @@ def test_of_several_members_whoever_is_there_is_watched(tmp_path: Path) -> None:
         asyncio.run(driven(found, hand))
 
 
-def test_where_no_member_is_there_each_is_named_with_its_reason() -> None:
+def test_error_lists_each_unreachable_member_with_reason() -> None:
     with pytest.raises(Unreached) as raised:
         Session(cli.parse(["--leader", "multi:///127.0.0.1:1,127.0.0.1:2"])).watched()
     text = str(raised.value)

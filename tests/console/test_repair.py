@@ -126,7 +126,7 @@ def seen(about: Attention, cluster: ClusterView = RAFT) -> Picture:
         ),
     ],
 )
-def test_the_commands_say_where_they_run(
+def test_repair_steps_name_the_host_to_run_on(
     about: Attention, cluster: ClusterView, expected: dict[str, str]
 ) -> None:
     picture = seen(about, cluster)
@@ -137,7 +137,7 @@ def test_the_commands_say_where_they_run(
         assert any(s.what.startswith(what) and s.command.startswith(command) for s in steps), steps
 
 
-def test_a_blind_agent_tries_what_others_see() -> None:
+def test_suspect_agent_step_tests_endpoint_that_others_see_up() -> None:
     """What a URL has in it is no command."""
     picture = seen(row("warning", "agent-suspect", "fra-2"))
     balancer = picture.lbs["www.example.org"]
@@ -162,13 +162,13 @@ def test_a_blind_agent_tries_what_others_see() -> None:
         ("dnslbctl raft leadership_transfer; then ", "dnslbctl raft leadership_transfer; then"),
     ],
 )
-def test_what_another_member_must_do_can_be_copied(said: str, what: str) -> None:
+def test_command_for_another_member_becomes_copyable_step(said: str, what: str) -> None:
     command = "dnslbctl raft add_voter ams-3 10.20.3.5:3648 0"
     picture = seen(row("info", "raft-waiting", "ams-3")._replace(next=f"{said}{command}"))
     assert [*Remedies(picture).of(picture.status["attention"][0])] == [(what, command)]
 
 
-def test_no_new_cluster_is_proposed_while_a_majority_is_there() -> None:
+def test_recovery_is_not_suggested_while_quorum_is_reachable() -> None:
     """An election lasts a moment, and the console may look just then."""
     here, there, lost = RAFT.members[:3]
     electing = replace(LEADERLESS, members=(here, replace(there, reached=True), lost))
@@ -179,13 +179,13 @@ def test_no_new_cluster_is_proposed_while_a_majority_is_there() -> None:
         assert any("recover" in step.command for step in steps) == proposed
 
 
-def test_in_kubernetes_pods_are_started() -> None:
+def test_repair_step_in_kubernetes_restarts_pod() -> None:
     picture = seen(row("warning", "raft-silent", "ams-3"))
     [first, *_] = Remedies(picture, in_pods=True).of(picture.status["attention"][0])
     assert first.command == "kubectl -n dns delete pod ams-3"
 
 
-def test_one_key_shows_them_and_another_copies(daemon: Daemon) -> None:
+def test_one_key_shows_repair_commands_and_another_copies_them(daemon: Daemon) -> None:
     daemon.shown.show(replace(CROWD, attention=(SILENT,)))
 
     async def hand(hands: Hands) -> None:
@@ -211,7 +211,9 @@ def test_one_key_shows_them_and_another_copies(daemon: Daemon) -> None:
         ("ns2.example.org ([2001:db8::54]:5353)", "@2001:db8::54 -p 5353"),
     ],
 )
-def test_a_name_server_that_lacks_a_change_is_asked(server: str, asked: str, silent: bool) -> None:
+def test_repair_steps_for_lagging_name_server_include_dig(
+    server: str, asked: str, silent: bool
+) -> None:
     picture = seen(row("warning", "not-published", f"example.org at {server}"))
     lag: Any = {"server": server, "silent": silent, "names": ["api.example.org A"]}
     picture.status["zones"][0]["lagging"] = [lag]
@@ -221,7 +223,7 @@ def test_a_name_server_that_lacks_a_change_is_asked(server: str, asked: str, sil
     assert ("systemctl start named" in commands) == silent
 
 
-def test_every_problem_leads_to_something(daemon: Daemon) -> None:
+def test_unknown_alert_kind_gets_generic_repair_steps(daemon: Daemon) -> None:
     """Also one of which the console knows nothing."""
     about = row("warning", "another-kind", "192.0.2.12")._replace(next="look at the cable")
     daemon.shown.show(replace(CROWD, attention=(about,)))
@@ -236,7 +238,9 @@ def test_every_problem_leads_to_something(daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize("known", [True, False])
-def test_a_daemon_that_is_gone_can_be_started(tmp_path: Path, daemon: Daemon, known: bool) -> None:
+def test_unreachable_daemon_shows_how_to_start_it(
+    tmp_path: Path, daemon: Daemon, known: bool
+) -> None:
     async def main() -> None:
         between = Wire(tmp_path / "w", daemon.path)
 
@@ -271,7 +275,7 @@ def test_the_drain_of_a_site_is_prolonged_from_its_row(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_a_name_is_down_while_a_person_keeps_living_endpoints_out() -> None:
+def test_outage_suggests_clearing_drains_of_healthy_endpoints() -> None:
     name, url = "img.example.org", "http://203.0.113.13:80"
     outage = row("critical", "outage", "203.0.113.12")._replace(sentence=f"{name} is down")
     dead = ep("http://203.0.113.12:80", "down")

@@ -61,7 +61,7 @@ def test_a_cursor_that_nobody_moved_stays_on_the_worst_row(daemon: Daemon) -> No
     drive(daemon.path, hand)
 
 
-def test_a_cursor_that_enter_led_away_returns_once_the_need_is_over(daemon: Daemon) -> None:
+def test_cursor_returns_to_worst_row_after_followed_alert_resolves(daemon: Daemon) -> None:
     """But not under the eyes of a person, who may be about to order something for that row."""
     need = row("critical", "outage", "192.0.2.12")
     daemon.shown.show(replace(CROWD, attention=(need,)))
@@ -80,7 +80,7 @@ def test_a_cursor_that_enter_led_away_returns_once_the_need_is_over(daemon: Daem
     drive(daemon.path, hand)
 
 
-def test_a_row_that_left_hands_its_line_on(daemon: Daemon) -> None:
+def test_cursor_stays_on_same_line_when_its_row_is_removed(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("2", "G")
         lbs = {n: v for n, v in CROWD.loadbalancers.items() if n != "www.example.org"}
@@ -133,7 +133,7 @@ def test_long_lists_are_scrolled(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_the_mouse(daemon: Daemon) -> None:
+def test_mouse_clicks_select_tabs_and_rows(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         tabs = hands.rows()[1]
         await hands.pilot.click("#tabs", offset=(tabs.index("Endpoints"), 0))
@@ -201,7 +201,7 @@ def test_filter_fold_sort_and_zoom(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_from_a_need_to_the_thing_itself(daemon: Daemon) -> None:
+def test_enter_on_alert_navigates_to_its_subject(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("y")
         assert hands.console.clipboard == "198.51.100.10 198.51.100.11"
@@ -215,7 +215,7 @@ def test_from_a_need_to_the_thing_itself(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_the_palette_has_every_order(daemon: Daemon) -> None:
+def test_command_palette_opens_command_form(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("2", "g", "down", "ctrl+p")
         await hands.until(lambda: isinstance(hands.console.focused, Input))

@@ -49,7 +49,7 @@ async def resize(hands: Hands, size: tuple[int, int]) -> None:
 
 
 @pytest.mark.parametrize("election", ["raft", "k8s", "singleton"])
-def test_every_pane_small_and_all_large(daemon: Daemon, election: str) -> None:
+def test_panes_match_golden_screens_at_small_and_large_size(daemon: Daemon, election: str) -> None:
     async def hand(hands: Hands) -> None:
         for key in "12345":
             await hands.press(key)
@@ -82,7 +82,9 @@ def test_a_lost_voter_is_seen_beside_long_ids(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_a_slow_machine_shows_the_same(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_screen_matches_golden_with_delayed_message_handling(
+    daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """`Hands.settle` waits for all of it."""
     handle = MessagePump._dispatch_message
 
@@ -100,7 +102,7 @@ def test_a_slow_machine_shows_the_same(daemon: Daemon, monkeypatch: pytest.Monke
     drive(daemon.path, hand)
 
 
-def test_forms_and_pages(daemon: Daemon) -> None:
+def test_forms_and_pages_match_golden_screens(daemon: Daemon) -> None:
     steps: list[tuple[str, tuple[str, ...]]] = [
         ("drain", ("2", "down", "down", "d")),
         ("force", ("2", "f")),
@@ -131,7 +133,7 @@ def test_forms_and_pages(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_what_is_typed_as_a_filter_is_no_markup(daemon: Daemon) -> None:
+def test_filter_text_is_not_interpreted_as_markup(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         for pane in "24":
             await hands.press(pane, "slash")
@@ -144,7 +146,7 @@ def test_what_is_typed_as_a_filter_is_no_markup(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_without_unicode_there_is_ascii_alone(daemon: Daemon) -> None:
+def test_ascii_mode_renders_only_ascii(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         for key in "12345":
             await hands.press(key)
@@ -177,7 +179,9 @@ def test_without_unicode_there_is_ascii_alone(daemon: Daemon) -> None:
     drive(daemon.path, hand, unicode=False)
 
 
-def test_without_colour_there_is_none(daemon: Daemon, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_color_mode_renders_without_colour(
+    daemon: Daemon, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """And what is bad stands out all the same."""
     monkeypatch.setenv("NO_COLOR", "1")
 
@@ -197,7 +201,7 @@ def test_without_colour_there_is_none(daemon: Daemon, monkeypatch: pytest.Monkey
     drive(daemon.path, hand, colour=False)
 
 
-def test_no_size_breaks_it(daemon: Daemon) -> None:
+def test_console_renders_at_extreme_terminal_sizes(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         for size in ((20, 6), (40, 12), (200, 60)):
             await resize(hands, size)
@@ -208,7 +212,7 @@ def test_no_size_breaks_it(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_a_pause_is_said_aloud(daemon: Daemon) -> None:
+def test_paused_screen_matches_golden(daemon: Daemon) -> None:
     daemon.shown.show(PAUSED)
 
     async def hand(hands: Hands) -> None:
@@ -218,7 +222,7 @@ def test_a_pause_is_said_aloud(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_dead_addresses_that_people_get_are_said_aloud(daemon: Daemon) -> None:
+def test_failed_addresses_still_in_dns_are_shown_prominently(daemon: Daemon) -> None:
     """Beside what else must not be overlooked."""
     shop = CROWD.loadbalancers["shop.example.org"]
     dead = {"198.51.100.10": WALL - 671, "198.51.100.11": WALL - 2}
@@ -237,7 +241,7 @@ def test_dead_addresses_that_people_get_are_said_aloud(daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize("election", ["k8s"])
-def test_a_holder_that_is_not_known_is_not_called_nobody(daemon: Daemon) -> None:
+def test_unknown_lease_holder_is_shown_as_unknown(daemon: Daemon) -> None:
     us = MemberView("fra-1", "", "voter", "candidate", True, "0.1.0")
     daemon.shown.members = ClusterView("candidate", 7, None, (us,))
     daemon.shown.show(replace(CROWD, attention=()))
@@ -250,7 +254,7 @@ def test_a_holder_that_is_not_known_is_not_called_nobody(daemon: Daemon) -> None
 
 
 @pytest.mark.parametrize("election", ["raft"])
-def test_a_pane_never_shows_what_was_true_when_it_was_left(
+def test_reopened_pane_never_shows_stale_content(
     daemon: Daemon, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """On a busy machine its first picture may stand for a second."""
@@ -267,7 +271,7 @@ def test_a_pane_never_shows_what_was_true_when_it_was_left(
     drive(daemon.path, hand)
 
 
-def test_a_gate_is_said_only_by_the_one_that_would_write(daemon: Daemon) -> None:
+def test_closed_write_gate_is_shown_only_on_leader(daemon: Daemon) -> None:
     """A follower's own keeps nothing from DNS: the leader writes."""
     daemon.shown.show(replace(CROWD, gate="no full round yet"))
     leads = daemon.shown.members
@@ -281,7 +285,7 @@ def test_a_gate_is_said_only_by_the_one_that_would_write(daemon: Daemon) -> None
     drive(daemon.path, hand)
 
 
-def test_a_reason_that_asks_is_followed_by_no_full_stop() -> None:
+def test_banner_adds_no_full_stop_after_question_mark() -> None:
     rows = Rows(Picture(), Terminal(width=80, colour=True, unicode=True))
     for why, said in (
         ("is dnslb running?", "is dnslb running? R"),
@@ -301,7 +305,7 @@ def test_an_endpoint_is_shown_as_it_is_written() -> None:
     assert behind.named == "203.0.113.1 http://192.0.2.1:80/up?a=b"
 
 
-def test_how_long_it_is_up_goes_on_by_itself(daemon: Daemon) -> None:
+def test_uptime_advances_without_status_updates(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         before = hands.rows()[0].partition("  uptime ")[2].split()[0]
         hands.clock_s[0] += 3 * 86400
@@ -322,9 +326,7 @@ def test_how_long_it_is_up_goes_on_by_itself(daemon: Daemon) -> None:
         (("fra-1", "ams-3"), ["fra-1", "ams-3"]),
     ],
 )
-def test_agents_are_told_apart_by_the_heads_of_their_columns(
-    names: tuple[str, ...], heads: list[str]
-) -> None:
+def test_agent_column_titles_are_distinct(names: tuple[str, ...], heads: list[str]) -> None:
     seen = Picture()
     seen.agents = [{"name": name} for name in names]  # type: ignore[typeddict-item]
     found = [
@@ -359,7 +361,7 @@ def test_a_member_that_waits_says_what_to_do(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_the_key_line_says_what_x_does_with_the_row(daemon: Daemon) -> None:
+def test_key_hints_show_action_of_x_for_selected_row(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         shown = []
         await hands.until_shown("next  x")
@@ -372,7 +374,9 @@ def test_the_key_line_says_what_x_does_with_the_row(daemon: Daemon) -> None:
     drive(daemon.path, hand)
 
 
-def test_a_daemon_that_is_gone_and_comes_back(tmp_path: Path, daemon: Daemon) -> None:
+def test_console_keeps_last_status_and_reconnects_after_daemon_outage(
+    tmp_path: Path, daemon: Daemon
+) -> None:
     async def main() -> None:
         async with wire(tmp_path / "w", daemon.path) as between:
 
@@ -398,7 +402,7 @@ def test_a_daemon_that_is_gone_and_comes_back(tmp_path: Path, daemon: Daemon) ->
     asyncio.run(main())
 
 
-def test_a_console_that_is_there_before_its_daemon(tmp_path: Path, daemon: Daemon) -> None:
+def test_console_started_before_daemon_waits_and_connects(tmp_path: Path, daemon: Daemon) -> None:
     async def main() -> None:
         between = wire(tmp_path / "w", daemon.path)
 

@@ -32,12 +32,14 @@ MINUTE = int(WALL // 60)
         (sparkline.shares("?901458"), "·▁█▇▅▄▂", "?_Ddddd"),
     ],
 )
-def test_health_shows_who_is_down(values: list[float | None], fancy: str, plain: str) -> None:
+def test_health_sparkline_marks_minutes_with_failures(
+    values: list[float | None], fancy: str, plain: str
+) -> None:
     assert sparkline.health(values, unicode=True) == fancy
     assert sparkline.health(values, unicode=False) == plain
 
 
-def test_times_have_one_scale() -> None:
+def test_duration_sparkline_uses_fixed_scale() -> None:
     seconds = [0, 0.4, 0.5, 1.2, 3, 7, 12, 45, 60, 4000]
     assert sparkline.times(seconds, unicode=True) == "▁▁▂▃▄▅▆▇██"
     assert sparkline.times(seconds, unicode=False) == "1123456788"
@@ -58,7 +60,7 @@ def history(status: Status) -> RecentVotes:
     return recent
 
 
-def test_the_console_goes_on_with_what_it_was_told() -> None:
+def test_console_extrapolates_history_like_the_daemon() -> None:
     status = picture(lb(NAME, ep("tcp://192.0.2.1:80"), ep("tcp://192.0.2.2:80", "down")))
     recent = history(status)
     found = seen(replace(status, recent=recent)).lbs[NAME]
@@ -70,7 +72,7 @@ def test_the_console_goes_on_with_what_it_was_told() -> None:
     assert found.health(MINUTE, 12) == [None, *(1,) * 7, *(0.5,) * 4]
 
 
-def test_a_daemon_of_before_has_no_strip() -> None:
+def test_sparkline_column_is_hidden_for_older_daemon() -> None:
     status = picture(lb(NAME, ep("tcp://192.0.2.1:80")))
     for tells in (True, False):
         found = seen(status)

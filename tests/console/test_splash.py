@@ -26,7 +26,7 @@ def _own_signals() -> Iterator[None]:
         signal.signal(number, handler)
 
 
-def test_the_state_is_shown_and_taken_back_if_no_console_follows(
+def test_splash_shows_status_and_restores_screen_if_console_does_not_start(
     daemon: Daemon, capsys: pytest.CaptureFixture[str]
 ) -> None:
     opening = Opening(Client(str(daemon.path), 10.0), TERMINAL)

@@ -42,7 +42,7 @@ def test_a_list_keeps_its_order_while_somebody_chooses_a_row(daemon: Daemon) -> 
     asyncio.run(driven(daemon.path, hand, still_s=3.0))
 
 
-def test_a_key_is_not_for_a_row_that_has_just_come(daemon: Daemon) -> None:
+def test_key_is_ignored_if_row_under_cursor_just_changed(daemon: Daemon) -> None:
     async def hand(hands: Hands) -> None:
         await hands.press("2")
         assert "198.51.100.10" in marked(hands)

@@ -99,7 +99,7 @@ rows.Rows.now = fail"""
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_ends_it_in_good_order(daemon: Daemon, number: int) -> None:
+def test_signal_exits_with_0_and_restores_terminal(daemon: Daemon, number: int) -> None:
     terminal = Terminal(daemon)
     terminal.until(b"ACTION REQUIRED")
     terminal.process.send_signal(number)
@@ -107,7 +107,7 @@ def test_a_signal_ends_it_in_good_order(daemon: Daemon, number: int) -> None:
     assert is_restored(terminal.output)
 
 
-def test_q_ends_it(daemon: Daemon) -> None:
+def test_q_exits_with_0_and_restores_terminal(daemon: Daemon) -> None:
     terminal = Terminal(daemon)
     terminal.until(b"ACTION REQUIRED")
     os.write(terminal.master, b"q")
@@ -116,7 +116,7 @@ def test_q_ends_it(daemon: Daemon) -> None:
     assert b"Traceback" not in terminal.output
 
 
-def test_all_of_it_is_drawn_again_after_ctrl_z(daemon: Daemon) -> None:
+def test_screen_is_fully_redrawn_after_ctrl_z(daemon: Daemon) -> None:
     terminal = Terminal(daemon, "import dnslbctl.client; dnslbctl.client.QUIET_S = 60.0")
     everything = (b"Endpoints", b"ACTION REQUIRED", b"Quit")
     for text in everything:
@@ -133,7 +133,7 @@ def test_all_of_it_is_drawn_again_after_ctrl_z(daemon: Daemon) -> None:
     assert terminal.finish() == 0
 
 
-def test_a_terminal_that_is_gone_ends_it(daemon: Daemon) -> None:
+def test_console_exits_when_terminal_is_closed(daemon: Daemon) -> None:
     """Nobody sees it any more, and nobody would find it on the host but by its load."""
     terminal = Terminal(daemon)
     terminal.until(b"ACTION REQUIRED")
@@ -144,7 +144,7 @@ def test_a_terminal_that_is_gone_ends_it(daemon: Daemon) -> None:
         terminal.process.kill()
 
 
-def test_a_terminal_that_can_nothing_is_refused(daemon: Daemon) -> None:
+def test_dumb_terminal_is_rejected(daemon: Daemon) -> None:
     terminal = Terminal(daemon, TERM="dumb")
     assert terminal.finish() == 1
     assert b"\x1b" not in terminal.output
@@ -152,14 +152,14 @@ def test_a_terminal_that_can_nothing_is_refused(daemon: Daemon) -> None:
     assert b"dnslbctl status" in terminal.output
 
 
-def test_without_a_daemon_it_does_not_open(daemon: Daemon) -> None:
+def test_console_exits_with_3_if_socket_is_missing(daemon: Daemon) -> None:
     terminal = Terminal(daemon, DNSLB_SOCKET="/nonexistent/s")
     assert terminal.finish() == 3
     assert b"socket /nonexistent/s does not exist" in terminal.output
     assert ENTERS not in terminal.output
 
 
-def test_ascii_by_the_environment(daemon: Daemon) -> None:
+def test_dnslb_ascii_variable_forces_ascii_output(daemon: Daemon) -> None:
     terminal = Terminal(daemon, DNSLB_ASCII="1")
     terminal.until(b"ACTION REQUIRED")
     terminal.until(b"x CRITICAL")

@@ -57,7 +57,7 @@ def shown(found: Picture) -> object:
     )
 
 
-def test_deltas_lead_where_a_snapshot_leads() -> None:
+def test_applying_deltas_equals_fresh_snapshot() -> None:
     luck = random.Random(7)
     status: Status = picture(*(balancer(i, luck) for i in range(5)))
     places = EndpointIndex()
@@ -112,7 +112,7 @@ def snapshot(status: Status) -> dict[str, Any]:
     return parsed(b"".join(snapshot_pieces(1, sight(status))))
 
 
-def test_what_changed_is_told() -> None:
+def test_apply_returns_the_parts_that_changed() -> None:
     status = picture(lb("a", ep("tcp://192.0.2.1:80")))
     found = Picture()
     told = found.apply(snapshot(status))
@@ -152,7 +152,7 @@ def sited(url: str, site: str, state: VerdictState = "up") -> EndpointView:
     return view._replace(endpoint=replace(view.endpoint, site=site))
 
 
-def test_a_daemon_of_before_says_no_sites() -> None:
+def test_site_is_none_with_older_daemon() -> None:
     event = snapshot(picture(lb("a", sited("tcp://192.0.2.1:80", "fra"))))
     found = Picture()
     found.apply(event)
@@ -189,7 +189,7 @@ def test_a_whole_site_can_be_drained() -> None:
     assert alone.request.body["subjects"] == [row.id]
 
 
-def test_the_drain_of_a_whole_site_is_prolonged_as_it_was_ordered() -> None:
+def test_extending_site_drain_keeps_its_original_scope() -> None:
     for scope, front in (("", ""), ("a", "--lb a ")):
         order = Override(scope, "site:fra", "drain", "power", "kim", WALL, WALL + 60)
         view = sited("tcp://192.0.2.1:80", "fra")._replace(override=order)
@@ -205,7 +205,7 @@ def test_the_drain_of_a_whole_site_is_prolonged_as_it_was_ordered() -> None:
         assert form.judge({"act": "drain", "for": "2h", "reason": "power"}, found).forbids
 
 
-def test_all_that_waits_to_return_is_decided_at_once() -> None:
+def test_held_returns_of_a_site_are_approved_together() -> None:
     row = Attention("warning", "held-return", "site:fra", 0.0, "192.0.2.1 lives again", "")
     found = Picture()
     status = picture(lb("a", ep("tcp://192.0.2.1:80")), attention=(row,))
@@ -233,7 +233,7 @@ def test_the_most_urgent_comes_first() -> None:
     assert found.find(("a", "tcp://192.0.2.3:80")) == found.lbs["a"].rows[2]
 
 
-def test_events_go_on_over_a_snapshot_and_begin_anew_with_another_daemon() -> None:
+def test_events_survive_snapshot_and_reset_after_daemon_restart() -> None:
     def event(seq: int, message: str) -> dict[str, object]:
         return {"seq": seq, "at": "2026-01-01T00:00:00Z", "kind": "k", "message": message}
 
@@ -247,7 +247,7 @@ def test_events_go_on_over_a_snapshot_and_begin_anew_with_another_daemon() -> No
     assert [one["message"] for one in found.events] == [*"efg"]
 
 
-def test_a_snapshot_of_the_same_endpoints_keeps_what_is_the_same() -> None:
+def test_snapshot_of_same_endpoints_reuses_unchanged_objects() -> None:
     rows = [ep(f"tcp://192.0.2.{i}:80") for i in range(1, 4)]
     found = Picture()
     found.apply(snapshot(picture(lb("a", *rows), lb("b", rows[0]))))

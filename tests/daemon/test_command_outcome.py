@@ -50,7 +50,7 @@ def test_sync_of_one_zone_reports_only_that_zone() -> None:
     assert told(OLD, read) == (compared, "zone example.org: it refused")
 
 
-def test_another_names_trouble_is_no_reason_of_this_one() -> None:
+def test_error_of_another_name_is_not_given_as_reason() -> None:
     """What one name is refused for does not hold up the others of its zone."""
     waits = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
     answer = Answer(1, True, "forced down", lbs=(waits.name,), addresses=(A,))
@@ -65,7 +65,7 @@ def test_another_names_trouble_is_no_reason_of_this_one() -> None:
 
 
 @pytest.mark.parametrize("subject", ["www.example.org", "www.example.org A"])
-def test_a_name_that_is_left_alone_is_not_said_to_change(subject: str) -> None:
+def test_name_left_unchanged_due_to_drift_is_not_reported_as_changing(subject: str) -> None:
     waits = lb("www.example.org", ep(f"tcp://{A}:80", "down"), published=(A,), desired=())
     about = row("warning", "drift", subject)
     status = picture(waits, attention=(about,))
@@ -76,7 +76,7 @@ def test_a_name_that_is_left_alone_is_not_said_to_change(subject: str) -> None:
     assert not is_settled(other, drain, answer, WALL)
 
 
-def test_why_records_still_stand_that_are_to_be_deleted() -> None:
+def test_release_with_delete_explains_why_records_remain() -> None:
     name, well = "old.example.org", replace(OLD, error=None, failed_wall=None)
     answer, delete = Answer(1, True, "", (name,)), Command("release", (name,), "kim", delete=True)
 
@@ -93,7 +93,7 @@ def test_why_records_still_stand_that_are_to_be_deleted() -> None:
     assert "no zone is known" in why(zones={OTHER.name: OTHER})
 
 
-def test_of_a_whole_site_the_addresses_are_counted() -> None:
+def test_site_drain_reports_number_of_withdrawn_addresses() -> None:
     names = ("a.example.org", "b.example.org")
     done, waits = (
         lb(names[0], ep(f"tcp://{A}:80"), published=(), desired=()),
@@ -105,7 +105,7 @@ def test_of_a_whole_site_the_addresses_are_counted() -> None:
     assert said[1].startswith(f"DNS is not updated yet for {names[1]}: ")
 
 
-def test_an_address_that_waits_to_return_delays_nothing_else() -> None:
+def test_held_return_of_another_address_does_not_settle_drain() -> None:
     waits = lb("www.example.org", ep(f"tcp://{A}:80"), published=(A, "192.0.2.2"), desired=(A,))
     back = change("722ada1f", state="held", before=(A,), after=(A, "192.0.2.9"))
     status = picture(waits, changes=(back,))
@@ -116,7 +116,7 @@ def test_an_address_that_waits_to_return_delays_nothing_else() -> None:
     assert is_settled(picture(waits, changes=(wanted,)), drained, answer, WALL)
 
 
-def test_a_write_without_a_result_may_still_change_what_is_in_dns() -> None:
+def test_unconfirmed_write_keeps_command_unsettled() -> None:
     www = lb("www.example.org", ep(f"tcp://{A}:80"))
     unsure = replace(ANSWERED, unsure=frozenset({www.name}))
     clear, answer = Command("clear", (A,), "kim"), Answer(1, True, "done", (www.name,), (A,))

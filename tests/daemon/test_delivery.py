@@ -110,7 +110,7 @@ def test_signatures_are_those_of_standard_webhooks() -> None:
     assert headers["webhook-signature"] == "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE="
 
 
-async def test_after_a_refusal_the_files_of_secrets_are_read_again(tmp_path: Path) -> None:
+async def test_secret_files_are_reread_after_rejected_delivery(tmp_path: Path) -> None:
     url_file, key_file, token_file = (tmp_path / name for name in ("url", "key", "token"))
     key_file.write_text(KEY)
     token_file.write_text("old")
@@ -139,7 +139,7 @@ async def test_after_a_refusal_the_files_of_secrets_are_read_again(tmp_path: Pat
 
 
 @pytest.mark.parametrize("url", ["", "https://[half", "https://a:b/", "https://", "x://a"])
-async def test_what_is_no_url_cannot_be_reached(url: str) -> None:
+async def test_invalid_url_is_reported_as_unreachable(url: str) -> None:
     """The file of a heartbeat can have anything by now."""
     refused = await WebReceiver(url).ask("GET", 1010.0)
     assert refused is not None
@@ -188,7 +188,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
         ((302, ""), "answered 302"),
     ],
 )
-async def test_a_refusal_says_why_and_shows_no_secret(
+async def test_rejected_delivery_reports_reason_without_secrets(
     answer: tuple[int, str], sentence: str
 ) -> None:
     with served(Received(lambda body: answer)) as url:
@@ -208,7 +208,7 @@ async def test_a_refusal_says_why_and_shows_no_secret(
         ),
     ],
 )
-async def test_a_webhook_that_answers_nonsense(answer: bytes, sentence: str) -> None:
+async def test_malformed_webhook_response_is_reported(answer: bytes, sentence: str) -> None:
     class Handler(socketserver.BaseRequestHandler):
         def handle(self) -> None:
             self.request.recv(100_000)
@@ -230,9 +230,7 @@ async def test_a_webhook_that_answers_nonsense(answer: bytes, sentence: str) -> 
         ("soon", 0),
     ],
 )
-async def test_a_receiver_is_left_alone_as_long_as_it_wants(
-    retry_after: str, seconds: float
-) -> None:
+async def test_retry_after_header_is_parsed(retry_after: str, seconds: float) -> None:
     with served(Received(lambda body: (429, ""), retry_after)) as url:
         delivery = Delivery(NotifyConfig(webhook=Secret(url)), "fra-1")
         refused = await delivery.deliver(FIRING, 1010.0)
@@ -251,7 +249,7 @@ async def test_a_webhook_gets_password_and_headers() -> None:
     assert (got["x-key"], got["content-type"]) == ("s3cret", "x/y")
 
 
-async def test_a_webhook_gets_a_login_that_is_read_again_after_a_refusal(tmp_path: Path) -> None:
+async def test_webhook_credentials_are_reread_after_401(tmp_path: Path) -> None:
     file = tmp_path / "password"
     file.write_text("old")
     received = Received(lambda body: (204 if len(received.bodies) > 1 else 401, "who?"))
@@ -266,14 +264,14 @@ async def test_a_webhook_gets_a_login_that_is_read_again_after_a_refusal(tmp_pat
     assert sent == [b"kim:old", b"kim:new"]
 
 
-def test_a_message_that_says_more_has_another_id() -> None:
+def test_message_id_changes_with_state_and_problems() -> None:
     worse = replace(INCIDENT, problems=(("all-down", "www", "critical"),))
     ids = {FIRING.id, RESOLVED.id, Message(worse, "firing", (ROW,)).id}
     assert len(ids) == 3
     assert Message(INCIDENT, "firing").id == FIRING.id
 
 
-async def test_a_webhook_that_is_away() -> None:
+async def test_unreachable_webhook_is_reported() -> None:
     with serving(socketserver.TCPServer(("127.0.0.1", 0), socketserver.BaseRequestHandler)) as port:
         pass
     config = NotifyConfig(webhook=Secret(f"http://127.0.0.1:{port}/"))
@@ -281,7 +279,7 @@ async def test_a_webhook_that_is_away() -> None:
     assert error == "the webhook at 127.0.0.1 cannot be reached: connection refused"
 
 
-async def test_a_webhook_that_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unresponsive_webhook_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(delivery, "ANSWER_S_MAX", 0.2)
     release = threading.Event()
     with served(Received(lambda body: (200, str(release.wait(100))))) as url:
@@ -290,7 +288,7 @@ async def test_a_webhook_that_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
     assert error == "the webhook at 127.0.0.1 did not answer within 0.2 s"
 
 
-async def test_a_webhook_that_anybody_could_be_gets_nothing(
+async def test_webhook_with_untrusted_certificate_gets_no_message(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     authority = Authority(tmp_path)
@@ -342,7 +340,7 @@ async def test_a_command_gets_the_message_and_no_secrets(
         (("/nowhere/x",), "the command /nowhere/x cannot be started: [Errno 2] No such file or"),
     ],
 )
-async def test_a_command_that_fails(command: tuple[str, ...], sentence: str) -> None:
+async def test_failed_notify_command_is_reported(command: tuple[str, ...], sentence: str) -> None:
     error = await deliver(NotifyConfig(command=command), FIRING)
     assert error is not None
     assert error.startswith(sentence)
@@ -364,7 +362,7 @@ def slack(body: dict[str, object]) -> tuple[int, str]:
     return (200, "ok") if body.get("text") else (400, "no_text")
 
 
-async def test_the_example_for_slack(tmp_path: Path) -> None:
+async def test_documented_slack_example_delivers_message(tmp_path: Path) -> None:
     received = Received(slack)
     with served(received) as url:
         place = re.search(r"https://hooks.slack.com[^\"]+", EXAMPLES["Slack"])
@@ -390,7 +388,7 @@ def pagerduty(body: dict[str, object]) -> tuple[int, str]:
     return (202, '{"status": "success"}') if good else (400, '{"status": "invalid event"}')
 
 
-async def test_the_example_for_pagerduty(tmp_path: Path) -> None:
+async def test_documented_pagerduty_example_triggers_and_resolves(tmp_path: Path) -> None:
     received = Received(pagerduty)
     with served(received) as url:
         config = example("PagerDuty", tmp_path, "https://events.pagerduty.com/v2/enqueue", url)
@@ -413,7 +411,7 @@ def teams(body: dict[str, object]) -> tuple[int, str]:
     return (202, "") if good and one["content"]["type"] == "AdaptiveCard" else (400, "no card")
 
 
-async def test_the_example_for_teams(tmp_path: Path) -> None:
+async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None:
     received = Received(teams)
     with served(received) as url:
         place = re.search(r"https://[^\"]+logic.azure.com[^\"]+", EXAMPLES["Teams"])
@@ -423,7 +421,7 @@ async def test_the_example_for_teams(tmp_path: Path) -> None:
     assert block["text"].startswith("critical: www is down: a & b\n\n")
 
 
-async def test_the_example_for_alertmanager(tmp_path: Path) -> None:
+async def test_documented_alertmanager_example_fires_and_resolves(tmp_path: Path) -> None:
     """An alert is one by its labels, and over once its end has come."""
     received = Received(lambda body: (200, ""))
     with served(received) as url:
@@ -458,7 +456,7 @@ class MailServer(socketserver.StreamRequestHandler):
         self.wfile.write(f"{text}\r\n".encode())
 
 
-async def test_the_example_for_mail(tmp_path: Path) -> None:
+async def test_documented_mail_example_delivers_message(tmp_path: Path) -> None:
     MailServer.letters = []
     with serving(socketserver.TCPServer(("127.0.0.1", 0), MailServer)) as port:
         config = example("Mail", tmp_path, '"localhost", 25', f'"127.0.0.1", {port}')

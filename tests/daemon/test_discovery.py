@@ -81,7 +81,7 @@ async def stage(nursery: trio.Nursery) -> Stage:
     return made
 
 
-async def test_only_the_leader_looks_and_a_name_is_followed(
+async def test_only_leader_resolves_name_and_tracks_its_changes(
     stage: Stage, autojump_clock: MockClock
 ) -> None:
     stage.records.addresses[NAME] = (A, B)
@@ -98,7 +98,7 @@ async def test_only_the_leader_looks_and_a_name_is_followed(
     assert stage.hosts() == {B, C}
 
 
-async def test_what_a_name_has_lost_goes_sooner_if_its_checks_fail(
+async def test_address_missing_from_dns_is_dropped_sooner_if_unhealthy(
     stage: Stage, autojump_clock: MockClock
 ) -> None:
     stage.records.addresses |= {NAME: (A, B), "web1.example": (C,), "web2.example": (D,)}
@@ -115,7 +115,7 @@ async def test_what_a_name_has_lost_goes_sooner_if_its_checks_fail(
 
 
 @pytest.mark.parametrize("answer", ["cannot be looked up", ()])
-async def test_no_answer_and_an_empty_one_take_nothing_away(
+async def test_failed_or_empty_lookup_keeps_discovered_endpoints(
     stage: Stage, autojump_clock: MockClock, answer: str | tuple[str, ...]
 ) -> None:
     stage.records.addresses[NAME] = (A, B)
@@ -134,7 +134,7 @@ async def test_no_answer_and_an_empty_one_take_nothing_away(
     assert len(stage.told) == 2
 
 
-async def test_an_address_family_without_an_answer_stays(
+async def test_failed_lookup_of_one_address_family_keeps_its_endpoints(
     stage: Stage, autojump_clock: MockClock
 ) -> None:
     stage.records.addresses[NAME] = (A, D)
@@ -145,7 +145,7 @@ async def test_an_address_family_without_an_answer_stays(
     assert stage.hosts() == {A, D}
 
 
-async def test_a_new_leader_begins_with_what_is_in_force(
+async def test_new_leader_starts_from_current_discovered_endpoints(
     stage: Stage, autojump_clock: MockClock
 ) -> None:
     stage.discovery.in_force = {NAME: (Target(A, name=NAME), Target(B, name=NAME))}
@@ -175,7 +175,7 @@ async def look(file: TargetFile, count: int) -> list[str]:
     return [target.host for _, target in targets]
 
 
-async def test_a_file_counts_once_it_stands_still(tmp_path: Path) -> None:
+async def test_target_file_is_applied_once_it_stops_changing(tmp_path: Path) -> None:
     path = tmp_path / "web.json"
     file = TargetFile(str(path))
     path.write_text('[{"targets": ["192.0.2.1:80"]}]')
@@ -197,7 +197,7 @@ async def test_a_file_counts_once_it_stands_still(tmp_path: Path) -> None:
         (b"\xff", "web.json:1: invalid UTF-8"),
     ],
 )
-async def test_a_file_that_is_no_list_gets_a_sentence(
+async def test_invalid_target_file_is_rejected_with_reason(
     tmp_path: Path, content: bytes | None, why: str
 ) -> None:
     path = tmp_path / "web.json"

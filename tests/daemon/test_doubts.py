@@ -35,7 +35,7 @@ MONITORS = MonitorList(tuple(tcp(n) for n in range(1, 4)))
 ONE, TWO, THREE = MONITORS.monitors
 
 
-def test_a_doubt_and_a_verdict_are_told_once() -> None:
+def test_new_failure_triggers_recheck_only_once() -> None:
     doubts = Doubts()
     assert doubts.add_report(report([UP, UP, DOWN], [2])) == [], "nothing to compare with"
     assert doubts.add_report(report([UP, UP, DOWN], [2])) == []
@@ -46,7 +46,7 @@ def test_a_doubt_and_a_verdict_are_told_once() -> None:
     assert doubts.add_report(report([DOWN, UP, UP], agent="a2")) == []
 
 
-def test_another_list_is_compared_with_nothing() -> None:
+def test_report_for_changed_monitor_list_triggers_no_recheck() -> None:
     doubts = Doubts()
     doubts.add_report(report([UP, UP, UP]))
     assert doubts.add_report(report([DOWN], monitors=MonitorList((ONE,)))) == []
@@ -123,7 +123,7 @@ async def deaths(answer: CheckResult | None, luck: random.Random) -> list[float]
     return taken
 
 
-async def test_a_listener_that_stops_accepting_is_soon_found(
+async def test_refusing_endpoint_is_detected_within_half_a_second(
     autojump_clock: MockClock,
 ) -> None:
     taken = await deaths(REFUSED, random.Random(1))
@@ -131,7 +131,7 @@ async def test_a_listener_that_stops_accepting_is_soon_found(
     assert max(taken) <= 0.5
 
 
-async def test_a_silent_host_is_found_soon_after_its_time_out(
+async def test_unresponsive_host_is_detected_soon_after_timeout(
     autojump_clock: MockClock,
 ) -> None:
     """Each agent needs two checks without an answer (`fall`); they overlap."""

@@ -93,7 +93,7 @@ class Diary:
         return []
 
 
-async def test_without_the_lease_news_is_collected(autojump_clock: MockClock) -> None:
+async def test_reports_are_batched_while_lease_is_not_held(autojump_clock: MockClock) -> None:
     mailbox, diary = Mailbox(), Diary()
     first, second = ReportArrived(report("a", 1.0)), ReportArrived(report("b", 1.0))
     newer, gained = ReportArrived(report("a", 2.0)), LeaseChanged(lease())

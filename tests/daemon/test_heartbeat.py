@@ -78,7 +78,9 @@ async def running() -> AsyncIterator[Place]:
         nursery.cancel_scope.cancel()
 
 
-async def test_it_is_called_once_a_minute_while_dnslb_works(autojump_clock: MockClock) -> None:
+async def test_heartbeat_is_sent_every_minute_only_by_working_leader(
+    autojump_clock: MockClock,
+) -> None:
     async with running() as place:
         assert await place.count(2 * LOOK_S) == 1
         assert await place.count(HOUR_S) == 60
@@ -90,7 +92,7 @@ async def test_it_is_called_once_a_minute_while_dnslb_works(autojump_clock: Mock
         assert await place.count(HOUR_S) == 0
 
 
-async def test_a_call_that_fails_is_repeated_and_told(autojump_clock: MockClock) -> None:
+async def test_failed_heartbeat_is_retried_and_raises_alert(autojump_clock: MockClock) -> None:
     async with running() as place:
         place.refused = Refused("answered 404 not found")
         calls = await place.count(EVERY_S)
@@ -119,7 +121,9 @@ async def test_a_reload_calls_the_new_url_at_once(autojump_clock: MockClock) -> 
         assert await place.count(HOUR_S) == 0
 
 
-async def test_a_defect_here_does_not_end_the_daemon(autojump_clock: MockClock) -> None:
+async def test_internal_error_raises_alert_without_stopping_daemon(
+    autojump_clock: MockClock,
+) -> None:
     async with running() as place:
         place.refused = "no answer at all"  # type: ignore[assignment]
         await trio.sleep(HOUR_S)

@@ -73,7 +73,7 @@ def scene() -> Scene:
     return scene
 
 
-def test_a_burst_is_one_message_and_its_end_another(scene: Scene) -> None:
+def test_alert_burst_yields_one_firing_and_one_resolved_message(scene: Scene) -> None:
     names = [("all-down", f"www{n}") for n in range(15)]
     for name in names:
         scene.begin(name)
@@ -89,7 +89,7 @@ def test_a_burst_is_one_message_and_its_end_another(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("grouped_alike", [True, False])
-def test_an_outage_is_one_problem_also_for_the_next_leader(grouped_alike: bool) -> None:
+def test_outage_is_one_incident_and_not_renotified_by_next_leader(grouped_alike: bool) -> None:
     def status(cause: str) -> Status:
         outage = told_row("critical", "outage", cause)._replace(sentence="26 of 40 endpoints died")
         effects = [told_row("critical", "all-down", "www"), told_row("warning", "site-down", "fra")]
@@ -105,7 +105,7 @@ def test_an_outage_is_one_problem_also_for_the_next_leader(grouped_alike: bool) 
     assert later.wait(START_S + PAUSE_S) == []
 
 
-def test_a_burst_without_end_is_told_of_all_the_same(scene: Scene) -> None:
+def test_continuous_alert_burst_is_still_notified(scene: Scene) -> None:
     for n in range(120):
         scene.begin(("all-down", f"www{n}"))
         scene.wait(1)
@@ -117,14 +117,16 @@ def test_a_burst_without_end_is_told_of_all_the_same(scene: Scene) -> None:
 @pytest.mark.parametrize(
     ("severity", "lasts_s"), [("critical", CALM_S - 2), ("warning", WARNING_S - 2)]
 )
-def test_what_is_over_soon_is_not_told(scene: Scene, severity: Severity, lasts_s: float) -> None:
+def test_short_lived_alert_is_not_notified(
+    scene: Scene, severity: Severity, lasts_s: float
+) -> None:
     scene.begin(DOWN, severity=severity)
     scene.wait(lasts_s)
     scene.end(DOWN)
     assert scene.wait(2 * GONE_S) == []
 
 
-def test_what_comes_and_goes_is_told_once(scene: Scene) -> None:
+def test_flapping_alert_is_notified_once(scene: Scene) -> None:
     for _ in range(20):
         scene.begin(DOWN)
         scene.wait(5)
@@ -136,7 +138,7 @@ def test_what_comes_and_goes_is_told_once(scene: Scene) -> None:
     assert scene.wait(PAUSE_S) == ["firing www: all-down"]
 
 
-def test_a_warning_that_gets_worse_is_told_again_under_its_id(scene: Scene) -> None:
+def test_escalated_warning_is_renotified_with_same_incident_id(scene: Scene) -> None:
     scene.begin(SILENT, DOWN, severity="warning")
     scene.wait(WARNING_S + 1)
     scene.begin(DOWN)
@@ -149,7 +151,7 @@ def test_a_warning_that_gets_worse_is_told_again_under_its_id(scene: Scene) -> N
     assert scene.wait(2 * GONE_S) == []
 
 
-def test_another_name_later_is_another_incident(scene: Scene) -> None:
+def test_later_alert_for_another_name_is_a_new_incident(scene: Scene) -> None:
     scene.begin(DOWN)
     scene.wait(2 * PAUSE_S)
     scene.begin(("unknown", "www"), severity="warning")  # known to be in trouble
@@ -159,7 +161,7 @@ def test_another_name_later_is_another_incident(scene: Scene) -> None:
     assert first != second
 
 
-def test_names_that_were_not_listed_are_no_news(scene: Scene) -> None:
+def test_alerts_covered_by_overflow_entry_are_not_renotified(scene: Scene) -> None:
     scene.begin(("all-down", "more"), *(("all-down", f"www{n}") for n in range(100)))
     scene.wait(PAUSE_S)
     scene.end(*(("all-down", f"www{n}") for n in range(50)))
@@ -175,14 +177,14 @@ def test_names_that_were_not_listed_are_no_news(scene: Scene) -> None:
     assert [message.state for message in scene.messages] == ["firing", "resolved"]
 
 
-def test_one_that_was_not_listed_and_is_worse_is_news(scene: Scene) -> None:
+def test_alert_more_severe_than_overflow_entry_is_notified(scene: Scene) -> None:
     scene.begin(("zone-error", "more"), ("zone-error", "a"), severity="warning")
     scene.wait(WARNING_S + 1)
     scene.begin(("zone-error", "b"))
     assert scene.wait(CALM_S + 1) == ["firing b: zone-error; and 1 more"]
 
 
-def test_a_restart_repeats_nothing_and_ends_nothing_too_soon(scene: Scene) -> None:
+def test_restart_neither_renotifies_nor_resolves_early(scene: Scene) -> None:
     scene.begin(DOWN)
     scene.wait(PAUSE_S)
     after = Scene(scene.log.told)
@@ -193,7 +195,7 @@ def test_a_restart_repeats_nothing_and_ends_nothing_too_soon(scene: Scene) -> No
     assert later.wait(START_S + 5) == ["resolved www: all-down"]
 
 
-def test_an_incident_that_nobody_could_be_told_of_is_told_when_it_is_over(scene: Scene) -> None:
+def test_undelivered_incident_still_gets_resolved_message(scene: Scene) -> None:
     scene.broken = True
     scene.begin(DOWN)
     scene.wait(2 * PAUSE_S)
@@ -203,7 +205,7 @@ def test_an_incident_that_nobody_could_be_told_of_is_told_when_it_is_over(scene:
     assert scene.wait(2 * GONE_S) == ["resolved www: all-down"]
 
 
-def test_the_end_is_not_repeated_for_ever(scene: Scene) -> None:
+def test_resolved_message_retries_are_limited(scene: Scene) -> None:
     scene.begin(DOWN)
     scene.wait(PAUSE_S)
     scene.end(DOWN)
@@ -213,7 +215,7 @@ def test_the_end_is_not_repeated_for_ever(scene: Scene) -> None:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_nothing_critical_stays_untold_whatever_comes_and_goes(seed: int) -> None:
+def test_every_lasting_critical_alert_is_notified_in_random_sequences(seed: int) -> None:
     chance = random.Random(seed)
     scene, since = Scene(), {}
     kinds, subjects = ("all-down", "zone-error"), ("a", "b", "c", "more")

@@ -68,7 +68,9 @@ class Memory:
     ],
     ids=["none", "of our epoch", "a person's", "another owner's, which is the fence's to judge"],
 )
-async def test_what_is_no_lost_cluster_of_ours_is_taken(held: FencingToken | None) -> None:
+async def test_marker_that_is_not_from_a_lost_cluster_of_ours_is_taken(
+    held: FencingToken | None,
+) -> None:
     marker, memory = Marker(held), Memory()
     await KnownMarkers(marker, memory, new_epoch=False).take("z", OURS)
     assert marker.held == OURS
@@ -76,7 +78,7 @@ async def test_what_is_no_lost_cluster_of_ours_is_taken(held: FencingToken | Non
 
 
 @pytest.mark.parametrize("epoch", [99, 101])
-async def test_an_epoch_that_nobody_knows_stops_it(epoch: int) -> None:
+async def test_marker_with_unknown_epoch_is_not_taken(epoch: int) -> None:
     held = FencingToken("owner", epoch, 9, "n0")
     marker, memory = Marker(held), Memory()
     with pytest.raises(ProviderRefusal, match="If this member lost its data"):
@@ -87,7 +89,7 @@ async def test_an_epoch_that_nobody_knows_stops_it(epoch: int) -> None:
 
 @pytest.mark.parametrize("known", [False, True])
 @pytest.mark.parametrize(("epoch", "term"), [(99, 9), (100, 2)])
-async def test_an_older_marker_is_taken_when_a_person_says_so(
+async def test_older_marker_is_taken_with_new_epoch_flag(
     known: bool, epoch: int, term: int
 ) -> None:
     marker = Marker(FencingToken("owner", epoch, term, "n0"))
@@ -98,7 +100,7 @@ async def test_an_older_marker_is_taken_when_a_person_says_so(
 
 @pytest.mark.parametrize("known", [False, True])
 @pytest.mark.parametrize(("epoch", "term"), [(101, 1), (100, 3), (100, 4)])
-async def test_a_newer_marker_is_outbid_first_when_a_person_says_so(
+async def test_new_epoch_flag_raises_epoch_before_taking_newer_marker(
     epoch: int, term: int, known: bool
 ) -> None:
     """The clock was behind when this cluster was founded. Taken is it under the next term."""
@@ -117,7 +119,7 @@ async def test_a_newer_marker_is_outbid_first_when_a_person_says_so(
     assert memory.outbids == [epoch]
 
 
-async def test_what_could_not_be_outbid_is_tried_again() -> None:
+async def test_failed_epoch_increase_is_retried() -> None:
     held = FencingToken("owner", 101, 1, "n0")
     marker, memory = Marker(held), Memory(fails=True)
     fence = KnownMarkers(marker, memory, new_epoch=True)
@@ -129,14 +131,14 @@ async def test_what_could_not_be_outbid_is_tried_again() -> None:
     assert (marker.held, memory.outbids) == (held, [101])
 
 
-async def test_a_marker_that_is_ours_or_of_another_owner_is_not_outbid() -> None:
+async def test_own_or_foreign_owner_marker_does_not_raise_epoch() -> None:
     for held in (OURS, FencingToken("them", 500, 1, "n0")):
         marker, memory = Marker(held), Memory()
         await KnownMarkers(marker, memory, new_epoch=True).take("z", OURS)
         assert memory.outbids == []
 
 
-async def test_a_known_marker_is_not_looked_at_first() -> None:
+async def test_known_marker_is_taken_without_prior_read() -> None:
     marker = Marker(FencingToken("owner", 99, 9, "n0"))
     fence = KnownMarkers(marker, Memory("z"), new_epoch=False)
     await fence.take("z", OURS, Takeover(over="them"))
@@ -147,7 +149,7 @@ async def test_a_known_marker_is_not_looked_at_first() -> None:
     assert marker.told == ["them", OURS]
 
 
-async def test_a_marker_that_is_not_remembered_is_taken_again() -> None:
+async def test_failure_to_record_taken_marker_is_a_temporary_error() -> None:
     fence = KnownMarkers(Marker(None), Memory(fails=True), new_epoch=False)
     with pytest.raises(ProviderTemporary, match="could not record that yet: no quorum"):
         await fence.take("z", OURS)
@@ -162,7 +164,7 @@ async def test_a_marker_that_is_not_remembered_is_taken_again() -> None:
         (None, True),
     ],
 )
-async def test_a_copy_of_a_cluster_of_one_is_not_outbid(
+async def test_marker_of_cloned_single_member_cluster_is_not_taken_over(
     held: FencingToken | None, taken: bool
 ) -> None:
     """Its terms are as good as ours: each would take the zone from the other for ever."""

@@ -66,11 +66,11 @@ async def test_replica_that_gave_up_the_lease_is_no_successor(loader: Loader) ->
     assert not coordinator.could_lead
 
 
-async def test_a_dry_run_stands_for_nothing(loader: Loader) -> None:
+async def test_dry_run_stays_standby_instead_of_candidate(loader: Loader) -> None:
     assert coordinator_of(loader, Board(), "-dry-run").cluster.view().role == "standby"
 
 
-async def test_a_command_goes_to_the_holder_or_is_refused_by_its_name(loader: Loader) -> None:
+async def test_command_is_refused_with_name_of_other_lease_holder(loader: Loader) -> None:
     coordinator = coordinator_of(loader, Board())
     assert (await coordinator.perform(DRAIN, 1.0)).sentences == ("done: drain",)
     now = FakeClock().now()
@@ -82,7 +82,7 @@ async def test_a_command_goes_to_the_holder_or_is_refused_by_its_name(loader: Lo
 @pytest.mark.parametrize(
     ("agents", "alone"), [((), True), (("-agent=dnslb-0",), True), (("-agent=a,b,c",), False)]
 )
-def test_a_replica_that_decides_alone_says_so(
+def test_replica_that_is_the_only_agent_raises_alert(
     loader: Loader, agents: tuple[str, ...], alone: bool
 ) -> None:
     board = Board()
@@ -91,9 +91,7 @@ def test_a_replica_that_decides_alone_says_so(
     assert ("decides-alone" in board.rows) is alone
 
 
-async def test_a_configuration_of_kubernetes_that_cannot_be_used_stops_the_start(
-    loader: Loader, tmp_path: Path
-) -> None:
+async def test_invalid_kubeconfig_fails_startup(loader: Loader, tmp_path: Path) -> None:
     (tmp_path / "kubeconfig").write_text("clusters: 7")
     coordinator = coordinator_of(loader, Board(), f"-k8s-kubeconfig={tmp_path / 'kubeconfig'}")
     with pytest.raises(ConfigError, match=r"kubeconfig .* cannot be used"):

@@ -25,7 +25,7 @@ def text_of(
     return stream
 
 
-def test_lines_for_people() -> None:
+def test_text_format_has_time_level_message_and_fields() -> None:
     stream = text_of()
     log.warning("zone %s is held", "example.org", extra={"fields": {"held": 3, "by": "guard"}})
     at, _, rest = stream.getvalue().partition(" ")
@@ -34,7 +34,7 @@ def test_lines_for_people() -> None:
     assert rest == "warning zone example.org is held held=3 by=guard\n"
 
 
-def test_words_of_people_forge_no_fields() -> None:
+def test_user_supplied_text_cannot_forge_log_fields() -> None:
     stream = text_of()
     fields = {"reason": 'x by=alice "y"', "by": "kim", "lb": "", "n": 1}
     log.info("drained: x by=alice event=held", extra={"fields": fields})
@@ -50,7 +50,7 @@ def test_words_of_people_forge_no_fields() -> None:
     assert second == 'http://192.0.2.1:80/?a=b is down kind="a b"'
 
 
-def test_objects_for_machines() -> None:
+def test_json_format_has_time_level_message_and_fields() -> None:
     stream = text_of(as_json=True)
     log.info("a\nb", extra={"fields": {"n": 1, "f": 0.5, "ok": True, "none": None, "x": object}})
     entry = json.loads(stream.getvalue())
@@ -73,7 +73,7 @@ def test_a_record_is_one_line_of_bounded_length(as_json: bool) -> None:
 
 
 @pytest.mark.parametrize("as_json", [False, True])
-def test_secrets_are_masked_wherever_they_stand(as_json: bool) -> None:
+def test_secrets_are_masked_in_messages_fields_and_tracebacks(as_json: bool) -> None:
     stream = text_of(as_json=as_json, secrets=("geheim1", "geheim1-long", "ab"))
     try:
         raise ValueError("geheim1 in an error")
@@ -98,7 +98,7 @@ def test_a_traceback_is_indented() -> None:
     assert all(line.startswith("    ") for line in below)
 
 
-def test_levels() -> None:
+def test_debug_and_library_info_records_are_hidden_by_default() -> None:
     stream = text_of()
     log.debug("no")
     logging.getLogger("httpx").info("no")
@@ -111,14 +111,14 @@ def test_levels() -> None:
     assert stream.getvalue().endswith("debug yes\n")
 
 
-def test_set_up_twice_writes_once() -> None:
+def test_repeated_setup_does_not_duplicate_lines() -> None:
     text_of()
     stream = text_of()
     log.info("once")
     assert stream.getvalue().count("once") == 1
 
 
-def test_a_reader_that_went_away_is_no_second_disaster(capsys: pytest.CaptureFixture[str]) -> None:
+def test_closed_log_stream_causes_no_error(capsys: pytest.CaptureFixture[str]) -> None:
     stream = text_of()
     stream.close()
     log.error("lost")
@@ -126,7 +126,7 @@ def test_a_reader_that_went_away_is_no_second_disaster(capsys: pytest.CaptureFix
 
 
 @pytest.mark.parametrize("as_json", [False, True])
-def test_the_journal_gets_levels_and_no_second_time(
+def test_journald_gets_priority_prefixes_and_no_timestamps(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, as_json: bool
 ) -> None:
     with (tmp_path / "journal").open("w") as stream:
@@ -153,7 +153,7 @@ def test_the_journal_gets_levels_and_no_second_time(
     assert lines[-2:] == ["<4>warning careful", "<7>debug a detail"]
 
 
-def test_other_streams_of_a_service_are_not_the_journal(
+def test_stream_other_than_journal_stream_gets_normal_format(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A unit may send its standard error to a file."""

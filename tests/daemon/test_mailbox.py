@@ -27,7 +27,7 @@ def taken(mailbox: Mailbox) -> list[Event]:
     return events
 
 
-def test_facts_come_out_as_they_went_in() -> None:
+def test_events_are_returned_in_fifo_order() -> None:
     mailbox = Mailbox()
     events: list[Event] = [
         LeaseChanged(lease()),
@@ -52,7 +52,7 @@ def test_the_newest_report_of_an_agent_replaces_its_older_one_and_goes_last() ->
     assert mailbox.coalesced == 1
 
 
-def test_a_report_that_took_longer_does_not_replace_a_younger_one() -> None:
+def test_delayed_report_does_not_replace_newer_one() -> None:
     mailbox = Mailbox()
     younger, late = report("a", 10.0), report("a", 10.5, age_s=3.0)
     mailbox.put_nowait(ReportArrived(younger))
@@ -80,7 +80,7 @@ def test_reports_of_more_agents_than_can_be_configured_are_refused_and_counted()
     assert len(mailbox) == 1
 
 
-def test_a_full_mailbox_is_a_broken_invariant() -> None:
+def test_full_mailbox_raises_error() -> None:
     mailbox = Mailbox(events_max=2)
     mailbox.put_nowait(ZoneFound("a.example.org", None))
     mailbox.put_nowait(ZoneFound("b.example.org", None))
@@ -89,7 +89,7 @@ def test_a_full_mailbox_is_a_broken_invariant() -> None:
         mailbox.put_nowait(LeaseChanged(None))
 
 
-async def test_waiting_ends_with_the_first_fact(autojump_clock: MockClock) -> None:
+async def test_wait_filled_returns_on_first_event(autojump_clock: MockClock) -> None:
     mailbox = Mailbox()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(mailbox.wait_filled)

@@ -49,7 +49,7 @@ def at(markers: Markers) -> Publication:
     return Publication(ScriptedProvider(zones=("a.example", "b.example", "c.example")), markers)
 
 
-async def test_the_newest_of_ours_counts_and_each_zone_is_read_once(
+async def test_highest_own_epoch_is_returned_and_each_zone_is_read_once(
     autojump_clock: MockClock,
 ) -> None:
     markers = Markers(a=token(70), b=token(90, "theirs"), c=None)
@@ -57,7 +57,7 @@ async def test_the_newest_of_ours_counts_and_each_zone_is_read_once(
     assert sorted(markers.read_zones) == ["a.example", "b.example", "c.example"]
 
 
-async def test_what_cannot_be_read_is_passed_over(autojump_clock: MockClock) -> None:
+async def test_unreadable_marker_is_skipped(autojump_clock: MockClock) -> None:
     markers = Markers(a=token(70), c=token(80))
     publication = at(markers)
     assert await newest_epoch(publication, "ours", NAMES) == 80
@@ -66,7 +66,7 @@ async def test_what_cannot_be_read_is_passed_over(autojump_clock: MockClock) -> 
     assert await newest_epoch(publication, "ours", NAMES) == 0
 
 
-async def test_what_takes_too_long_is_not_waited_for(autojump_clock: MockClock) -> None:
+async def test_slow_marker_read_is_abandoned_at_deadline(autojump_clock: MockClock) -> None:
     markers = Markers(a=token(70), b=token(90))
     markers.slow_s["b.example"] = math.inf
     began_at = trio.current_time()
@@ -74,6 +74,6 @@ async def test_what_takes_too_long_is_not_waited_for(autojump_clock: MockClock) 
     assert trio.current_time() - began_at == pytest.approx(SURVEY_S_MAX)
 
 
-async def test_where_no_marker_is_kept_there_is_none() -> None:
+async def test_epoch_is_zero_for_provider_without_markers() -> None:
     assert await newest_epoch(None, "ours", NAMES) == 0
     assert await newest_epoch(Publication(ScriptedProvider()), "ours", NAMES) == 0

@@ -59,7 +59,7 @@ async def bench(closed: str | None = None) -> AsyncIterator[Bench]:
         nursery.cancel_scope.cancel()
 
 
-async def test_the_lease_holder_writes_what_is_missing(autojump_clock: MockClock) -> None:
+async def test_lease_holder_writes_missing_monitor_list(autojump_clock: MockClock) -> None:
     async with bench() as b:
         await trio.sleep(60)
         assert b.store.sent == []
@@ -68,7 +68,7 @@ async def test_the_lease_holder_writes_what_is_missing(autojump_clock: MockClock
         assert b.store.sent == [OURS]
 
 
-async def test_a_list_that_is_right_is_only_watched(autojump_clock: MockClock) -> None:
+async def test_up_to_date_list_is_not_rewritten(autojump_clock: MockClock) -> None:
     async with bench() as b:
         b.store.stands.set(OURS)
         b.keep()
@@ -76,7 +76,7 @@ async def test_a_list_that_is_right_is_only_watched(autojump_clock: MockClock) -
         assert b.store.prepared == 0
 
 
-async def test_what_somebody_else_wrote_is_mended(autojump_clock: MockClock) -> None:
+async def test_overwritten_or_deleted_list_is_restored(autojump_clock: MockClock) -> None:
     async with bench() as b:
         b.keep()
         await trio.sleep(1)
@@ -157,7 +157,7 @@ async def test_a_write_that_hangs_is_given_up_and_tried_again(autojump_clock: Mo
         assert b.rows == {}
 
 
-async def test_failures_are_shown_slow_down_and_end(autojump_clock: MockClock) -> None:
+async def test_write_failures_raise_alert_and_back_off(autojump_clock: MockClock) -> None:
     async with bench() as b:
         b.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
         b.keep()
@@ -171,7 +171,7 @@ async def test_failures_are_shown_slow_down_and_end(autojump_clock: MockClock) -
         assert b.store.sent == []
 
 
-async def test_two_that_fight_slow_down_and_say_so(autojump_clock: MockClock) -> None:
+async def test_competing_writer_causes_backoff_and_alert(autojump_clock: MockClock) -> None:
     async with bench() as b:
         b.keep()
         for _ in range(1200):
@@ -184,7 +184,7 @@ async def test_two_that_fight_slow_down_and_say_so(autojump_clock: MockClock) ->
         assert b.store.stands.value == OURS
 
 
-async def test_the_rows_go_with_the_lease(autojump_clock: MockClock) -> None:
+async def test_alerts_resolve_when_lease_is_lost(autojump_clock: MockClock) -> None:
     async with bench() as b:
         b.store.prepare_errors.extend(SourceError("etcd is away") for _ in range(20))
         b.keep()

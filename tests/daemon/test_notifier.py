@@ -106,7 +106,7 @@ async def running(store: Store, own: Store, leads: bool = True) -> AsyncIterator
         nursery.cancel_scope.cancel()
 
 
-async def test_a_new_leader_tells_nothing_again(autojump_clock: MockClock) -> None:
+async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockClock) -> None:
     store, own = Store(), Store()
     async with running(store, own) as first:
         first.begin(DOWN)
@@ -124,7 +124,7 @@ async def test_a_new_leader_tells_nothing_again(autojump_clock: MockClock) -> No
         assert second.heard[1:] == ["resolved all-down"]
 
 
-async def test_each_member_tells_once_that_it_finds_no_leader(autojump_clock: MockClock) -> None:
+async def test_each_member_notifies_once_about_missing_leader(autojump_clock: MockClock) -> None:
     store, own = Store(), Store()
     store.error = "no leader"
     for heard in ["firing no-leader"], []:
@@ -137,7 +137,7 @@ async def test_each_member_tells_once_that_it_finds_no_leader(autojump_clock: Mo
         assert member.heard == ["resolved no-leader"]
 
 
-async def test_a_receiver_that_refuses_is_an_alert_until_it_takes_a_message(
+async def test_failing_receiver_raises_alert_until_delivery_succeeds(
     autojump_clock: MockClock,
 ) -> None:
     async with running(Store(), Store()) as member:
@@ -156,7 +156,7 @@ async def test_a_receiver_that_refuses_is_an_alert_until_it_takes_a_message(
         assert len(member.heard) == 1
 
 
-async def test_a_receiver_that_asks_for_time_gets_it(autojump_clock: MockClock) -> None:
+async def test_retry_after_delays_next_delivery(autojump_clock: MockClock) -> None:
     async with running(Store(), Store()) as member:
         member.error, member.retry_after_s = "answered 429", 200.0
         member.begin(DOWN)
@@ -168,7 +168,9 @@ async def test_a_receiver_that_asks_for_time_gets_it(autojump_clock: MockClock) 
         assert member.heard == ["firing all-down"]
 
 
-async def test_a_defect_here_does_not_end_the_daemon(autojump_clock: MockClock) -> None:
+async def test_internal_error_raises_alert_without_stopping_daemon(
+    autojump_clock: MockClock,
+) -> None:
     async with running(Store(), Store()) as member:
         member.notifier.known = None
         await trio.sleep(10)

@@ -8,7 +8,7 @@ from dnslb.metrics.families import Counters
 from dnslb.model.records import Expected, RRsetKey, Seen, Sighting
 
 
-def test_the_way_from_applied_to_published_is_timed_change_by_change() -> None:
+def test_applied_to_published_time_is_recorded_per_change() -> None:
     counters = Counters()
     expected = Expected(RRsetKey("www.example.org", "A"), None, "plan", 0.0, 0.0)
     seen = (Seen(expected, 0.5), Seen(expected, 1.5))

@@ -17,7 +17,7 @@ DRAIN = Command("drain", ("192.0.2.1",), "kim", "new disk")
 CHECKING = "the first checks are under way"
 
 
-async def test_a_drain_waits_until_the_first_checks_say_what_lives(
+async def test_drain_waits_for_first_health_checks(
     autojump_clock: MockClock,
 ) -> None:
     www = lb("www.example.org", ep("tcp://192.0.2.1:80"))

@@ -36,7 +36,7 @@ trio.run(main)
 
 @pytest.mark.parametrize("hangs", ["pipe", "log"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_an_event_loop_that_hangs_does_not_keep_it(
+def test_stop_signal_ends_process_even_if_event_loop_hangs(
     tmp_path: Path, hangs: str, number: signal.Signals
 ) -> None:
     if hangs == "pipe":

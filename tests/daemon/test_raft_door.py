@@ -108,7 +108,7 @@ async def ask(stream: trio.abc.Stream, data: bytes) -> bytes:
         return b"".join([bytes(part) async for part in stream])
 
 
-async def test_members_prove_who_they_are_to_each_other(pki: Path) -> None:
+async def test_members_authenticate_each_other_by_certificate(pki: Path) -> None:
     async with serving(config(paths(pki, "fra-1"))) as house:
         other = door_of(config(paths(pki, "fra-2")), "fra-2")
         await other.open()
@@ -124,7 +124,7 @@ async def test_members_prove_who_they_are_to_each_other(pki: Path) -> None:
     assert house.proofs == [("the certificate of 'fra-2' is for 'fra-2', not for 'fra-1'", None)]
 
 
-async def test_nobody_else_is_a_member(pki: Path) -> None:
+async def test_certificate_without_member_role_is_not_accepted_as_member(pki: Path) -> None:
     async with serving(config(paths(pki, "fra-1"))) as house:
         others: tuple[Role, ...] = ("operator", "viewer", "agent")
         for role in others:
@@ -137,7 +137,7 @@ async def test_nobody_else_is_a_member(pki: Path) -> None:
     assert house.door.prove(plain, "fra-1") == "the stream is not encrypted"
 
 
-async def test_people_by_their_roles(pki: Path) -> None:
+async def test_api_access_follows_certificate_role(pki: Path) -> None:
     async with serving(config(paths(pki, "fra-1"))) as house:
         people: list[tuple[Role, bytes, bytes]] = [
             ("operator", b" 200 ", b" 200 "),
@@ -153,7 +153,7 @@ async def test_people_by_their_roles(pki: Path) -> None:
     assert [command.by for command, _ in house.shown.commands] == ["operator"]
 
 
-async def test_a_foreign_certificate_is_refused_and_named_once(
+async def test_certificate_from_unknown_ca_is_rejected_and_logged_once(
     pki: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     make_authority(tmp_path, 30, wall_s())
@@ -173,7 +173,7 @@ async def test_a_foreign_certificate_is_refused_and_named_once(
     assert "the peer's certificate was rejected: it comes from an unknown CA" in told[0]
 
 
-async def test_renewed_certificates_are_shown_from_then_on(
+async def test_renewed_certificate_is_used_for_new_connections(
     pki: Path, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     make_authority(tmp_path, 30, wall_s())
@@ -197,7 +197,7 @@ async def knock(house: House) -> None:
     assert b" 200 " in await ask(stream, GET)
 
 
-async def test_without_certificates(caplog: pytest.LogCaptureFixture) -> None:
+async def test_without_tls_api_is_local_and_read_only(caplog: pytest.LogCaptureFixture) -> None:
     async with serving(config()) as house:
         stream = await house.door.secured(tcp)(house.address)
         await stream.send_all(MAGIC)
@@ -213,13 +213,15 @@ async def test_without_certificates(caplog: pytest.LogCaptureFixture) -> None:
     assert caplog.records == []
 
 
-async def test_insecure_is_loud(caplog: pytest.LogCaptureFixture) -> None:
+async def test_insecure_mode_logs_warning(caplog: pytest.LogCaptureFixture) -> None:
     async with serving(config(insecure=True)):
         pass
     assert "-raft-insecure: anybody who reaches 127.0.0.1:0 can speak as a member" in caplog.text
 
 
-async def test_insecure_says_when_it_means_all_addresses(caplog: pytest.LogCaptureFixture) -> None:
+async def test_insecure_warning_mentions_binding_to_all_addresses(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
     named = replace(config(insecure=True), address=Address("node.example", 1), bind=Address("", 0))
     with patch("dnslb.daemon.listeners.open_tcp", return_value=[]) as opened:
         await door_of(named).open()
@@ -227,7 +229,7 @@ async def test_insecure_says_when_it_means_all_addresses(caplog: pytest.LogCaptu
     assert "anybody who reaches port 0 of any address of this machine can speak" in caplog.text
 
 
-async def test_what_cannot_be_opened_is_an_error(pki: Path, tmp_path: Path) -> None:
+async def test_missing_certificate_or_port_in_use_fails_startup(pki: Path, tmp_path: Path) -> None:
     with pytest.raises(TlsError, match="none cannot be read"):
         await door_of(config(paths(pki, "fra-1", crt=tmp_path / "none"))).open()
     (taken,) = await open_tcp(0)
@@ -248,7 +250,7 @@ async def test_what_cannot_be_opened_is_an_error(pki: Path, tmp_path: Path) -> N
         ("d", "member", ("192.0.2.1",), "d", "it is for another address"),
     ],
 )
-async def test_a_certificate_that_others_would_refuse_is_found_at_the_start(
+async def test_certificate_that_peers_would_reject_fails_startup(
     pki: Path, name: str, role: Role, hosts: tuple[str, ...], instance_id: str, told: str
 ) -> None:
     if not (pki / f"{name}.crt").exists():
@@ -265,13 +267,13 @@ async def test_a_certificate_that_others_would_refuse_is_found_at_the_start(
     door_of(config(paths(pki, words[0])), instance_id).open_files()
 
 
-async def test_a_certificate_of_another_ca_is_found_at_the_start(pki: Path, tmp_path: Path) -> None:
+async def test_certificate_from_another_ca_fails_startup(pki: Path, tmp_path: Path) -> None:
     make_authority(tmp_path, 30, wall_s())
     with pytest.raises(TlsError, match="it is not signed by"):
         await door_of(config(paths(tmp_path, "fra-1", ca=pki / "ca.crt"))).open()
 
 
-async def test_a_new_certificate_of_somebody_else_is_not_put_in_force(
+async def test_replacement_certificate_of_another_member_is_not_loaded(
     pki: Path, tmp_path: Path
 ) -> None:
     make_authority(tmp_path, 30, wall_s())
@@ -298,7 +300,7 @@ async def test_a_new_certificate_of_somebody_else_is_not_put_in_force(
 DAY_S = 86_400.0
 
 
-async def test_a_certificate_that_ends_is_told_in_time(pki: Path, tmp_path: Path) -> None:
+async def test_expiring_certificate_raises_alert_in_advance(pki: Path, tmp_path: Path) -> None:
     now = wall_s()
     make_authority(tmp_path, 400, now)
     alerts = ActiveAlerts(wall_s, lambda: None)
@@ -320,7 +322,7 @@ async def test_a_certificate_that_ends_is_told_in_time(pki: Path, tmp_path: Path
 
 
 @pytest.mark.parametrize(("days", "told"), [(7, False), (9, True)])
-async def test_one_that_is_renewed_often_is_not_told_of_each_time(
+async def test_short_lived_certificate_alerts_only_close_to_expiry(
     tmp_path: Path, days: int, told: bool
 ) -> None:
     now = wall_s()
@@ -332,7 +334,7 @@ async def test_one_that_is_renewed_often_is_not_told_of_each_time(
         assert bool(alerts.added_to(picture()).attention) is told
 
 
-async def test_one_that_has_expired_is_no_reason_not_to_start(tmp_path: Path) -> None:
+async def test_expired_certificate_raises_alert_but_allows_startup(tmp_path: Path) -> None:
     began = wall_s() - 20 * DAY_S
     make_authority(tmp_path, 400, began)
     Authority(tmp_path, began).issue(CertificateRequest("fra-1", "member", ("127.0.0.1",), 10))
@@ -342,7 +344,7 @@ async def test_one_that_has_expired_is_no_reason_not_to_start(tmp_path: Path) ->
         assert [row.severity for row in alerts.added_to(picture()).attention] == ["critical"]
 
 
-async def test_without_certificates_there_is_nothing_to_tell() -> None:
+async def test_no_certificate_alerts_without_tls() -> None:
     async with serving(config()) as house:
         alerts = ActiveAlerts(wall_s, lambda: None)
         house.door.look(alerts, wall_s())

@@ -69,7 +69,7 @@ def pki(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("secured", [True, False])
-async def test_members_speak_and_people_are_answered_at_one_port(pki: Path, secured: bool) -> None:
+async def test_raft_traffic_and_control_api_share_one_port(pki: Path, secured: bool) -> None:
     one = Member("fra-1", paths(pki, "fra-1") if secured else None)
     two = Member("fra-2", paths(pki, "fra-2") if secured else None)
     async with running(one, two):
@@ -86,7 +86,7 @@ async def test_members_speak_and_people_are_answered_at_one_port(pki: Path, secu
         assert b" 200 " in await ask(stream, GET)
 
 
-async def test_nobody_speaks_as_another_member(pki: Path) -> None:
+async def test_member_cannot_impersonate_another(pki: Path) -> None:
     one = Member("fra-1", paths(pki, "fra-1"))
     liar = Member("fra-2", paths(pki, "fra-2"), tells="fra-3")
     async with running(one, liar):
@@ -99,7 +99,7 @@ async def test_nobody_speaks_as_another_member(pki: Path) -> None:
     assert "the certificate of 'fra-2' is for 'fra-2', not for 'fra-3'" in told
 
 
-async def test_nobody_with_another_certificate_keeps_a_member_waiting(
+async def test_flood_with_another_certificate_does_not_evict_member(
     pki: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """From one address, as behind a NAT: who greets slowly is evicted by its own kind alone."""
@@ -122,7 +122,7 @@ async def test_nobody_with_another_certificate_keeps_a_member_waiting(
             await trio.aclose_forcefully(stream)
 
 
-async def test_the_one_who_dials_learns_why_it_is_refused(pki: Path, tmp_path: Path) -> None:
+async def test_dialing_member_gets_reason_for_tls_rejection(pki: Path, tmp_path: Path) -> None:
     make_authority(tmp_path, 30, wall_s())
     one = Member("fra-1", paths(pki, "fra-1"))
     foreign = paths(tmp_path, "fra-2")

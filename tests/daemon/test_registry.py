@@ -49,7 +49,7 @@ async def test_rule_3_7_a_dry_run_runs_no_reload_command(loader: Loader, tmp_pat
     await publication.aclose()
 
 
-async def test_bind_is_fenced_unless_told_otherwise(loader: Loader, tmp_path: Path) -> None:
+async def test_bind_is_fenced_by_default(loader: Loader, tmp_path: Path) -> None:
     key = tmp_path / "k"
     key.write_text(KEY)
     toml = (
@@ -75,7 +75,7 @@ async def test_autodns_keeps_a_marker_and_is_not_fenced(loader: Loader) -> None:
     await publication.aclose()
 
 
-async def test_octodns_keeps_a_marker_unless_told_otherwise(loader: Loader) -> None:
+async def test_octodns_keeps_a_marker_by_default(loader: Loader) -> None:
     toml = (
         'provider = "octodns"\nowner-id = "o"\noctodns-class = "a.B"\n'
         '[octodns]\ntoken = "env:TOKEN"\ndnslb-zones = ["example.org"]\n'

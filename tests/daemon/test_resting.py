@@ -24,7 +24,7 @@ def resting(b: Bench, stored_s: float = 0.0) -> WriteDrain:
     return WriteDrain(b.gate, wait_quiet)
 
 
-async def test_a_write_under_way_is_finished_and_none_begins_under_that_token(
+async def test_handover_finishes_current_write_and_blocks_new_ones(
     autojump_clock: Clock,
 ) -> None:
     async with bench(ScriptedProvider(send_s=1)) as b:
@@ -44,7 +44,7 @@ async def test_a_write_under_way_is_finished_and_none_begins_under_that_token(
         assert len(b.provider.sent) == 2
 
 
-async def test_another_token_passes(autojump_clock: Clock) -> None:
+async def test_handover_does_not_block_writes_under_another_token(autojump_clock: Clock) -> None:
     async with bench() as b:
         await resting(b).rest(TOKEN)
         b.gate.set_lease(lease(term=1))
@@ -71,7 +71,7 @@ async def stubborn(b: Bench, seconds: float) -> None:
         await trio.sleep(seconds)
 
 
-async def test_whoever_is_told_that_all_is_at_rest_may_rely_on_it(autojump_clock: Clock) -> None:
+async def test_handover_returns_only_after_all_writes_have_ended(autojump_clock: Clock) -> None:
     async with bench() as b, trio.open_nursery() as nursery:
         nursery.start_soon(stubborn, b, 10)
         await trio.testing.wait_all_tasks_blocked()
@@ -81,7 +81,7 @@ async def test_whoever_is_told_that_all_is_at_rest_may_rely_on_it(autojump_clock
         assert trio.current_time() - began == 10
 
 
-async def test_a_stop_waits_a_moment_for_what_it_cut_off_and_says_so(
+async def test_shutdown_waits_briefly_for_aborted_write_and_reports_it(
     autojump_clock: Clock,
 ) -> None:
     for seconds, left in ((WRITE_S_MAX + CUT_OFF_S_MAX / 2, 0), (WRITE_S_MAX + 5, 1)):

@@ -61,7 +61,7 @@ def orders(*given: Override) -> OperatorState:
     return OperatorState(overrides={one.key: one for one in given})
 
 
-async def test_where_an_order_has_ended_is_checked_at_once(
+async def test_endpoint_is_rechecked_when_its_override_ends(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prober = Prober()
@@ -90,7 +90,7 @@ async def test_where_an_order_has_ended_is_checked_at_once(
         sources.stop()
 
 
-async def test_an_instance_checks_in_its_turn_while_it_is_an_agent(
+async def test_built_in_prober_runs_only_while_instance_is_an_agent(
     loader: Loader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     probers: list[Prober] = []

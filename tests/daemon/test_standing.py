@@ -27,7 +27,7 @@ WWW = lb("www.example.org", ep("tcp://192.0.2.1:80"))
         (replace(ANSWERED, error="refused", in_flight=True), True, False),
     ],
 )
-def test_names_are_asked_for_also_while_writes_fail(zone, is_asked, is_read_again) -> None:
+def test_records_are_verified_even_while_writes_fail(zone, is_asked, is_read_again) -> None:
     told: list[Event] = []
     status = Watchable(picture(WWW, zones={zone.name: zone}))
     standing = StandingRecords(status, lambda: True, told.append)

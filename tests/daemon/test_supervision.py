@@ -20,19 +20,19 @@ from tests.doubles.operations import ep, lb, picture, row
 CALM = picture(lb("a.example.org", ep("tcp://192.0.2.1:80")), attention=())
 
 
-def test_a_calm_daemon() -> None:
+def test_status_line_shows_write_authority_and_health_counts() -> None:
     assert sentence(CALM) == "may write; 1 load balancer, 1 healthy"
     assert sentence(replace(CALM, lease=None)).startswith("may not write; ")
     assert sentence(replace(CALM, dry_run=True)).startswith("dry run; ")
 
 
-def test_what_keeps_it_from_writing() -> None:
+def test_status_line_names_closed_write_gate() -> None:
     assert sentence(replace(CALM, gate="cold start")).endswith(
         "; nothing is written yet: cold start"
     )
 
 
-def test_the_worst_is_told_and_information_is_not() -> None:
+def test_status_line_shows_most_severe_alert_and_omits_info() -> None:
     info, warning, critical = row("info"), row("warning"), row()
     assert sentence(replace(CALM, attention=(info,))) == sentence(CALM)
     both = sentence(replace(CALM, attention=(info, warning, critical)))
@@ -42,7 +42,7 @@ def test_the_worst_is_told_and_information_is_not() -> None:
 
 
 @pytest.mark.parametrize("started", [False, True])
-async def test_a_reload_during_the_start_does_not_end_the_start(
+async def test_reload_during_startup_does_not_signal_ready(
     started: bool,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,

@@ -69,7 +69,7 @@ async def test_our_own_marker_from_before_a_reload_is_no_sign_of_another_provide
     assert len(marker.told) == 2
 
 
-async def test_a_provider_that_leaves_ends_its_write_and_begins_nothing() -> None:
+async def test_removed_provider_finishes_its_write_and_starts_no_more() -> None:
     publication = with_views(Publication(MemoryProvider({"example.org": ()})), "a")
     key = RRsetKey("www.example.org@a", "A")
     change = Change(key, None, RRset(key, 60, ("192.0.2.1",)), "a test", "health")

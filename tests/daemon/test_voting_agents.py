@@ -15,7 +15,7 @@ def names(voting: VotingAgents) -> str:
     return "".join(voting.agents)
 
 
-def test_whoever_becomes_a_voter_counts_after_a_full_round() -> None:
+def test_new_voter_counts_as_agent_after_complete_report() -> None:
     voting = VotingAgents("a", ("a",))
     voting.change(("a", "b"))
     assert names(voting) == "a"
@@ -37,7 +37,7 @@ def test_whoever_becomes_a_voter_counts_after_a_full_round() -> None:
     assert names(voting) == "a", "it came anew"
 
 
-def test_of_those_who_start_together_none_decides_alone() -> None:
+def test_initial_voters_all_count_as_agents_immediately() -> None:
     assert names(VotingAgents("a", ("a", "b", "c"))) == "abc"
     waiting = VotingAgents("c", ())
     waiting.change(("a", "b"))

@@ -39,7 +39,7 @@ def until(status: Status) -> float | None:
     return since_wall(status, DRAIN, ANSWER, BEGAN)
 
 
-def test_a_server_may_be_stopped_when_its_answers_have_run_out() -> None:
+def test_drain_wait_ends_when_cached_responses_have_expired() -> None:
     applied = replace(GONE, state="applied")
     assert until(drained(published=(A, B))) is None, "not written"
     lagging = replace(ANSWERED, is_answered=False)
@@ -54,7 +54,7 @@ def test_older_answers_may_have_a_longer_ttl() -> None:
     assert until(drained(SEEN, lower)) == WALL + 3000
 
 
-def test_where_nobody_can_be_asked_it_counts_from_the_write() -> None:
+def test_without_verification_ttl_counts_from_the_write() -> None:
     blind = replace(ANSWERED, is_answered=False, unverified="-verify-servers is off")
     applied = replace(GONE, state="applied")
     unseen = drained(applied, zones={"example.org": blind})
@@ -66,13 +66,13 @@ def test_where_nobody_can_be_asked_it_counts_from_the_write() -> None:
     assert seen.endswith("a longer --timeout")
 
 
-def test_what_left_long_ago_is_waited_for_no_more() -> None:
+def test_address_withdrawn_long_ago_needs_no_further_wait() -> None:
     assert until(drained()) == BEGAN + 300
     others = [replace(SEEN, before=(B,), applied_wall=WALL - 9, published_wall=WALL - 9)] * DONE_MAX
     assert until(drained(*others)) == WALL - 9 + 300, "what was before that is forgotten"
 
 
-def test_a_server_is_back_when_it_lives_and_is_answered() -> None:
+def test_endpoint_is_back_when_healthy_and_served_by_name_servers() -> None:
     def since(
         one: EndpointView, *changes: ChangeView, zones: object = KNOWN, **given: object
     ) -> float | None:
@@ -98,12 +98,12 @@ def test_a_server_is_back_when_it_lives_and_is_answered() -> None:
         (drained(change(state="held", before=(A, B), after=(A,)), published=(A, B)), None),
     ],
 )
-def test_it_is_said_when_a_person_has_to_act_first(status: Status, why: str | None) -> None:
+def test_wait_reports_when_operator_action_is_required(status: Status, why: str | None) -> None:
     said = why_in_vain(status, DRAIN, ANSWER)
     assert said == why if why is None else why in str(said)
 
 
-def test_a_drain_that_ends_too_soon_is_not_ended_by_somebody() -> None:
+def test_expired_drain_is_distinguished_from_cleared_drain() -> None:
     drain = replace(DRAIN, expires_wall=WALL + 40)
     assert why_too_late(drained(SEEN), ANSWER, WALL + 50, is_over=True).endswith("a longer --for")
     over = drained(published=(A, B), operator=OperatorState())

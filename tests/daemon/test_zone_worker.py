@@ -27,7 +27,7 @@ from tests.daemon.worker_bench import OTHERS, Bench, bench
 from tests.doubles.zone_provider import ScriptedProvider
 
 
-async def test_a_read_is_answered_with_what_was_read(autojump_clock: MockClock) -> None:
+async def test_read_request_yields_zone_read_event(autojump_clock: MockClock) -> None:
     async with bench() as b:
         b.worker.read_nowait(ReadZone(ZONE, frozenset({"www.example.org"}), scan=True))
         await trio.sleep(1)
@@ -52,7 +52,7 @@ async def test_a_failed_read_is_a_failure_with_jitter_and_never_empty(
         assert event.outcome.result == Failure("temporary", "the server is busy", 7.0, 0.25)
 
 
-async def test_a_read_that_hangs_ends(autojump_clock: MockClock) -> None:
+async def test_hung_read_times_out(autojump_clock: MockClock) -> None:
     async with bench(ScriptedProvider(read_s=10_000)) as b:
         b.worker.read_nowait(ReadZone(ZONE, frozenset()))
         await trio.sleep(READ_S_MAX + 1)
@@ -62,7 +62,7 @@ async def test_a_read_that_hangs_ends(autojump_clock: MockClock) -> None:
         assert event.outcome.result.kind == "temporary"
 
 
-async def test_waiting_for_a_turn_in_a_call_budget_is_not_hanging(
+async def test_waiting_for_rate_limit_does_not_count_as_timeout(
     autojump_clock: MockClock,
 ) -> None:
     """With a thousand zones it takes minutes until it is a zone's turn."""
@@ -78,7 +78,7 @@ async def test_waiting_for_a_turn_in_a_call_budget_is_not_hanging(
         assert isinstance(written.outcome.result, Receipt)
 
 
-async def test_waiting_for_other_zones_is_not_hanging(autojump_clock: MockClock) -> None:
+async def test_waiting_for_other_zones_does_not_count_as_timeout(autojump_clock: MockClock) -> None:
     """A reading of thousands of zones takes minutes, and so does a write to all of them."""
     slow = ScriptedProvider(read_s=READ_S_MAX / 2, prepare_s=PREPARE_S_MAX / 2)
     async with bench(slow, turns=Turns(1)) as b:
@@ -93,7 +93,7 @@ async def test_waiting_for_other_zones_is_not_hanging(autojump_clock: MockClock)
         assert not any(isinstance(result, Failure) for result in (*readings, *b.results))
 
 
-async def test_a_write_goes_before_a_reading_that_waits_for_others(
+async def test_write_takes_priority_over_queued_reads(
     autojump_clock: MockClock,
 ) -> None:
     async with bench(ScriptedProvider(read_s=5.0), turns=Turns(1)) as b:
@@ -204,7 +204,7 @@ async def test_a_recalled_plan_is_not_sent(autojump_clock: MockClock, prepare_s:
         assert b.provider.sent == [plan()]
 
 
-async def test_a_newer_plan_replaces_one_that_waits_and_both_are_answered(
+async def test_newer_plan_replaces_queued_plan_and_both_get_results(
     autojump_clock: MockClock,
 ) -> None:
     async with bench(ScriptedProvider(send_s=3.0)) as b:
@@ -221,7 +221,7 @@ async def test_a_newer_plan_replaces_one_that_waits_and_both_are_answered(
         assert all(isinstance(outcome.result, Receipt) for outcome in ended[1:])
 
 
-async def test_a_plan_that_the_write_before_it_outdated_costs_no_call(
+async def test_plan_outdated_by_previous_write_is_not_sent(
     autojump_clock: MockClock,
 ) -> None:
     async with bench(ScriptedProvider(send_s=3.0)) as b:
@@ -234,7 +234,7 @@ async def test_a_plan_that_the_write_before_it_outdated_costs_no_call(
         assert b.results[1] == Failure("gated", "planned before the write that has just ended")
 
 
-async def test_a_plan_for_what_the_write_before_it_left_alone_goes_out(
+async def test_plan_unaffected_by_previous_write_is_sent(
     autojump_clock: MockClock,
 ) -> None:
     async with bench(ScriptedProvider(send_s=3.0)) as b:
@@ -284,7 +284,7 @@ async def test_reads_wait_for_the_write_under_way(autojump_clock: MockClock) -> 
     ],
 )
 @pytest.mark.parametrize("step", ["prepare", "send"])
-async def test_each_error_has_its_kind(
+async def test_provider_errors_map_to_failure_kinds(
     autojump_clock: MockClock,
     step: str,
     error: ProviderError,
@@ -338,7 +338,7 @@ async def test_a_write_that_hangs_ends_as_unknown(autojump_clock: MockClock) -> 
     ids=["lost", "term", "nonce", "margin", "closed", "paused", "zone paused", "lb paused"],
 )
 @pytest.mark.parametrize("when", ["before it is prepared", "while it is prepared"])
-async def test_the_gate_is_shut_before_bytes_leave(
+async def test_closed_gate_prevents_sending(
     autojump_clock: MockClock, close: Callable[[Bench], None], when: str
 ) -> None:
     async with bench() as b:
@@ -360,7 +360,7 @@ async def test_the_gate_is_shut_before_bytes_leave(
         assert b.provider.closed == (1 if when.startswith("while") else 0)
 
 
-async def test_a_suspend_ends_the_lease_though_the_loop_saw_no_time_pass(
+async def test_system_suspend_expires_lease_before_send(
     autojump_clock: MockClock,
 ) -> None:
     async with bench() as b:
@@ -372,7 +372,7 @@ async def test_a_suspend_ends_the_lease_though_the_loop_saw_no_time_pass(
         assert b.failure.kind == "gated"
 
 
-async def test_a_pause_elsewhere_stops_nothing(autojump_clock: MockClock) -> None:
+async def test_pause_of_another_name_does_not_block_write(autojump_clock: MockClock) -> None:
     async with bench() as b:
         b.pauses["api.example.org"] = Pause("api.example.org", "why", "me", 0.0)
         b.worker.apply_nowait(plan())
@@ -448,7 +448,7 @@ def small_batches(**errors: list[ProviderError | None]) -> ScriptedProvider:
 FIVE = tuple(change(f"{n}.example.org") for n in "abcde")
 
 
-async def test_a_plan_larger_than_a_batch_goes_out_in_parts_each_on_the_last_ones_basis(
+async def test_large_plan_is_sent_in_batches_each_based_on_the_previous(
     autojump_clock: MockClock,
 ) -> None:
     async with bench(small_batches()) as b:
@@ -463,7 +463,9 @@ async def test_a_plan_larger_than_a_batch_goes_out_in_parts_each_on_the_last_one
         assert result.basis == "after write 3"
 
 
-async def test_a_failure_after_a_part_is_told_as_such(autojump_clock: MockClock) -> None:
+async def test_failure_after_first_batch_is_reported_as_partial_write(
+    autojump_clock: MockClock,
+) -> None:
     async with bench(small_batches(send_errors=[None, ProviderRefusal("too much")])) as b:
         b.worker.apply_nowait(plan(*FIVE))
         await trio.sleep(1)
@@ -472,7 +474,7 @@ async def test_a_failure_after_a_part_is_told_as_such(autojump_clock: MockClock)
         assert b.failure.sentence == "partly written (batches completed: 1), then failed: too much"
 
 
-async def test_a_gate_that_shuts_between_parts_is_not_told_as_if_nothing_was_written(
+async def test_gate_closing_between_batches_yields_unknown_outcome(
     autojump_clock: MockClock,
 ) -> None:
     async with bench(small_batches()) as b:
@@ -497,7 +499,7 @@ def refusing(*names: str) -> Callable[[Plan], Awaitable[TakeBack | None]]:
     return review
 
 
-async def test_rule_2_6_what_name_servers_refuse_is_taken_back_by_a_write(
+async def test_rule_2_6_change_rejected_by_name_servers_is_rolled_back(
     autojump_clock: MockClock,
 ) -> None:
     good, bad = plan(change("a.example.org")), plan(change("b.example.org"))
@@ -513,7 +515,7 @@ async def test_rule_2_6_what_name_servers_refuse_is_taken_back_by_a_write(
         assert (undo.before, undo.after) == (bad.changes[0].after, None)
 
 
-async def test_rule_2_6_without_the_lease_nothing_is_taken_back(autojump_clock: MockClock) -> None:
+async def test_rule_2_6_rollback_is_not_sent_without_the_lease(autojump_clock: MockClock) -> None:
     async def review(written: Plan) -> TakeBack | None:
         b.gate.set_lease(None)
         return await refusing("www.example.org")(written)
@@ -525,7 +527,7 @@ async def test_rule_2_6_without_the_lease_nothing_is_taken_back(autojump_clock: 
         assert b.failure.sentence.startswith("not loaded; the rollback failed: not sent")
 
 
-async def test_plan_that_waits_while_one_is_refused_is_made_anew(
+async def test_plan_queued_behind_rejected_plan_is_discarded(
     autojump_clock: MockClock,
 ) -> None:
     provider = ScriptedProvider(send_s=1.0)

@@ -20,7 +20,7 @@ from tests.daemon.pieces import ZONE, lease
 from tests.daemon.worker_bench import bench
 
 
-async def test_the_marker_is_taken_before_what_is_asked_for_later(
+async def test_marker_is_taken_before_later_requests(
     autojump_clock: MockClock,
 ) -> None:
     token = lease().token
@@ -46,7 +46,7 @@ async def test_the_marker_is_taken_before_what_is_asked_for_later(
         (OutcomeUnknown("no answer"), "unknown"),
     ],
 )
-async def test_a_marker_that_is_not_had_is_a_failure(
+async def test_error_taking_marker_is_reported_as_failure(
     autojump_clock: MockClock, error: ProviderError, kind: str
 ) -> None:
     async with bench() as b:
@@ -58,7 +58,7 @@ async def test_a_marker_that_is_not_had_is_a_failure(
         assert event.failure == Failure(kind, str(error), jitter=0.25)  # type: ignore[arg-type]
 
 
-async def test_a_marker_is_read_without_the_right_to_write_and_left_as_it_is(
+async def test_marker_can_be_read_without_lease_and_is_not_modified(
     autojump_clock: MockClock,
 ) -> None:
     theirs = lease(nonce="theirs").token
@@ -108,7 +108,7 @@ async def test_taking_a_marker_ends_with_the_lease(autojump_clock: MockClock) ->
         assert (b.fence.taken, b.gate.under_way) == ([], 0)
 
 
-async def test_a_pause_does_not_keep_the_marker_back(autojump_clock: MockClock) -> None:
+async def test_pause_does_not_block_taking_marker(autojump_clock: MockClock) -> None:
     """Who may write is not a change of what is published."""
     async with bench() as b:
         b.pauses[""] = Pause("", "kim", "a test", 0.0, None)
