@@ -31,7 +31,7 @@ def bare_environment(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("argv", [["-h"], ["--help"], ["-help"], ["help"]])
-def test_help(argv: list[str], capsys: Captured) -> None:
+def test_help_prints_usage_to_stdout(argv: list[str], capsys: Captured) -> None:
     assert run(argv) == 0
     captured = capsys.readouterr()
     assert captured.err == ""
@@ -39,7 +39,7 @@ def test_help(argv: list[str], capsys: Captured) -> None:
 
 
 @pytest.mark.parametrize("argv", [["-version"], ["--version"], ["version"]])
-def test_version(argv: list[str], capsys: Captured) -> None:
+def test_version_prints_name_and_version(argv: list[str], capsys: Captured) -> None:
     assert run(argv) == 0
     assert capsys.readouterr().out == f"dnslb {__version__}\n"
 
@@ -61,20 +61,22 @@ def test_wrong_usage_is_exit_code_1(argv: list[str], told: str, capsys: Captured
     assert all(line.startswith("dnslb: ") for line in captured.err.splitlines())
 
 
-def test_nothing_at_all_says_where_to_begin(capsys: Captured) -> None:
+def test_no_arguments_suggests_the_demo(capsys: Captured) -> None:
     assert run([]) == 1
     told = capsys.readouterr().err.splitlines()
     assert told[0] == "dnslb: --election: required: expected singleton, k8s or raft"
     assert told[-1].endswith("try 'dnslb demo', which needs no configuration")
 
 
-def test_the_contract_of_verbs() -> None:
+def test_all_publicly_promised_commands_exist() -> None:
     contract = {"check", "plan", "demo", "agent", "adopt", "fence", "config", "pki", "raft"}
     assert contract <= set(VERBS)
 
 
 @pytest.mark.parametrize("verb", sorted(VERBS.keys() - {"run"}))
-def test_verbs_get_what_stands_behind_them(verb: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command_receives_the_remaining_arguments(
+    verb: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     got: list[object] = []
 
     def function(argv: list[str]) -> int:
@@ -90,7 +92,9 @@ def test_verbs_get_what_stands_behind_them(verb: str, monkeypatch: pytest.Monkey
     assert got == [VERBS[verb], ["-a", "b"]]
 
 
-def test_an_interrupt_is_no_traceback(capsys: Captured, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keyboard_interrupt_prints_no_traceback(
+    capsys: Captured, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def wait() -> None:
         async with trio.open_nursery():
             raise KeyboardInterrupt
@@ -100,7 +104,7 @@ def test_an_interrupt_is_no_traceback(capsys: Captured, monkeypatch: pytest.Monk
     assert capsys.readouterr().err == "dnslb: interrupted\n"
 
 
-def test_a_verb_whose_reader_has_gone_ends_without_a_traceback() -> None:
+def test_broken_pipe_is_unwrapped_from_the_exception_group() -> None:
     async def tell() -> None:
         async with trio.open_nursery():
             raise BrokenPipeError
@@ -109,7 +113,7 @@ def test_a_verb_whose_reader_has_gone_ends_without_a_traceback() -> None:
         run_verb(tell)
 
 
-def test_an_error_of_a_verb_is_a_sentence(
+def test_command_error_prints_one_line_and_exits_with_1(
     capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(argv: object) -> int:
@@ -120,7 +124,7 @@ def test_an_error_of_a_verb_is_a_sentence(
     assert capsys.readouterr().err == "dnslb: the disk is full\n"
 
 
-def test_the_daemon_gets_its_configuration_and_a_way_to_read_it_again(
+def test_daemon_receives_its_configuration_and_a_reload_function(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: Captured
 ) -> None:
     file = tmp_path / "dnslb.toml"
@@ -138,7 +142,7 @@ def test_the_daemon_gets_its_configuration_and_a_way_to_read_it_again(
     assert "warning no load balancer is configured" in capsys.readouterr().err
 
 
-def test_a_reader_that_went_away_is_no_traceback() -> None:
+def test_closed_stdout_pipe_prints_no_traceback() -> None:
     code = "import sys; from dnslb.cli.main import run; sys.exit(run(['help']))"
     process = subprocess.Popen(
         [sys.executable, "-c", code],
@@ -155,7 +159,7 @@ def test_a_reader_that_went_away_is_no_traceback() -> None:
     assert process.wait() == 1
 
 
-def test_a_terminal_without_the_letters_is_no_traceback(tmp_path: Path) -> None:
+def test_unencodable_output_is_escaped_without_traceback(tmp_path: Path) -> None:
     argv = ["check", "-election=singleton", f"-control-socket={tmp_path}/\u00e9.sock"]
     code = f"import sys; from dnslb.cli.main import run; sys.exit(run({argv!r}))"
     done = subprocess.run(
@@ -170,7 +174,7 @@ def test_a_terminal_without_the_letters_is_no_traceback(tmp_path: Path) -> None:
     assert "\\xe9.sock" in done.stdout
 
 
-def test_checking_loads_neither_trio_nor_parts() -> None:
+def test_check_imports_no_heavy_dependencies() -> None:
     code = (
         "import sys; from dnslb.cli.main import run;"
         "run(['check', '-election=singleton']);"

@@ -58,7 +58,7 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("name", sorted(path.stem for path in APPROVED.glob("*.txt")))
-def test_what_a_command_line_gets(
+def test_command_output_matches_the_approved_file(
     name: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = APPROVED / f"{name}.txt"

@@ -17,7 +17,7 @@ def write_on(journal: Path, ends: threading.Event) -> None:
             (journal / str(number)).touch()
 
 
-def test_what_a_thread_still_writes_is_removed_too() -> None:
+def test_directory_is_removed_even_while_a_thread_writes_to_it() -> None:
     ends = threading.Event()
     with temporary_directory() as directory:
         journal = directory / "journal"

@@ -55,7 +55,7 @@ PLACE = Place("example.org", "named on this machine", (Server("127.0.0.1"),), BI
         ([f"n{i}.example.org" for i in range(101)], "at most 100 names at once; 101 were given"),
     ],
 )
-def test_wrong_input_is_one_sentence(argv: list[str], told: str) -> None:
+def test_invalid_input_gives_a_clear_error(argv: list[str], told: str) -> None:
     with pytest.raises(DnslbError) as raised:
         run(argv)
     assert told in str(raised.value)
@@ -77,7 +77,7 @@ def text_of(*sites: Site) -> str:
     return " ".join(line.removeprefix("# ") for line in text.splitlines())
 
 
-def test_each_name_says_who_answers() -> None:
+def test_generated_file_reports_server_health_for_each_name() -> None:
     site = visited(
         "www.example.org", Seen("http", A, 200), Seen("http", B, problem=Reason("timeout"))
     )
@@ -86,7 +86,7 @@ def test_each_name_says_who_answers() -> None:
     assert f'"www.example.org" = ["{A}", "{B}"]' in text
 
 
-def test_names_that_need_a_person() -> None:
+def test_names_that_need_manual_input_get_an_explanation() -> None:
     text = text_of(
         Site("old.example.org", PLACE, Standing(alias="www.example.org")),
         Site("new.example.org", PLACE, Standing()),
@@ -99,12 +99,12 @@ def test_names_that_need_a_person() -> None:
     assert "is proxied by Cloudflare, so DNS shows only the proxy's addresses: enter" in text
 
 
-def test_services_of_other_kinds_have_their_port() -> None:
+def test_non_http_service_gets_tcp_endpoints_with_its_port() -> None:
     site = Site("db.example.org", PLACE, Standing((A, "2001:db8::1")), 5432)
     assert f'["tcp://{A}:5432", "tcp://[2001:db8::1]:5432"]' in text_of(site)
 
 
-def test_a_zone_that_another_dnslb_writes() -> None:
+def test_zone_managed_by_another_dnslb_keeps_its_owner_id() -> None:
     site = replace(visited("www.example.org", Seen("http", A, 200)), owner_id="Others")
     text = text_of(site)
     assert "another dnslb already manages example.org with owner id Others" in text
@@ -112,7 +112,7 @@ def test_a_zone_that_another_dnslb_writes() -> None:
     assert 'owner-id = "mine"' in compose([site], "mine")
 
 
-def test_zones_at_several_places_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_zones_that_need_different_providers_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     async def find(name: str, *arguments: object) -> Place:
         zone = name.partition(".")[2]
         settings = {**BIND, "bind-key-file": f"/{zone}"}
@@ -136,7 +136,7 @@ def test_autodns_needs_a_user() -> None:
     assert 'autodns-password = "env:AUTODNS_PASSWORD"' in text
 
 
-def test_zones_in_several_directories(tmp_path: Path) -> None:
+def test_zone_file_in_another_directory_is_listed_in_file_zones(tmp_path: Path) -> None:
     def kept(zone: str, file: str) -> Site:
         place = replace(PLACE, zone=zone, settings={"provider": "file"}, file=tmp_path / file)
         return Site(f"www.{zone}", place, Standing((A,)), 443)
@@ -159,12 +159,14 @@ def test_zones_in_several_directories(tmp_path: Path) -> None:
         ((), None),
     ],
 )
-def test_name_servers_tell_the_service(hosts: tuple[str, ...], title: str | None) -> None:
+def test_dns_service_is_identified_by_its_name_servers(
+    hosts: tuple[str, ...], title: str | None
+) -> None:
     found = service_of(hosts)
     assert (found and found.title) == title
 
 
-def test_the_proxy_of_a_service_is_known() -> None:
+def test_cloudflare_proxy_addresses_are_recognized() -> None:
     service = service_of(["ada.ns.cloudflare.com"])
     assert service is not None
     assert service.is_proxy("104.21.0.1")
@@ -172,7 +174,7 @@ def test_the_proxy_of_a_service_is_known() -> None:
     assert not service.is_proxy(A)
 
 
-def test_a_service_that_writes_in_a_dangerous_way_is_accepted_by_a_person() -> None:
+def test_risky_write_behaviour_is_left_for_the_operator_to_accept() -> None:
     by_title = {service.title: service for service in SERVICES}
     assert by_title["DigitalOcean"].wants_acceptance == "gap"
     assert by_title["Hetzner"].wants_acceptance is None
@@ -201,7 +203,9 @@ def types(monkeypatch: pytest.MonkeyPatch) -> Callable[..., None]:
 Types = Callable[..., None]
 
 
-def test_addresses_of_a_new_name(types: Types, capsys: pytest.CaptureFixture[str]) -> None:
+def test_prompt_for_addresses_repeats_after_invalid_input(
+    types: Types, capsys: pytest.CaptureFixture[str]
+) -> None:
     types("192.0.2.300", f"{A}, {B}")
     site = prompts.with_addresses(Site("new.example.org", PLACE, Standing()))
     assert site.standing.addresses == (A, B)
@@ -210,7 +214,7 @@ def test_addresses_of_a_new_name(types: Types, capsys: pytest.CaptureFixture[str
     assert "192.0.2.300" in shown.err
 
 
-def test_a_server_that_has_lost_its_site(types: Types) -> None:
+def test_server_that_no_longer_hosts_the_site_is_dropped_on_confirmation(types: Types) -> None:
     seen = (Seen("http", A, 200), Seen("http", B, 200))
     site = visited("www.example.org", *seen, lost=(B,))
     assert "this site may no longer be hosted there" in text_of(site)
@@ -222,7 +226,7 @@ def test_a_server_that_has_lost_its_site(types: Types) -> None:
     assert "1 of 1 server healthy" in text
 
 
-def test_the_port_of_a_service(types: Types) -> None:
+def test_port_prompt_validates_input_and_has_a_default(types: Types) -> None:
     site: Any = Site("db.example.org", PLACE, Standing((A,)), 22, "open")
     types("http", "5432")
     assert prompts.with_answers(site).port == 5432
@@ -230,7 +234,7 @@ def test_the_port_of_a_service(types: Types) -> None:
     assert prompts.with_answers(site).port == 22
 
 
-def test_the_end_of_the_input_writes_nothing(types: Types, tmp_path: Path) -> None:
+def test_eof_at_a_prompt_writes_no_configuration(types: Types, tmp_path: Path) -> None:
     types()
     with pytest.raises(DnslbError, match="no configuration was written"):
         prompts.with_addresses(Site("new.example.org", PLACE, Standing()))

@@ -50,7 +50,7 @@ def zone_of(path: Path) -> KeptZone:
         "allow-update { !192.0.2.1; friends; };",
     ],
 )
-def test_named_with_a_key(write: Write, policy: str) -> None:
+def test_named_zone_is_found_with_its_update_key_file(write: Write, policy: str) -> None:
     key = write(KEY, "keys/dnslb.key")
     path = write(
         'include "HERE/keys/*.key"; // keys\n# more\n'
@@ -65,12 +65,12 @@ def test_named_with_a_key(write: Write, policy: str) -> None:
     assert zone.file == Path("/var/cache/bind/db.example")
 
 
-def test_named_with_a_key_of_its_own(write: Write) -> None:
+def test_named_update_policy_local_uses_the_session_key(write: Write) -> None:
     path = write('zone a.example { type master; file "/x/a"; update-policy local; };')
     assert zone_of(path).keys == (Path("/run/named/session.key"),)
 
 
-def test_named_without_updates(write: Write) -> None:
+def test_static_named_zone_uses_rndc_reload(write: Write) -> None:
     zone = zone_of(
         write(
             "options { port 54; listen-on { 192.0.2.53; }; };"
@@ -81,14 +81,14 @@ def test_named_without_updates(write: Write) -> None:
     assert not zone.is_dynamic
 
 
-def test_named_with_updates_from_addresses_alone(write: Write) -> None:
+def test_named_zone_with_address_based_updates_is_dynamic_without_keys(write: Write) -> None:
     text = "zone a.example { type master; file a; allow-update { 127.0.0.1; }; };"
     zone = zone_of(write(text))
     assert (zone.keys, zone.is_dynamic) == ((), True)
     assert not zone_of(write(text.replace("127.0.0.1", "none"))).is_dynamic
 
 
-def test_a_copy_names_its_primaries(write: Write) -> None:
+def test_secondary_zone_lists_its_primaries(write: Write) -> None:
     path = write(
         "primaries ours { 192.0.2.7 port 54; 2001:db8::7; };\n"
         "zone a.example { type secondary; masters { ours; 192.0.2.8; }; };"
@@ -96,7 +96,7 @@ def test_a_copy_names_its_primaries(write: Write) -> None:
     assert zone_of(path).copied_from == ("192.0.2.7", "2001:db8::7", "192.0.2.8")
 
 
-def test_views(write: Write) -> None:
+def test_named_views_yield_one_zone_each_with_their_own_keys(write: Write) -> None:
     path = write(
         f"view inside {{ {KEY}"
         "zone a.example { type master; allow-update { key dnslb-key; }; }; };"
@@ -107,7 +107,9 @@ def test_views(write: Write) -> None:
     assert (outside.view, outside.keys) == ("outside", ())
 
 
-def test_files_that_cannot_be_read(write: Write, tmp_path: Path) -> None:
+def test_missing_recursive_or_malformed_configuration_is_an_error(
+    write: Write, tmp_path: Path
+) -> None:
     with pytest.raises(DnslbError, match="none cannot be read: No such file"):
         list(named_zones(write('include "none";')))
     with pytest.raises(DnslbError, match="conf includes itself"):
@@ -119,7 +121,7 @@ def test_files_that_cannot_be_read(write: Write, tmp_path: Path) -> None:
 # ------------------------------------------------------------------------ NSD, Knot and PowerDNS
 
 
-def test_nsd(write: Write) -> None:
+def test_nsd_zones_are_read_from_configuration_includes_and_zone_list(write: Write) -> None:
     write("zone:\n  name: b.example.\n  include-pattern: copies\n", "more/b.conf")
     write("# NSD zone list\nadd c.example dynamic\n", "zones/list")
     path = write(
@@ -139,13 +141,13 @@ def test_nsd(write: Write) -> None:
     assert (c.zone, c.file) == ("c.example", zones / "c/c.example.zone")
 
 
-def test_nsd_without_remote_control(write: Write) -> None:
+def test_nsd_without_remote_control_is_reloaded_by_systemctl(write: Write) -> None:
     path = write("remote-control:\n  control-enable: no\nzone:\n  name: a.b\n  zonefile: a\n")
     (zone,) = nsd_zones(path)
     assert zone.reload == "systemctl reload nsd"
 
 
-def test_knot(write: Write) -> None:
+def test_knot_zones_are_read_with_keys_files_and_primaries(write: Write) -> None:
     key = write(f"key:\n  - id: k\n    algorithm: hmac-sha256\n    secret: {SECRET}\n", "key.conf")
     path = write(
         "server:\n    listen: [ 0.0.0.0@5300, ::@5300 ]\n"
@@ -166,7 +168,7 @@ def test_knot(write: Write) -> None:
     assert c.copied_from == ("192.0.2.9",)
 
 
-def test_powerdns(write: Write) -> None:
+def test_powerdns_database_and_bind_backend_zones_are_detected(write: Write) -> None:
     write('zone "a.example" { type native; file "/x"; };', "none.conf")
     write('zone "a.example" { type master; file "/zones/a"; };', "named.conf")
     write("launch+=bind\nbind-config=HERE/named.conf\n", "more/bind.conf")
@@ -195,7 +197,7 @@ def proc(tmp_path: Path) -> Path:
     return tmp_path / "proc"
 
 
-def test_running_servers_say_where_their_configuration_is(
+def test_configuration_path_is_taken_from_running_server_processes(
     write: Write, proc: Path, tmp_path: Path
 ) -> None:
     first = write('zone a.example { type master; file "/a"; };', "first")
@@ -209,14 +211,14 @@ def test_running_servers_say_where_their_configuration_is(
     assert machine.keepers("www.b.example") == []
 
 
-def test_where_no_server_runs_the_installed_ones_count(
+def test_installed_configuration_is_used_if_no_server_is_running(
     write: Write, proc: Path, tmp_path: Path
 ) -> None:
     write("zone:\n  name: a.example\n  zonefile: a\n", "etc/nsd/nsd.conf")
     assert [zone.zone for zone in look_around(proc, tmp_path).zones] == ["a.example"]
 
 
-def test_what_cannot_be_read_is_remembered(
+def test_unreadable_configuration_is_reported_with_sudo_advice(
     write: Write, proc: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = write("")

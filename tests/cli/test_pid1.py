@@ -47,12 +47,12 @@ def run(code: str, *words: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_it_passes_signals_on_and_reaps_what_others_leave() -> None:
+def test_pid_1_forwards_signals_and_reaps_orphans() -> None:
     done = run(WORK)
     assert (done.returncode, done.stderr) == (7, "")
 
 
-def test_dnslb_ends_with_its_own_exit_code() -> None:
+def test_exit_code_of_dnslb_is_preserved_as_pid_1() -> None:
     code = "from dnslb.cli.main import cli; cli()"
     assert run(code, "--version").stdout.startswith("dnslb ")
     assert run(code, "nonsense").returncode == 1

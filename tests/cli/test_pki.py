@@ -75,7 +75,7 @@ def test_openssl_verifies_each_role_for_its_purposes(
         assert (done.returncode == 0) is (purpose in purposes), done.stdout + done.stderr
 
 
-def test_what_stands_in_the_certificates(pki: Path) -> None:
+def test_certificates_have_the_expected_key_type_and_extensions(pki: Path) -> None:
     issue("fra-1", *MEMBER)
     shown = openssl("x509", "-in", pki / "fra-1.crt", "-noout", "-text").stdout
     for text in (
@@ -94,7 +94,7 @@ def test_what_stands_in_the_certificates(pki: Path) -> None:
     assert "X509v3 Key Usage: critical\n                Certificate Sign, CRL Sign\n" in shown
 
 
-async def test_members_meet(pki: Path) -> None:
+async def test_member_certificates_complete_a_mutual_tls_handshake(pki: Path) -> None:
     issue("fra-1", *MEMBER)
     issue("fra-2", *MEMBER)
     server, client = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
@@ -110,7 +110,7 @@ async def test_members_meet(pki: Path) -> None:
 
 
 @pytest.mark.parametrize("role", ["operator", "viewer", "agent"])
-async def test_roles_arrive_and_stand_in_for_no_member(pki: Path, role: str) -> None:
+async def test_other_roles_are_identified_and_cannot_act_as_members(pki: Path, role: str) -> None:
     issue("fra-1", *MEMBER)
     issue("fra-2", "-role", role)
     member, other = tls_files(pki, "fra-1"), tls_files(pki, "fra-2")
@@ -173,7 +173,7 @@ def no_umask() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("no_umask")
-def test_keys_are_for_their_owner_alone(tmp_path: Path) -> None:
+def test_private_keys_are_readable_only_by_their_owner(tmp_path: Path) -> None:
     directory = tmp_path / "new" / "pki"
     assert run(["pki", "init", "-dir", str(directory)]) == 0
     issue("a", "-role", "agent", "-dir", str(directory))
@@ -206,7 +206,7 @@ def test_a_link_is_not_followed(pki: Path, capsys: Captured) -> None:
     assert not (pki / "elsewhere").exists()
 
 
-def test_a_full_disk_leaves_no_half_pair(
+def test_full_disk_leaves_neither_key_nor_certificate(
     pki: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
     before, synced, fsync = contents(pki), list[int](), os.fsync
@@ -233,7 +233,7 @@ def days_of(files: Files, wall: float) -> float:
     return round((files.ends.timestamp() - wall) / DAY_S, 3)
 
 
-def test_lifetimes(tmp_path: Path) -> None:
+def test_certificate_lifetime_has_a_default_and_is_capped_by_the_ca(tmp_path: Path) -> None:
     now = float(int(wall_s()))
     assert days_of(make_authority(tmp_path, 1000, now), now) == 1000
     authority = Authority(tmp_path, now)
@@ -280,7 +280,9 @@ def test_lifetimes(tmp_path: Path) -> None:
         ("issue a -role agent -dir none", "there is no CA in none: create one with dnslb pki init"),
     ],
 )
-def test_wrong_input_is_one_sentence(pki: Path, words: str, told: str, capsys: Captured) -> None:
+def test_invalid_input_gives_one_error_and_changes_nothing(
+    pki: Path, words: str, told: str, capsys: Captured
+) -> None:
     before = contents(pki)
     assert run(["pki", *words.split()]) == 1
     captured = capsys.readouterr()
@@ -328,7 +330,7 @@ def damage(pki: Path, how: str) -> None:
         ("no CA", "pki/ca.crt is not a CA certificate"),
     ],
 )
-def test_a_ca_that_is_none(pki: Path, how: str, told: str, capsys: Captured) -> None:
+def test_issue_refuses_a_corrupt_ca(pki: Path, how: str, told: str, capsys: Captured) -> None:
     damage(pki, how)
     capsys.readouterr()
     assert run(["pki", "issue", "a", "-role", "agent"]) == 1
@@ -336,19 +338,19 @@ def test_a_ca_that_is_none(pki: Path, how: str, told: str, capsys: Captured) -> 
     assert not (pki / "a.key").exists()
 
 
-def test_a_ca_that_has_expired(tmp_path: Path, capsys: Captured) -> None:
+def test_issue_refuses_an_expired_ca(tmp_path: Path, capsys: Captured) -> None:
     make_authority(tmp_path, 1, wall_s() - 2 * DAY_S)
     assert run(["pki", "issue", "a", "-role", "agent", "-dir", str(tmp_path)]) == 1
     assert "ca.crt expired on 20" in capsys.readouterr().err
 
 
-def test_a_directory_that_cannot_be_made(tmp_path: Path, capsys: Captured) -> None:
+def test_init_reports_an_uncreatable_directory(tmp_path: Path, capsys: Captured) -> None:
     (tmp_path / "file").touch()
     assert run(["pki", "init", "-dir", str(tmp_path / "file" / "pki")]) == 1
     assert "file/pki: Not a directory" in capsys.readouterr().err
 
 
-def test_a_key_that_everybody_can_read_is_warned_of(pki: Path, capsys: Captured) -> None:
+def test_world_readable_ca_key_gives_a_warning(pki: Path, capsys: Captured) -> None:
     (pki / "ca.key").chmod(0o644)
     issue("a", "-role", "agent")
     assert "warning: secret file is world-readable: 'pki/ca.key'" in capsys.readouterr().err
@@ -357,7 +359,7 @@ def test_a_key_that_everybody_can_read_is_warned_of(pki: Path, capsys: Captured)
 # ------------------------------------------------------------------------------- what is said
 
 
-def test_it_says_which_flags_use_the_files(pki: Path, capsys: Captured) -> None:
+def test_issue_prints_the_flags_that_use_the_files(pki: Path, capsys: Captured) -> None:
     for words, said in (
         (
             ("fra-1", *MEMBER),
@@ -374,7 +376,7 @@ def test_it_says_which_flags_use_the_files(pki: Path, capsys: Captured) -> None:
         assert "PRIVATE" not in captured.out
 
 
-def test_help(capsys: Captured) -> None:
+def test_help_prints_usage(capsys: Captured) -> None:
     for words in (["-h"], ["help"], ["issue", "--help"]):
         assert run(["pki", *words]) == 0
         assert capsys.readouterr().out.startswith("usage: dnslb pki ")

@@ -15,15 +15,15 @@ def seen(*states: str) -> Status:
     return picture(lb("www.example.org", ep("tcp://192.0.2.1:80"), *others))
 
 
-def test_it_waits_for_an_endpoint_that_answers_but_does_not_count_yet() -> None:
+def test_plan_waits_for_a_passing_endpoint_that_is_not_yet_up() -> None:
     assert is_settled(seen("living"))
     assert not is_settled(seen("dead"))
     assert not is_settled(seen("unknown"))
 
 
-def test_it_waits_while_nothing_may_be_written() -> None:
+def test_plan_waits_while_the_write_gate_is_closed() -> None:
     assert not is_settled(replace(seen("living"), gate="after a stall"))
 
 
-def test_it_waits_for_nobody_who_is_down() -> None:
+def test_plan_does_not_wait_for_a_down_endpoint() -> None:
     assert is_settled(picture(lb("www.example.org", ep("tcp://192.0.2.1:80", "down"))))

@@ -98,7 +98,7 @@ def verb(raft_dir: Path, capsys: Captured) -> Verb:
 # ----------------------------------------------------------------------------- what it does
 
 
-def test_a_new_cluster_is_made_of_what_is_left(verb: Verb) -> None:
+def test_recover_creates_a_new_cluster_from_the_surviving_member(verb: Verb) -> None:
     before, began = read(verb.raft_dir), int(wall_s())
     assert verb.run(*BOTH) == 0
     assert verb.err == ""
@@ -122,7 +122,7 @@ def test_a_new_cluster_is_made_of_what_is_left(verb: Verb) -> None:
     assert Journal(SqliteStore(verb.raft_dir / "a")).configuration == made
 
 
-def test_it_shows_first_and_changes_nothing(verb: Verb) -> None:
+def test_dry_run_shows_the_plan_and_changes_nothing(verb: Verb) -> None:
     database = verb.raft_dir / "a" / DATABASE_NAME
     before = database.read_bytes()
     assert verb.run("-dry-run") == 0
@@ -143,7 +143,7 @@ def test_it_shows_first_and_changes_nothing(verb: Verb) -> None:
     assert database.read_bytes() == before
 
 
-def test_the_dead_are_typed_by_name_at_a_terminal(
+def test_lost_members_must_be_confirmed_by_name_at_a_terminal(
     verb: Verb, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = read(verb.raft_dir)
@@ -157,7 +157,7 @@ def test_the_dead_are_typed_by_name_at_a_terminal(
     assert "If c at 127.0.0.1:3652 is permanently lost" in verb.out
 
 
-def test_another_address_is_told_and_taken(verb: Verb) -> None:
+def test_changed_address_is_reported_and_applied(verb: Verb) -> None:
     assert verb.run(*BOTH, port=4000) == 0
     assert "Its address changes from 127.0.0.1:3648 to 127.0.0.1:4000" in verb.out
     journal = Journal(SqliteStore(verb.raft_dir / "a"))
@@ -165,7 +165,7 @@ def test_another_address_is_told_and_taken(verb: Verb) -> None:
     journal.close()
 
 
-def test_where_nothing_fences_the_others_are_to_be_switched_off(verb: Verb) -> None:
+def test_unfenced_provider_gets_advice_to_shut_down_other_members(verb: Verb) -> None:
     assert verb.run("-dry-run") == 0
     assert "No --provider is configured, so DNS is not updated." in verb.out
     zones = ["-file-dir", str(verb.raft_dir), "-file-shared"]
@@ -209,7 +209,7 @@ def test_the_guide_shows_what_is_printed(tmp_path: Path, capsys: Captured) -> No
 # --------------------------------------------------------------------------- what it refuses
 
 
-def test_a_member_that_runs_is_left_alone(verb: Verb) -> None:
+def test_running_member_is_refused(verb: Verb) -> None:
     before = read(verb.raft_dir)
     with StateDirectory(verb.raft_dir / "a"):
         assert verb.run(*BOTH) == 1
@@ -236,14 +236,14 @@ def test_a_member_that_runs_is_left_alone(verb: Verb) -> None:
         (("--yes", *BOTH), "unknown flag '--yes'"),
     ],
 )
-def test_wrong_words_change_nothing(verb: Verb, argv: tuple[str, ...], told: str) -> None:
+def test_invalid_arguments_change_nothing(verb: Verb, argv: tuple[str, ...], told: str) -> None:
     before = read(verb.raft_dir)
     assert verb.run(*argv) == 1
     assert told in verb.err
     assert read(verb.raft_dir) == before
 
 
-def test_other_elections_and_other_verbs_are_refused(capsys: Captured) -> None:
+def test_other_elections_and_subcommands_are_refused(capsys: Captured) -> None:
     assert run(["raft", "recover", "-election", "singleton", "-instance-id", "a"]) == 1
     assert "raft recover requires --election raft, not singleton" in capsys.readouterr().err
     assert run(["raft", "add_voter", "b"]) == 1
@@ -252,7 +252,7 @@ def test_other_elections_and_other_verbs_are_refused(capsys: Captured) -> None:
     assert "usage: dnslb raft recover" in capsys.readouterr().out
 
 
-def test_only_a_members_directory_is_touched(verb: Verb) -> None:
+def test_directory_that_is_not_a_member_store_is_refused(verb: Verb) -> None:
     assert verb.run(*BOTH, one="z") == 1
     assert "there is no raft.sqlite. Check --raft-dir and --instance-id." in verb.err
     assert not (verb.raft_dir / "z").exists()
@@ -296,7 +296,7 @@ def test_a_log_of_two_clusters_is_refused(verb: Verb) -> None:
     )
 
 
-def test_a_full_disk_leaves_the_old_member(raft_dir: Path) -> None:
+def test_full_disk_leaves_the_old_state_intact(raft_dir: Path) -> None:
     """The system refuses to let a file grow, as a full disk does."""
     program = "import sys; from dnslb.cli.main import run; sys.exit(run(sys.argv[1:]))"
     where = ["-instance-id", "a", "-raft-address", "127.0.0.1:3648", "-raft-dir", str(raft_dir)]
@@ -333,7 +333,7 @@ def state_of(raft_dir: Path, old: StoredMember) -> str:
     return "new"
 
 
-def test_kill_9_leaves_the_old_member_or_the_new_one(raft_dir: Path) -> None:
+def test_kill_9_at_any_step_leaves_the_old_or_the_new_state(raft_dir: Path) -> None:
     line = [sys.executable, "-m", "tests.cli.killed_recovery", str(raft_dir)]
     done = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=True, timeout=120)
     old = read(raft_dir)

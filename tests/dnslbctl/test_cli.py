@@ -23,7 +23,7 @@ CONTRACT = [
 
 
 @pytest.mark.parametrize("line", CONTRACT)
-def test_every_call_of_the_contract_is_understood(line: str) -> None:
+def test_every_documented_invocation_is_parsed(line: str) -> None:
     words = line.split()
     call = parse(words)
     assert call.verb == words[0]
@@ -39,7 +39,7 @@ def test_every_call_of_the_contract_is_understood(line: str) -> None:
     }
 
 
-def test_every_verb_has_its_function_and_its_place_in_the_help() -> None:
+def test_every_command_has_a_handler_and_a_help_entry() -> None:
     names = [verb.name for verb in cli.VERBS]
     assert {*names, cli.COMPLETE} == set(commands.VERBS)
     assert sorted(names) == sorted(name for _, group in help_text.GROUPS for name in group)
@@ -48,7 +48,7 @@ def test_every_verb_has_its_function_and_its_place_in_the_help() -> None:
 
 
 @pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
-def test_every_verb_has_help(verb: cli.Verb) -> None:
+def test_every_command_has_help(verb: cli.Verb) -> None:
     if verb.name not in cli.HANDED_OVER:
         call = parse([verb.name, "--help"])
         assert (call.verb, call.has("--help")) == (verb.name, True)
@@ -60,24 +60,24 @@ def test_every_verb_has_help(verb: cli.Verb) -> None:
 
 
 @pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
-def test_examples_are_understood(verb: cli.Verb) -> None:
+def test_help_examples_are_valid_invocations(verb: cli.Verb) -> None:
     _, _, examples = help_text.help_for(verb).partition("examples:\n")
     for line in examples.splitlines():
         assert parse(shlex.split(line)[1:]).verb == verb.name
 
 
-def test_help_and_version_are_words_too() -> None:
+def test_help_and_version_work_without_dashes() -> None:
     assert parse(["help"]).given == {"--help": ""}
     assert parse(["version"]).given == {"--version": ""}
 
 
-def test_options_may_also_follow_the_verb() -> None:
+def test_options_may_follow_the_command() -> None:
     call = parse(["drain", "--json", "192.0.2.1", "--lb", "www", "--reason=by hand"])
     assert call.arguments == ["192.0.2.1"]
     assert call.given == {"--json": "", "--lb": "www", "--reason": "by hand"}
 
 
-def test_one_dash_is_as_good_as_two() -> None:
+def test_options_accept_one_or_two_dashes() -> None:
     words = ["-socket", "/run/x", "drain", "-json", "-reason=by hand", "192.0.2.1"]
     assert parse(words).given == {"--socket": "/run/x", "--json": "", "--reason": "by hand"}
 
@@ -88,12 +88,12 @@ def test_raft_takes_options_only_before_its_command() -> None:
     assert call.arguments == ["apply_log", "--x", "-y"]
 
 
-def test_words_that_begin_with_a_dash() -> None:
+def test_values_and_arguments_may_begin_with_a_dash() -> None:
     call = parse(["drain", "--reason", "--really", "--", "-x"])
     assert (call.arguments, call.given["--reason"]) == (["-x"], "--really")
 
 
-def test_no_verb_is_the_console() -> None:
+def test_no_command_selects_the_console() -> None:
     assert parse([]).verb == ""
     assert parse(["--json"]).verb == ""
 
@@ -129,14 +129,14 @@ def test_no_verb_is_the_console() -> None:
         ("completion", "completion requires bash|zsh|fish"),
     ],
 )
-def test_what_is_wrong_is_said(line: str, sentence: str) -> None:
+def test_invalid_invocation_gives_a_usage_error(line: str, sentence: str) -> None:
     with pytest.raises(Usage) as refused:
         parse(line.split())
     assert sentence in str(refused.value)
 
 
 @given(st.lists(st.sampled_from(["status", "drain", "--for", "--reason", "-f", "x", "=", "--"])))
-def test_nothing_else_is_ever_raised(words: list[str]) -> None:
+def test_parser_raises_only_usage_errors(words: list[str]) -> None:
     try:
         call = parse(words)
     except Usage:
@@ -151,7 +151,7 @@ def test_nothing_else_is_ever_raised(words: list[str]) -> None:
         *[("1h30m", 5400), ("1d2h3m4s", 93784), ("1.5h", 5400)],
     ],
 )
-def test_durations(text: str, seconds: float) -> None:
+def test_valid_durations_are_parsed(text: str, seconds: float) -> None:
     assert duration_s(text) == seconds
 
 
@@ -162,6 +162,6 @@ def test_durations(text: str, seconds: float) -> None:
         *["9999999999", "99999d"],
     ],
 )
-def test_what_is_no_duration(text: str) -> None:
+def test_invalid_duration_is_rejected(text: str) -> None:
     with pytest.raises(ValueError, match="invalid duration"):
         duration_s(text)

@@ -54,14 +54,14 @@ def peer(tmp_path: Path, *pieces: bytes, hang: bool = False) -> Iterator[Peer]:
         found.listener.close()
 
 
-def test_an_answer(tmp_path: Path) -> None:
+def test_get_returns_the_parsed_body_time_and_version(tmp_path: Path) -> None:
     with peer(tmp_path, HEAD + b"Content-Length: 9\r\n", b"\r\n", b'{"a":', b"[1]}") as found:
         reply = Client(found.path, 5).get("/status?a=1")
     assert (reply.value, reply.at, reply.version) == ({"a": [1]}, "2026-01-01T00:00:00Z", "1")
     assert found.requests[0].startswith(b"GET /v1/status?a=1 HTTP/1.0\r\nHost: dnslb\r\n")
 
 
-def test_an_answer_that_is_perhaps_out_of_date_is_shown_with_a_note(
+def test_stale_response_is_shown_with_a_note(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     stale = HEAD + b"Dnslb-Stale: no leader is known\r\nContent-Length: 2\r\n\r\n[]"
@@ -73,7 +73,7 @@ def test_an_answer_that_is_perhaps_out_of_date_is_shown_with_a_note(
 
 
 @pytest.mark.parametrize("verb", ["changes", "availability", "events"])
-def test_what_may_be_missing_is_told_beside_the_answer(
+def test_missing_data_note_is_printed_to_stderr(
     verb: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     body = b"" if verb == "events" else b"[]"
@@ -85,7 +85,7 @@ def test_what_may_be_missing_is_told_beside_the_answer(
     assert said.err == "could not query m2\n"
 
 
-def test_a_page_that_is_watched_has_it_on_top(
+def test_watch_shows_the_missing_data_note_above_the_page(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def interrupt(seconds: float) -> None:
@@ -99,7 +99,7 @@ def test_a_page_that_is_watched_has_it_on_top(
     assert not said.err
 
 
-def test_a_post(tmp_path: Path) -> None:
+def test_post_sends_a_json_body(tmp_path: Path) -> None:
     with peer(tmp_path, HEAD, b"\r\n{}") as found:
         assert Client(found.path, 5).post("/commands", {"kind": "sync"}).value == {}
     assert found.requests[0].endswith(b'Content-Length: 15\r\n\r\n{"kind":"sync"}')
@@ -120,7 +120,9 @@ def test_a_post(tmp_path: Path) -> None:
         ((HEAD, b"\r\n\xff"), "malformed response"),
     ],
 )
-def test_half_an_answer_is_none(tmp_path: Path, pieces: tuple[bytes, ...], sentence: str) -> None:
+def test_truncated_response_is_an_error(
+    tmp_path: Path, pieces: tuple[bytes, ...], sentence: str
+) -> None:
     with peer(tmp_path, *pieces) as found, pytest.raises(Broken) as broken:
         Client(found.path, 5).get("/status")
     assert sentence in str(broken.value)
@@ -128,12 +130,12 @@ def test_half_an_answer_is_none(tmp_path: Path, pieces: tuple[bytes, ...], sente
     assert broken.value.exit_code == 3
 
 
-def test_a_daemon_that_hangs_is_given_up(tmp_path: Path) -> None:
+def test_request_to_a_hanging_daemon_times_out(tmp_path: Path) -> None:
     with peer(tmp_path, hang=True) as found, pytest.raises(Broken, match=r"within 0\.05 s"):
         Client(found.path, 0.05).get("/status")
 
 
-def test_a_daemon_that_hangs_in_the_middle_is_given_up(tmp_path: Path) -> None:
+def test_response_that_stalls_midway_times_out(tmp_path: Path) -> None:
     with (
         peer(tmp_path, HEAD, b"\r\n{", hang=True) as found,
         pytest.raises(Broken, match="did not respond"),
@@ -141,7 +143,7 @@ def test_a_daemon_that_hangs_in_the_middle_is_given_up(tmp_path: Path) -> None:
         Client(found.path, 0.05).get("/status")
 
 
-def test_a_command_whose_answer_is_lost_may_have_been_done(tmp_path: Path) -> None:
+def test_lost_command_response_is_reported_as_unknown_outcome(tmp_path: Path) -> None:
     with (
         peer(tmp_path) as found,
         pytest.raises(Unreached, match="may or may not have been executed"),
@@ -160,7 +162,7 @@ def test_a_command_whose_answer_is_lost_may_have_been_done(tmp_path: Path) -> No
         (b"500 C\r\n\r\n[]", Refused, "returned HTTP status 500"),
     ],
 )
-def test_a_refusal_keeps_its_sentence(
+def test_error_response_keeps_the_daemon_message(
     tmp_path: Path, answer: bytes, error: type[Refused], sentence: str
 ) -> None:
     with peer(tmp_path, b"HTTP/1.1 " + answer) as found, pytest.raises(error) as refused:
@@ -168,7 +170,7 @@ def test_a_refusal_keeps_its_sentence(
     assert sentence in str(refused.value)
 
 
-def test_nobody_there(tmp_path: Path) -> None:
+def test_missing_or_stale_socket_is_reported_as_unreachable(tmp_path: Path) -> None:
     with pytest.raises(Unreached, match="does not exist"):
         Client(str(tmp_path / "none"), 1).get("/status")
     dead = tmp_path / "dead"
@@ -180,14 +182,14 @@ def test_nobody_there(tmp_path: Path) -> None:
         Client(str(tmp_path / ("x" * 200)), 1).get("/status")
 
 
-def test_lines_come_one_by_one(tmp_path: Path) -> None:
+def test_streamed_lines_are_reassembled_across_chunks(tmp_path: Path) -> None:
     pieces = (HEAD, b'\r\n{"seq":1}\n{"se', b'q":2}\n', b"\n", b'{"seq":3}\n')
     with peer(tmp_path, *pieces) as found:
         assert [line["seq"] for line in Client(found.path, 5).lines("/events")] == [1, 2, 3]
 
 
 @pytest.mark.parametrize("end", [b'{"seq":', b"x\n", b"[]\n"])
-def test_half_a_line_is_none(tmp_path: Path, end: bytes) -> None:
+def test_truncated_stream_line_is_an_error(tmp_path: Path, end: bytes) -> None:
     with peer(tmp_path, HEAD, b'\r\n{"seq":1}\n', end) as found:
         lines = Client(found.path, 5).lines("/events")
         assert next(lines) == {"seq": 1}
@@ -195,7 +197,7 @@ def test_half_a_line_is_none(tmp_path: Path, end: bytes) -> None:
             next(lines)
 
 
-def test_lines_that_are_refused(tmp_path: Path) -> None:
+def test_refused_stream_request_raises_the_daemon_message(tmp_path: Path) -> None:
     answer = b'HTTP/1.1 400 B\r\n\r\n{"error":"after: a number","kind":"bad-request"}'
     with peer(tmp_path, answer) as found, pytest.raises(Refused, match="after: a number"):
         next(Client(found.path, 5).lines("/events"))

@@ -78,7 +78,7 @@ def path_of(daemon: Daemon) -> str:
     return f"{daemon.path.parent}/bin:/usr/bin:/bin"
 
 
-def test_bash_offers_what_fits(daemon: Daemon) -> None:
+def test_bash_offers_matching_candidates(daemon: Daemon) -> None:
     assert complete(daemon, "dnslbctl dr") == ["drain", "drop"]
     assert complete(daemon, 'dnslbctl pause --reason "new disk" api') == ["api.example.org"]
     assert complete(daemon, "dnslbctl nonsense ") == []
@@ -116,13 +116,13 @@ def test_bash_offers_what_fits(daemon: Daemon) -> None:
         ("--reason x", ""),
     ],
 )
-def test_what_fits(line: str, offered: str, shown: Get) -> None:
+def test_candidates_match_the_command_line(line: str, offered: str, shown: Get) -> None:
     found = fitting(split_line(f"dnslbctl {line}"), lambda given: shown)
     assert " ".join(one.partition("\t")[0] for one in found) == offered
 
 
 @pytest.mark.parametrize("socket", ["'/srv/kim/x y'", "~/x\\ y", '"$HOME/x y"'])
-def test_the_daemon_that_the_line_means_is_asked(
+def test_completion_queries_the_socket_given_on_the_command_line(
     socket: str, shown: Get, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("HOME", "/srv/kim")
@@ -134,18 +134,18 @@ def test_the_daemon_that_the_line_means_is_asked(
     assert fitting(split_line(f"dnslbctl --socket {socket} drain --lb=a tcp"), reach)
 
 
-def test_scripts_of_before_still_ask_for_one_kind(shown: Get) -> None:
+def test_older_completion_scripts_can_still_request_candidates_by_kind(shown: Get) -> None:
     assert [*known("names", shown)] == ["*.example.org", "api.example.org", "www.example.org"]
     assert "add_voter" in known("raft", shown)
 
 
-def test_bash_goes_on_behind_a_colon(daemon: Daemon) -> None:
+def test_bash_completes_after_a_colon(daemon: Daemon) -> None:
     """Readline replaces only what stands behind the last one."""
     assert complete(daemon, "dnslbctl drain tcp:") == ["//192.0.2.1:80"]
     assert complete(daemon, "dnslbctl drain http://192.0.2.2:80") == ["8080/ready"]
 
 
-def test_a_name_is_no_pattern_of_files(daemon: Daemon, tmp_path: Path) -> None:
+def test_wildcard_name_is_not_expanded_as_a_file_glob(daemon: Daemon, tmp_path: Path) -> None:
     (tmp_path / "file.example.org").touch()
     for typed in ("", "*", "\\*.ex"):
         assert "\\*.example.org" in complete(daemon, f"dnslbctl why {typed}", tmp_path)
@@ -153,7 +153,7 @@ def test_a_name_is_no_pattern_of_files(daemon: Daemon, tmp_path: Path) -> None:
     assert complete(daemon, "dnslbctl --key my", tmp_path) == ["my", "key"]
 
 
-def test_at_a_real_prompt(daemon: Daemon) -> None:
+def test_completion_works_in_an_interactive_bash(daemon: Daemon) -> None:
     master, slave = pty.openpty()
     shell = subprocess.Popen(
         ["bash", "--norc", "--noprofile", "-i"],
@@ -179,7 +179,7 @@ def test_at_a_real_prompt(daemon: Daemon) -> None:
 
 
 @pytest.mark.parametrize("shell", SHELLS)
-def test_each_script_asks_the_program(shell: str) -> None:
+def test_each_shell_script_calls_dnslbctl_for_candidates(shell: str) -> None:
     assert f"dnslbctl {cli.COMPLETE} " in script(shell)
     assert script(shell).splitlines()[-1] != ""
 

@@ -115,7 +115,7 @@ def sockets(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.name)
-def test_page(
+def test_output_matches_the_golden_file(
     page: Page,
     sockets: Callable[[str], Path],
     monkeypatch: pytest.MonkeyPatch,
@@ -144,5 +144,5 @@ def test_page(
     assert printed.out.decode() == path.read_text(), f"{path.name} differs"
 
 
-def test_each_golden_page_is_held() -> None:
+def test_every_golden_file_has_a_test_case() -> None:
     assert {path.stem for path in GOLDEN.iterdir()} == {page.name for page in PAGES}

@@ -38,7 +38,7 @@ ME = os.geteuid()
         {"TMPDIR": ""},
     ],
 )
-def test_it_looks_where_daemons_put_their_sockets(environ: dict[str, str]) -> None:
+def test_search_directories_match_those_of_the_daemon(environ: dict[str, str]) -> None:
     assert search_directories(environ, ME) == [str(p) for p in socket_directories(environ)]
 
 
@@ -60,7 +60,7 @@ def test_only_sockets_in_trusted_directories_are_found(tmp_path: Path) -> None:
         assert find_sockets([str(tmp_path)], stranger) == []
 
 
-def test_a_directory_of_a_stranger_is_left_out(
+def test_directory_owned_by_another_user_is_skipped(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     dead_socket(tmp_path / "a.sock")
@@ -76,7 +76,9 @@ def test_a_directory_of_a_stranger_is_left_out(
     assert find_sockets([str(tmp_path)], ME) == []
 
 
-def test_none_at_all_says_where_it_looked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_error_for_no_socket_lists_the_searched_directories(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     places = [str(tmp_path), str(tmp_path / "none")]
     monkeypatch.setattr(instance_module, "search_directories", lambda environ, uid: places)
     with pytest.raises(Unreached) as unreached:
@@ -86,7 +88,7 @@ def test_none_at_all_says_where_it_looked(tmp_path: Path, monkeypatch: pytest.Mo
     )
 
 
-def test_the_one_that_lives_is_taken(tmp_path: Path) -> None:
+def test_running_instance_is_chosen_over_a_stale_socket(tmp_path: Path) -> None:
     dead_socket(tmp_path / "dead.sock")
     living = tmp_path / "living.sock"
     with running(living, picture()):
@@ -94,14 +96,14 @@ def test_the_one_that_lives_is_taken(tmp_path: Path) -> None:
     assert chosen.path == str(living)
 
 
-def test_none_that_lives(tmp_path: Path) -> None:
+def test_only_stale_sockets_are_reported_as_unreachable(tmp_path: Path) -> None:
     for name in ("a.sock", "b.sock"):
         dead_socket(tmp_path / name)
     with pytest.raises(Unreached, match="connection refused"):
         choose_instance([str(tmp_path / "a.sock"), str(tmp_path / "b.sock")], 5)
 
 
-def test_two_are_listed_and_none_is_taken(tmp_path: Path) -> None:
+def test_two_running_instances_are_reported_as_ambiguous(tmp_path: Path) -> None:
     a, b = tmp_path / "a.sock", tmp_path / "b.sock"
     with (
         running(a, picture()),
@@ -149,7 +151,7 @@ def test_a_process_is_found_beside_members_of_its_cluster(
         other.kill()
 
 
-def test_one_that_hangs_counts(tmp_path: Path) -> None:
+def test_unresponsive_instance_counts_toward_ambiguity(tmp_path: Path) -> None:
     a, b = tmp_path / "a.sock", tmp_path / "b.sock"
     with socket.socket(socket.AF_UNIX) as hanging:
         hanging.bind(str(b))
@@ -158,7 +160,7 @@ def test_one_that_hangs_counts(tmp_path: Path) -> None:
             choose_instance([str(a), str(b)], 0.1)
 
 
-def test_of_one_cluster_any_will_do_and_the_waiting_do_not_count(tmp_path: Path) -> None:
+def test_members_of_one_cluster_are_not_ambiguous_and_leader_is_preferred(tmp_path: Path) -> None:
     a, b, c = (tmp_path / f"{name}.sock" for name in "abc")
     member = replace(INFO, election="raft")
     follower = ClusterView("follower", 1, ("b", "x"), (), cluster_id="c1")

@@ -62,7 +62,7 @@ class Pauses:
         self.now += 60 - seconds / 2
 
 
-def test_no_leader_within_the_time_out(
+def test_no_leader_within_the_timeout_exits_with_4(
     three: list[Member], tried: Tried, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pauses = Pauses()
@@ -82,7 +82,7 @@ def test_no_leader_within_the_time_out(
     assert [member.shown.commands for member in three] == [[], [], []]
 
 
-def test_no_member_at_all(tried: Tried) -> None:
+def test_all_members_unreachable_lists_each_error_and_exits_with_3(tried: Tried) -> None:
     words = ["--leader", "multi:///127.0.0.1:1,127.0.0.1:2", "status"]
     code, err = tried.refused(*words)
     assert code == 3
@@ -95,7 +95,7 @@ def test_no_member_at_all(tried: Tried) -> None:
     assert "kubectl exec POD -- dnslbctl ..." in last
 
 
-def test_a_member_that_is_not_the_leader_is_followed(three: list[Member], tried: Tried) -> None:
+def test_not_leader_redirects_are_followed(three: list[Member], tried: Tried) -> None:
     a, b, c = three
     a.shown.cluster_answer = NotLeader("b", b.address)
     b.shown.cluster_answer = NotLeader("c", c.address)
@@ -104,7 +104,7 @@ def test_a_member_that_is_not_the_leader_is_followed(three: list[Member], tried:
     assert [len(member.shown.cluster_commands) for member in three] == [1, 1, 1]
 
 
-def test_nobody_is_sent_round_in_circles(three: list[Member], tried: Tried) -> None:
+def test_redirect_loop_is_aborted(three: list[Member], tried: Tried) -> None:
     a, b, _ = three
     a.shown.cluster_answer = NotLeader("b", b.address)
     b.shown.cluster_answer = NotLeader("a", a.address)
@@ -114,14 +114,14 @@ def test_nobody_is_sent_round_in_circles(three: list[Member], tried: Tried) -> N
     assert len(a.shown.cluster_commands) + len(b.shown.cluster_commands) == 4
 
 
-def test_through_the_socket_the_leader_is_named(three: list[Member], tried: Tried) -> None:
+def test_follower_queried_by_socket_names_the_leader(three: list[Member], tried: Tried) -> None:
     a, _, c = three
     a.shown.cluster_answer = NotLeader("c", c.address)
     code, err = tried.refused("--socket", str(a.socket), "raft", "verify_leader")
     assert (code, err) == (1, f"dnslbctl: this is not the leader: it is c at {c.address}\n")
 
 
-def test_what_the_leader_refuses_is_refused(three: list[Member], tried: Tried) -> None:
+def test_leader_errors_are_printed_with_their_exit_codes(three: list[Member], tried: Tried) -> None:
     for error, code in ((CommandRefused("no, since"), 1), (NoLeader("none is known"), 4)):
         three[0].shown.cluster_answer = error
         words = ["--address", three[0].address, "raft", "verify_leader"]
@@ -150,7 +150,7 @@ def answering(*pieces: bytes, times: int = 1) -> Iterator[str]:
         thread.join(10)
 
 
-def test_the_port_of_the_metrics_is_no_raft_address(tried: Tried) -> None:
+def test_metrics_port_given_as_address_gets_advice(tried: Tried) -> None:
     with answering(b"HTTP/1.1 404 Not Found\r\n\r\nThere is nothing here.\n") as address:
         code, err = tried.refused("--address", address, "status")
     assert code == 3
@@ -180,7 +180,9 @@ def test_the_port_of_the_metrics_is_no_raft_address(tried: Tried) -> None:
         (b'{"error":"","sentences":7}', "returned HTTP status 421"),
     ],
 )
-def test_answers_that_lead_nowhere(answer: bytes, said: str, tried: Tried) -> None:
+def test_invalid_redirect_is_an_error_without_traceback(
+    answer: bytes, said: str, tried: Tried
+) -> None:
     with answering(b"HTTP/1.1 421 X\r\n\r\n", answer) as address:
         code, err = tried.refused("--address", address, "sync")
     assert code in (1, 3)
@@ -188,7 +190,7 @@ def test_answers_that_lead_nowhere(answer: bytes, said: str, tried: Tried) -> No
     assert "Traceback" not in err
 
 
-def test_one_that_drips_is_given_up(tried: Tried) -> None:
+def test_slow_trickling_response_times_out(tried: Tried) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         gone = threading.Event()
 
@@ -211,7 +213,7 @@ def test_one_that_drips_is_given_up(tried: Tried) -> None:
     )
 
 
-def test_the_kernel_looks_whether_a_silent_member_is_still_there(
+def test_tcp_keepalive_is_enabled(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     made: list[socket.socket] = []
@@ -237,7 +239,7 @@ def test_the_kernel_looks_whether_a_silent_member_is_still_there(
     assert is_kept == [1]
 
 
-def test_only_a_member_on_this_machine_sends_us_to_a_socket(
+def test_redirect_to_a_socket_is_followed_only_from_a_local_member(
     plain: Member, tried: Tried, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     class Away(socket.socket):

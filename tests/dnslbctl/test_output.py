@@ -35,7 +35,7 @@ def terminal(width: int | None = 80, colour: bool = False, unicode: bool = True)
 
 
 @given(ANYTHING)
-def test_nothing_that_moves_the_cursor_gets_through(text: str) -> None:
+def test_plain_removes_all_control_characters(text: str) -> None:
     shown = plain(text)
     assert without_joiners(shown).isprintable()
     if text.isprintable():
@@ -54,7 +54,7 @@ def test_nothing_that_moves_the_cursor_gets_through(text: str) -> None:
         (None, "None"),
     ],
 )
-def test_what_hostile_text_looks_like(text: object, shown: str) -> None:
+def test_control_characters_are_shown_escaped(text: object, shown: str) -> None:
     assert plain(text) == shown
 
 
@@ -66,7 +66,7 @@ def test_what_hostile_text_looks_like(text: object, shown: str) -> None:
         *[(11_040, "3h04m"), (86_399, "23h59m"), (86_400, "1d00h"), (10**7, "115d17h")],
     ],
 )
-def test_durations(seconds: float | None, text: str) -> None:
+def test_durations_are_formatted_compactly(seconds: float | None, text: str) -> None:
     assert duration(seconds) == text
 
 
@@ -74,11 +74,11 @@ def test_durations(seconds: float | None, text: str) -> None:
     ("seconds", "text"),
     [(None, ""), (0.0, "0.0 ms"), (0.00042, "0.4 ms"), (0.00996, "10 ms"), (1.25, "1250 ms")],
 )
-def test_how_long_an_answer_took(seconds: float | None, text: str) -> None:
+def test_latency_is_formatted_in_milliseconds(seconds: float | None, text: str) -> None:
     assert milliseconds(seconds) == text
 
 
-def test_times() -> None:
+def test_ages_expiry_and_clock_times_are_formatted() -> None:
     assert since("2025-12-31T23:56:00Z", AT) == "4m00s"
     assert since(None, AT) == "-"
     assert until("2026-01-01T01:20:00Z", AT) == "expires in 1h20m"
@@ -88,7 +88,7 @@ def test_times() -> None:
     assert clock("2025-12-31T03:12:07Z", AT) == "2025-12-31 03:12:07Z"
 
 
-def test_counts_and_addresses() -> None:
+def test_counts_and_address_lists_are_formatted() -> None:
     assert count(1, "endpoint") == "1 endpoint"
     assert count(12_345, "address", "addresses") == "12,345 addresses"
     assert addresses(None) == "unknown"
@@ -103,7 +103,7 @@ def test_wrapped_lines_fit_or_are_one_word(text: str, width: int) -> None:
     assert all(cells_wide(line) <= width or len(line.split()) == 1 for line in lines)
 
 
-def test_wide_and_combining_characters() -> None:
+def test_cell_width_accounts_for_wide_and_combining_characters() -> None:
     assert cells_wide("abc") == 3
     assert cells_wide("日本") == 4
     assert cells_wide("e\u0301") == 1
@@ -123,7 +123,7 @@ def test_a_table_is_aligned_and_fits(rows: list[tuple[str, str, str]], width: in
     assert all(without_joiners(line).isprintable() for line in lines)
 
 
-def test_prose_goes_below_where_there_is_no_room_beside() -> None:
+def test_long_last_column_moves_below_the_row_on_narrow_terminals() -> None:
     rows = [("tcp://192.0.2.1:80", "3 of 3 agents say down, since the connection is refused")]
     assert table(("ENDPOINT", "WHY"), rows, terminal(40)) == [
         "ENDPOINT",
@@ -142,13 +142,13 @@ def test_prose_goes_below_where_there_is_no_room_beside() -> None:
     )
 
 
-def test_a_pipe_gets_whole_lines() -> None:
+def test_lines_are_not_wrapped_for_a_pipe() -> None:
     long = "word " * 100
     assert len(table(("A", "B"), [("x", long)], PIPE)) == 2
     assert len(paragraph(long, PIPE, 4)) == 1
 
 
-def test_colour_only_where_it_is_wanted() -> None:
+def test_colour_is_disabled_by_no_color_dumb_terminal_or_pipe() -> None:
     assert terminal(colour=True).paint("x", "bad") == "\x1b[1;31mx\x1b[0m"
     assert terminal().paint("x", "bad") == "x"
     assert table(("A",), [(("x", "bad"),)], terminal()) == ["A", "x"]
@@ -165,7 +165,7 @@ def test_colour_changes_no_widths() -> None:
     assert [re.sub(r"\x1b\[[0-9;]*m", "", line) for line in painted] == plain_lines
 
 
-def test_marks_are_ascii_where_that_is_needed() -> None:
+def test_status_marks_fall_back_to_ascii() -> None:
     coerced = {"LANG": "C", "LC_CTYPE": "C.UTF-8"}  # the second one is Python's
     for environ, encoding in (
         ({"DNSLB_ASCII": "1"}, "utf-8"),

@@ -69,7 +69,7 @@ def endpoints(of: Status = TROUBLE) -> Any:
         ((FORCED,), {}, "DEGRADED"),
     ],
 )
-def test_healthy_is_what_name_servers_answer(
+def test_headline_reflects_what_name_servers_serve(
     zones: tuple[ZoneView, ...], given: dict[str, object], word: str
 ) -> None:
     live = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.9": WALL})
@@ -81,7 +81,7 @@ def test_healthy_is_what_name_servers_answer(
     )
 
 
-def test_dead_addresses_that_people_get_are_told_first() -> None:
+def test_down_addresses_still_served_are_reported_first() -> None:
     """ns2 still answers the dead address of www, which was withdrawn; and nobody gets api."""
     www = lb("www.example.org", ep("tcp://192.0.2.1:80"), down_since={"192.0.2.2": WALL - 90})
     api = lb("api.example.org", ep("tcp://192.0.2.3:80"), down_since={"192.0.2.3": WALL - 30})
@@ -117,7 +117,9 @@ def paused(scope: str) -> OperatorState:
         ({"attention": (row("info"),)}, ALONE, "DEGRADED"),
     ],
 )
-def test_one_word_sums_up(given: dict[str, Any], cluster: ClusterView, word: str) -> None:
+def test_headline_word_summarizes_the_state(
+    given: dict[str, Any], cluster: ClusterView, word: str
+) -> None:
     of = picture(lb("www.example.org", ep("tcp://192.0.2.1:80"), state="degraded"), **given)
     assert headline(status(of, cluster)).word == word
 
@@ -137,7 +139,7 @@ def test_why_shows_each_vote_where_agents_differ() -> None:
     assert sum(line.startswith("    a2 ") for line in everything) == 3
 
 
-def test_nothing_hostile_is_printed_from_any_field() -> None:
+def test_control_characters_are_escaped_in_every_field() -> None:
     """Every text of every answer is replaced by one that would clear the screen."""
 
     def poisoned(value: Any, key: str = "") -> Any:

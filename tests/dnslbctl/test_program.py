@@ -89,7 +89,7 @@ def as_json(daemon: Daemon, *words: str) -> Any:
     return json.loads(done(daemon, "--json", *words))
 
 
-def test_looking(daemon: Daemon) -> None:
+def test_read_only_commands_print_the_daemon_state(daemon: Daemon) -> None:
     assert "ACTION REQUIRED" in done(daemon, "status")
     assert "here (here)" in done(daemon, "members")
     assert done(daemon, "endpoints").count("tcp://") == 3
@@ -103,7 +103,7 @@ def test_looking(daemon: Daemon) -> None:
     assert done(daemon, "events").splitlines()[1].endswith("two")
 
 
-def test_json_is_what_the_daemon_said(daemon: Daemon) -> None:
+def test_json_output_is_the_daemon_response(daemon: Daemon) -> None:
     assert as_json(daemon, "status")["instance_id"] == "here"
     assert [e["lb"] for e in as_json(daemon, "endpoints")] == [
         *["www.example.org"] * 2,
@@ -116,7 +116,7 @@ def test_json_is_what_the_daemon_said(daemon: Daemon) -> None:
     assert [json.loads(line)["message"] for line in lines] == ["one", "two"]
 
 
-def test_check(daemon: Daemon) -> None:
+def test_status_check_exits_nonzero_on_alert_or_missing_leader(daemon: Daemon) -> None:
     found = ctl(daemon, "status", "--check")
     assert (found.returncode, found.stderr) == (1, "")
     assert "CRITICAL" in found.stdout
@@ -125,7 +125,7 @@ def test_check(daemon: Daemon) -> None:
     assert ctl(daemon, "status").returncode == 0
 
 
-def test_check_when_all_is_well(tmp_path: Path) -> None:
+def test_status_check_exits_with_0_when_no_action_is_required(tmp_path: Path) -> None:
     with running(tmp_path / "s", picture(attention=(row("info"),))) as daemon:
         found = ctl(daemon, "status", "--check")
     assert (found.returncode, found.stdout) == (0, "✓ no action required\n")
@@ -193,7 +193,7 @@ def test_a_command_that_waits_is_repeated_when_the_leader_changes(daemon: Daemon
     assert all(100 < timeout_s <= 600 for _, timeout_s in shown.commands)
 
 
-def test_all_that_match_are_listed_before_anything_is_done(daemon: Daemon) -> None:
+def test_all_matching_endpoints_are_listed_before_the_command_runs(daemon: Daemon) -> None:
     assert done(daemon, "drain", "192.0.2.1", "--reason", "r").splitlines() == [
         "192.0.2.1 matches 2 endpoints:",
         "  www.example.org  tcp://192.0.2.1:80",
@@ -202,7 +202,7 @@ def test_all_that_match_are_listed_before_anything_is_done(daemon: Daemon) -> No
     ]
 
 
-def test_an_endpoint_that_nobody_knows(daemon: Daemon) -> None:
+def test_unknown_endpoint_is_an_error_and_sends_no_command(daemon: Daemon) -> None:
     found = ctl(daemon, "drain", "192.0.2.9", "--reason", "r")
     assert (found.returncode, found.stdout, daemon.shown.commands) == (1, "", [])
     assert found.stderr == (
@@ -210,7 +210,7 @@ def test_an_endpoint_that_nobody_knows(daemon: Daemon) -> None:
     )
 
 
-def test_a_name_is_no_endpoint_for_any_order(daemon: Daemon) -> None:
+def test_load_balancer_name_is_rejected_where_an_endpoint_is_expected(daemon: Daemon) -> None:
     daemon.shown.answer = CommandRefused("no endpoint is called www.example.org")
     for words in ("drain www.example.org --reason r", "clear www.example.org --wait"):
         found = ctl(daemon, *words.split())
@@ -218,7 +218,7 @@ def test_a_name_is_no_endpoint_for_any_order(daemon: Daemon) -> None:
         assert f"is a load balancer, but {words.split()[0]} takes an endpoint" in found.stderr
 
 
-def test_a_variable_that_is_not_set_is_no_endpoint() -> None:
+def test_empty_endpoint_argument_is_a_usage_error() -> None:
     found = ctl(None, "drain", "", "--reason", "r")
     assert (found.returncode, found.stdout) == (2, "")
     assert "drain requires ENDPOINT" in found.stderr
@@ -236,7 +236,7 @@ def test_resume_says_what_it_will_write(daemon: Daemon) -> None:
     assert shown.index("-192.0.2.2") < shown.index("done")
 
 
-def test_a_refusal_is_a_sentence_on_standard_error(daemon: Daemon) -> None:
+def test_refusal_is_printed_escaped_to_stderr(daemon: Daemon) -> None:
     daemon.shown.answer = CommandRefused("that is the last \x1b[2J living endpoint")
     found = ctl(daemon, "sync")
     assert (found.returncode, found.stdout) == (1, "")
@@ -245,14 +245,14 @@ def test_a_refusal_is_a_sentence_on_standard_error(daemon: Daemon) -> None:
     assert ctl(daemon, "--json", "sync").returncode == 1
 
 
-def test_without_a_leader(daemon: Daemon) -> None:
+def test_command_without_a_leader_exits_with_4(daemon: Daemon) -> None:
     daemon.shown.members = ClusterView("candidate", 1, None, ())
     found = ctl(daemon, "sync")
     assert (found.returncode, found.stdout) == (4, "")
     assert "no leader is known" in found.stderr
 
 
-def test_raft_answers_with_the_daemon_s_sentence(daemon: Daemon) -> None:
+def test_raft_command_on_a_singleton_prints_the_daemon_error(daemon: Daemon) -> None:
     found = ctl(daemon, "raft", "leader")
     assert (found.returncode, found.stdout) == (1, "")
     assert found.stderr == ("dnslbctl: leader: this instance is a singleton and has no members\n")
@@ -278,7 +278,9 @@ def test_raft_answers_with_the_daemon_s_sentence(daemon: Daemon) -> None:
         ("completion tcsh", 2, "unsupported shell 'tcsh'; expected one of bash, zsh, fish"),
     ],
 )
-def test_errors_without_a_daemon(words: str, code: int, said: str) -> None:
+def test_errors_without_a_daemon_have_a_message_and_exit_code(
+    words: str, code: int, said: str
+) -> None:
     found = ctl(None, *words.split())
     assert (found.returncode, found.stdout) == (code, "")
     assert said in found.stderr
@@ -294,13 +296,13 @@ def test_the_previous_index_may_be_left_out(words: str) -> None:
         check_words([command, *arguments], RAFTADMIN)
 
 
-def test_help_and_version() -> None:
+def test_help_and_version_work_without_a_daemon() -> None:
     assert ctl(None, "--help").stdout.startswith("usage: dnslbctl [options] COMMAND")
     assert ctl(None, "drain", "-h").stdout.startswith("usage: dnslbctl [options] drain")
     assert ctl(None, "--version").stdout.startswith("dnslbctl ")
 
 
-def test_what_needs_more_than_the_api_is_handed_to_dnslb(tmp_path: Path) -> None:
+def test_offline_commands_are_delegated_to_dnslb(tmp_path: Path) -> None:
     program = tmp_path / "dnslb"
     program.write_text('#!/bin/sh\necho "$@"\nexit 7\n')
     program.chmod(0o755)
@@ -319,7 +321,7 @@ def test_what_needs_more_than_the_api_is_handed_to_dnslb(tmp_path: Path) -> None
 # ------------------------------------------------------------------------ pipes and terminals
 
 
-def test_a_reader_that_has_seen_enough_is_no_error(daemon: Daemon) -> None:
+def test_pipe_closed_early_prints_no_error(daemon: Daemon) -> None:
     where = environ(DNSLB_SOCKET=str(daemon.path))
     program = f"{sys.executable} -m dnslbctl endpoints"
     found = subprocess.run(
@@ -348,7 +350,9 @@ def at_shell(daemon: Daemon | None, line: str) -> tuple[int, str]:
 
 
 @pytest.mark.parametrize("output", [">&-", ">/dev/full", "<&- >&-", ">&- 2>&-"])
-def test_a_check_answers_by_its_exit_code_alone(tmp_path: Path, output: str) -> None:
+def test_status_check_exit_code_does_not_depend_on_writable_output(
+    tmp_path: Path, output: str
+) -> None:
     line = f"{sys.executable} -m dnslbctl status --check {output}"
     with running(tmp_path / "s", picture()) as daemon:
         assert at_shell(daemon, line) == (0, "")
@@ -364,7 +368,7 @@ def test_a_check_answers_by_its_exit_code_alone(tmp_path: Path, output: str) -> 
         ("dnslb", "-c 'from dnslb.cli.main import cli; cli()' --version", 1),
     ],
 )
-def test_a_closed_output_is_no_error_and_a_full_one_is_a_sentence(
+def test_closed_stdout_is_ignored_and_full_stdout_is_an_error(
     daemon: Daemon, name: str, words: str, code: int
 ) -> None:
     assert at_shell(daemon, f"{sys.executable} {words} >&-") == (0, "")
@@ -421,7 +425,7 @@ class Screen:
         return self.process.wait(PATIENCE_S)
 
 
-def test_at_a_terminal_several_endpoints_are_asked_about(daemon: Daemon) -> None:
+def test_draining_several_endpoints_prompts_at_a_terminal(daemon: Daemon) -> None:
     for answer, code, commands in (("n\n", 1, 0), ("\n", 1, 0), ("y\n", 0, 1)):
         screen = Screen(daemon, "drain", "192.0.2.1", "--reason", "r")
         screen.wait_for("drain all of them? [y/N]")
@@ -431,13 +435,13 @@ def test_at_a_terminal_several_endpoints_are_asked_about(daemon: Daemon) -> None
     assert daemon.shown.commands[0][0].insist is False, "yes to the list is no --yes"
 
 
-def test_at_a_terminal_yes_answers_beforehand(daemon: Daemon) -> None:
+def test_yes_flag_skips_the_prompt_at_a_terminal(daemon: Daemon) -> None:
     screen = Screen(daemon, "--yes", "drain", "192.0.2.1", "--reason", "r")
     assert screen.finish() == 0
     assert len(daemon.shown.commands) == 1
 
 
-def test_colour_at_a_terminal(daemon: Daemon) -> None:
+def test_status_is_coloured_at_a_terminal(daemon: Daemon) -> None:
     screen = Screen(daemon, "status")
     assert screen.finish() == 0
     assert "\x1b[1;31m✗ CRITICAL\x1b[0m" in screen.text
@@ -453,7 +457,7 @@ def test_events_are_followed_until_the_daemon_stops(daemon: Daemon) -> None:
     assert screen.finish() == 1
 
 
-def test_events_are_followed_until_somebody_has_seen_enough(daemon: Daemon) -> None:
+def test_following_events_exits_with_130_on_sigint(daemon: Daemon) -> None:
     screen = Screen(daemon, "--json", "events", "-f")
     screen.wait_for('"message":"two"')
     screen.process.send_signal(signal.SIGINT)

@@ -40,7 +40,7 @@ def test_the_help_says_what_each_command_does(capsys: pytest.CaptureFixture[str]
 
 
 @pytest.mark.parametrize(("answer", "code", "sent"), [("n\n", 1, 0), ("y\n", 0, 1)])
-def test_what_a_removal_leaves_is_said_before_the_question(
+def test_effect_on_quorum_is_shown_before_the_removal_prompt(
     answer: str,
     code: int,
     sent: int,
@@ -65,7 +65,7 @@ def test_what_a_removal_leaves_is_said_before_the_question(
 @pytest.mark.parametrize(
     "words", [["--yes", "remove_server", "b"], ["remove_server", "b", "--yes"]]
 )
-def test_who_is_sure_is_not_asked(words: list[str], tmp_path: Path) -> None:
+def test_yes_flag_skips_the_removal_prompt(words: list[str], tmp_path: Path) -> None:
     reply = ClusterReply(("index: 9",), {"index": 9})
     with running(tmp_path / "s", STATUS, members=THREE, cluster_answer=reply) as daemon:
         assert main(["--socket", str(daemon.path), "raft", *words]) == 0

@@ -40,7 +40,9 @@ def answer(member: Member, **values: Any) -> None:
     member.shown.cluster_answer = ClusterReply(("for people",), values)
 
 
-def test_a_change_is_two_calls(plain: Member, tried: Tried) -> None:
+def test_membership_change_is_logged_as_two_calls_like_the_original(
+    plain: Member, tried: Tried
+) -> None:
     answer(plain, index=3)
     code, out, err = tried.raftadmin(plain.address, "add_voter", "b", "b:3648", "0")
     assert (code, out) == (0, "for people\n")
@@ -81,7 +83,7 @@ def test_a_change_is_two_calls(plain: Member, tried: Tried) -> None:
         ),
     ],
 )
-def test_responses(
+def test_responses_are_logged_in_the_original_format(
     plain: Member, tried: Tried, command: str, values: dict[str, Any], response: str
 ) -> None:
     answer(plain, **values)
@@ -91,7 +93,9 @@ def test_responses(
 
 
 @pytest.mark.parametrize("refusal", [CommandRefused("b does not lead."), NoLeader("none leads")])
-def test_a_refusal_is_a_response(plain: Member, tried: Tried, refusal: CommandRefused) -> None:
+def test_refusal_is_logged_in_the_response_error_field(
+    plain: Member, tried: Tried, refusal: CommandRefused
+) -> None:
     plain.shown.cluster_answer = refusal
     code, out, err = tried.raftadmin(plain.address, "remove_server", "b", "0")
     assert (code, out) == (0, "")
@@ -102,7 +106,7 @@ def test_a_refusal_is_a_response(plain: Member, tried: Tried, refusal: CommandRe
     assert logged(err).endswith(f"rpc error: {refusal}\n")
 
 
-def test_who_has_no_right_is_told_by_the_exit_code(tmp_path: Path, tried: Tried) -> None:
+def test_permission_denied_exits_with_1(tmp_path: Path, tried: Tried) -> None:
     pki = Pki(tmp_path / "pki")
     viewer = options(pki.issue(CertificateRequest("eve", "viewer")))
     files: TlsFiles = pki.member("fra-1")
@@ -117,7 +121,7 @@ def test_who_has_no_right_is_told_by_the_exit_code(tmp_path: Path, tried: Tried)
         assert tried.raftadmin(member.address, "leader")[0] == 1
 
 
-def test_options(plain: Member, tried: Tried) -> None:
+def test_leader_json_and_async_options_are_supported(plain: Member, tried: Tried) -> None:
     answer(plain, id="a", address="a:3648")
     multi = f"multi:///{plain.address}"
     for words in (
@@ -150,13 +154,15 @@ def test_options(plain: Member, tried: Tried) -> None:
         ("-ca x a:1 leader", 2, "--ca, --crt and --key must be given together"),
     ],
 )
-def test_wrong_words(words: str, code: int, said: str, tried: Tried) -> None:
+def test_invalid_arguments_give_an_error_and_exit_code(
+    words: str, code: int, said: str, tried: Tried
+) -> None:
     found, out, err = tried.raftadmin(*words.split())
     assert (found, out) == (code, "")
     assert logged(err).startswith(said)
 
 
-def test_spellings() -> None:
+def test_command_names_are_normalized_and_strings_quoted() -> None:
     for word in ("AddVoter", "add_voter", "add-voter", "addVoter", "add.voter"):
         assert to_snake(word) == "add_voter"
     assert quoted('a "b"\\\n\x01é') == '"a \\"b\\"\\\\\\n\\u0001é"'
@@ -173,7 +179,7 @@ raftadmin --leader multi:///$A,$B AddVoter nodeC $C 0 2>&1 | grep -c Invoking
 """
 
 
-def test_a_script_that_begins_before_the_member(tmp_path: Path) -> None:
+def test_script_started_before_the_member_waits_for_it(tmp_path: Path) -> None:
     """The commands in the Go program's README."""
     member = Member(tmp_path / "s", shown=Shown(picture()), port=free_port())
     answer(member, index=3)
@@ -194,7 +200,7 @@ def test_a_script_that_begins_before_the_member(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("redirection", "times"), [("2>/dev/null", 1), ("2>&1", 0), ("&>out; cat out", 0)]
 )
-def test_who_reads_both_outputs_reads_the_answer_once(
+def test_response_appears_once_when_stdout_and_stderr_are_merged(
     plain: Member, tmp_path: Path, redirection: str, times: int
 ) -> None:
     answer(plain, id="a", address="a:3648")
@@ -211,7 +217,7 @@ def test_who_reads_both_outputs_reads_the_answer_once(
     assert out.count('Response: address:  "a:3648"') == 1 - times
 
 
-def test_the_wait_has_the_end_that_is_given(tried: Tried) -> None:
+def test_waiting_for_a_member_ends_at_the_timeout(tried: Tried) -> None:
     nobody = f"127.0.0.1:{free_port()}"
     for words in ((nobody,), ("-leader", nobody)):
         code, _, err = tried.raftadmin("-timeout", "1", *words, "leader")

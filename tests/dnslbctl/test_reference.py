@@ -21,7 +21,7 @@ API = (REFERENCE / "control-api.md").read_text()
 
 
 @pytest.mark.parametrize("verb", cli.VERBS, ids=lambda verb: verb.name)
-def test_every_verb_is_explained_with_its_options(verb: cli.Verb) -> None:
+def test_every_command_is_documented_with_its_options(verb: cli.Verb) -> None:
     (row,) = [
         line
         for line in VERBS.splitlines()
@@ -70,7 +70,7 @@ def test_every_command_and_every_field_of_a_row_is_explained() -> None:
     assert ", ".join(messages.WATCH_ROW) in " ".join(API.split())
 
 
-def test_every_verb_that_a_message_advises_is_one() -> None:
+def test_every_command_suggested_in_a_message_exists() -> None:
     root = REFERENCE.parents[1]
     texts = [
         path.read_text() for name in ("dnslb", "dnslbctl") for path in (root / name).rglob("*.py")

@@ -54,7 +54,7 @@ def person(pki: Pki, role: Role, name: str = "") -> list[str]:
 # ------------------------------------------------------------------------------ with certificates
 
 
-def test_an_operator_looks_and_steers(member: Member, pki: Pki, tried: Tried) -> None:
+def test_operator_role_can_read_and_send_commands(member: Member, pki: Pki, tried: Tried) -> None:
     there = ["--address", member.address, *person(pki, "operator", "alice")]
     code, out, err = tried.ctl(*there, "--json", "status")
     assert (code, json.loads(out)["instance_id"], err) == (0, "here", "")
@@ -71,7 +71,7 @@ def test_an_operator_looks_and_steers(member: Member, pki: Pki, tried: Tried) ->
 
 
 @pytest.mark.parametrize(("role", "looks"), [("viewer", True), ("member", True), ("agent", False)])
-def test_the_others_do_less(
+def test_other_roles_have_read_only_or_no_access(
     member: Member, pki: Pki, tried: Tried, role: Role, looks: bool
 ) -> None:
     there = ["--address", member.address, *person(pki, role)]
@@ -87,7 +87,7 @@ def test_the_others_do_less(
     assert len(member.shown.cluster_commands) == int(looks)
 
 
-def test_certificates_that_the_member_refuses(
+def test_client_certificate_rejected_by_the_member_is_reported(
     member: Member, pki: Pki, tried: Tried, tmp_path: Path
 ) -> None:
     ours = pki.directory / "ca.crt"
@@ -106,7 +106,7 @@ def test_certificates_that_the_member_refuses(
     assert member.shown.commands == []
 
 
-def test_a_certificate_that_has_expired(tried: Tried, tmp_path: Path) -> None:
+def test_expired_client_or_server_certificate_is_reported(tried: Tried, tmp_path: Path) -> None:
     old = Pki(tmp_path / "old", began_days_ago=9)
     server = old.issue(CertificateRequest("fra-1", "member", ("127.0.0.1",)))
     expired = old.issue(CertificateRequest("bob", "operator", days=1))
@@ -120,7 +120,7 @@ def test_a_certificate_that_has_expired(tried: Tried, tmp_path: Path) -> None:
         assert err.endswith(f"at {two.address}: its certificate has expired\n")
 
 
-def test_members_that_dnslbctl_refuses(
+def test_untrusted_member_certificate_is_rejected(
     member: Member, pki: Pki, tried: Tried, tmp_path: Path
 ) -> None:
     foreign = Pki(tmp_path / "foreign")
@@ -144,7 +144,7 @@ def test_members_that_dnslbctl_refuses(
         assert other.shown.commands == []
 
 
-def test_an_end_that_was_not_announced_is_no_end(pki: Pki, tried: Tried) -> None:
+def test_tls_close_without_close_notify_is_a_dropped_connection(pki: Pki, tried: Tried) -> None:
     context = server_context(pki.member("cut-off"))
     answer = b"HTTP/1.1 200 OK\r\nDnslb-Version: 1\r\nDnslb-Time: 2026-01-01T00:00:00Z\r\n\r\n[]"
 
@@ -170,7 +170,7 @@ def test_an_end_that_was_not_announced_is_no_end(pki: Pki, tried: Tried) -> None
     assert f"the daemon at {address} dropped the connection" in err
 
 
-def test_a_file_at_fault_is_named(pki: Pki, tried: Tried, tmp_path: Path) -> None:
+def test_error_names_the_invalid_tls_file(pki: Pki, tried: Tried, tmp_path: Path) -> None:
     good = pki.issue(CertificateRequest("carol", "operator"))
     other = pki.issue(CertificateRequest("dave", "operator"))
     junk, locked = tmp_path / "junk", tmp_path / "locked"
@@ -199,7 +199,7 @@ def test_a_file_at_fault_is_named(pki: Pki, tried: Tried, tmp_path: Path) -> Non
         assert why in err
 
 
-def test_a_key_that_others_can_read_is_told_once(member: Member, pki: Pki, tried: Tried) -> None:
+def test_world_readable_key_gives_one_warning(member: Member, pki: Pki, tried: Tried) -> None:
     there = ["--address", member.address, *person(pki, "viewer", "erin")]
     key = pki.directory / "erin.key"
     key.chmod(0o644)
@@ -213,7 +213,9 @@ def test_a_key_that_others_can_read_is_told_once(member: Member, pki: Pki, tried
 # ------------------------------------------------------------------------------------ without TLS
 
 
-def test_without_tls_it_looks_and_steers_through_the_socket(plain: Member, tried: Tried) -> None:
+def test_without_tls_commands_are_redirected_to_the_control_socket(
+    plain: Member, tried: Tried
+) -> None:
     there = ["--address", plain.address]
     assert tried.ctl(*there, "status")[0] == 0
     assert tried.ctl(*there, "raft", "leader") == (0, 'id: "fra-1"\n', "")
@@ -224,7 +226,9 @@ def test_without_tls_it_looks_and_steers_through_the_socket(plain: Member, tried
     assert [command.name for command in plain.shown.cluster_commands] == ["leader", "add_voter"]
 
 
-def test_the_socket_s_mode_decides_then(plain: Member, tried: Tried) -> None:
+def test_without_tls_command_fails_if_the_control_socket_is_missing(
+    plain: Member, tried: Tried
+) -> None:
     plain.socket.unlink()
     code, err = tried.refused("--address", plain.address, "sync")
     assert code == 3
@@ -232,14 +236,18 @@ def test_the_socket_s_mode_decides_then(plain: Member, tried: Tried) -> None:
     assert plain.shown.commands == []
 
 
-def test_tls_to_a_member_without(plain: Member, pki: Pki, tried: Tried) -> None:
+def test_tls_to_a_plaintext_member_suggests_trying_without_tls(
+    plain: Member, pki: Pki, tried: Tried
+) -> None:
     there = ["--address", plain.address, *person(pki, "operator", "alice")]
     code, err = tried.refused(*there, "sync")
     assert code == 3
     assert "it closed the connection; see its log, or try without TLS" in err
 
 
-def test_no_tls_to_a_member_with(member: Member, tried: Tried) -> None:
+def test_plaintext_to_a_tls_member_suggests_the_certificate_flags(
+    member: Member, tried: Tried
+) -> None:
     code, err = tried.refused("--address", member.address, "status")
     assert code == 3
     assert "if it uses TLS (--raft-ca), pass --ca, --crt and --key" in err
@@ -266,13 +274,13 @@ def test_no_tls_to_a_member_with(member: Member, tried: Tried) -> None:
         ("raft --ca a leader", "--ca requires --address or --leader"),
     ],
 )
-def test_wrong_words_are_usage(words: str, said: str, tried: Tried) -> None:
+def test_invalid_connection_options_are_usage_errors(words: str, said: str, tried: Tried) -> None:
     code, err = tried.refused(*words.split())
     assert code == 2
     assert said in err
 
 
-def test_addresses() -> None:
+def test_addresses_and_member_lists_are_parsed() -> None:
     assert split_address("[2001:db8::1]:3648") == ("2001:db8::1", 3648)
     assert split_address("m1.STRAẞE.example:1") == ("m1.xn--strae-oqa.example", 1)
     assert split_members("multi:///a:1,b:2,a:1") == ["a:1", "b:2"]
@@ -280,7 +288,7 @@ def test_addresses() -> None:
         split_members("multi:///a:1,b")
 
 
-def test_what_cannot_be_taken_back_wants_a_yes(plain: Member, tried: Tried) -> None:
+def test_destructive_commands_require_yes_without_a_terminal(plain: Member, tried: Tried) -> None:
     for words in (["remove_server", "b", "0"], ["demote_voter", "b", "0"], ["shutdown"]):
         code, err = tried.refused("--address", plain.address, "raft", *words)
         assert (code, err) == (

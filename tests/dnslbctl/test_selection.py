@@ -61,11 +61,13 @@ def numbers(found: Any) -> str:
         (["down"], ["fra"], ""),
     ],
 )
-def test_chosen(states: list[str], sites: list[str], expected: str) -> None:
+def test_endpoints_are_filtered_by_state_and_site(
+    states: list[str], sites: list[str], expected: str
+) -> None:
     assert numbers(chosen(endpoints(), states, sites)) == expected
 
 
-def test_a_site_that_is_nowhere() -> None:
+def test_unknown_site_error_lists_the_known_sites() -> None:
     with pytest.raises(Refused, match="no endpoints at site 'frq'; the sites are fra, ham"):
         chosen(endpoints(), [], ["frq"])
     with pytest.raises(Refused, match="no endpoint has a site"):
@@ -83,11 +85,11 @@ def test_a_site_that_is_nowhere() -> None:
         (["site", "state"], "412365"),
     ],
 )
-def test_ordered(keys: list[str], expected: str) -> None:
+def test_endpoints_are_sorted_by_the_given_keys(keys: list[str], expected: str) -> None:
     assert numbers(ordered(endpoints(), keys)) == expected
 
 
-def test_what_is_dead_and_still_in_dns_comes_first() -> None:
+def test_down_endpoints_still_in_dns_sort_first() -> None:
     rows = (ep("tcp://192.0.2.1:80", "down"), ep("tcp://192.0.2.2:80", "down", published=True))
     found = json.loads(b"".join(endpoint_pieces(picture(lb("a.org", *rows)), NOW)))
     assert numbers(ordered(found, ["state"])) == "21"
@@ -116,7 +118,7 @@ NAMES = ["www.example.org", "api.example.org", "www.example.net", "*.example.org
         ("ftp", None),
     ],
 )
-def test_a_part_of_a_name_means_the_only_one_that_has_it(text: str, name: str | None) -> None:
+def test_unique_substring_resolves_to_the_full_name(text: str, name: str | None) -> None:
     assert name_meant(text, [*NAMES, *NAMES]) == name
 
 
@@ -125,7 +127,7 @@ def test_a_name_at_several_providers_is_one_name() -> None:
     assert [name_meant(text, names) for text in ("www", "inside")] == ["www.example.org", names[0]]
 
 
-def test_a_part_of_several_names_lists_them() -> None:
+def test_ambiguous_substring_error_lists_the_matches() -> None:
     with pytest.raises(Refused) as refused:
         name_meant("www", NAMES)
     assert str(refused.value) == (
@@ -142,5 +144,5 @@ def test_a_part_of_several_names_lists_them() -> None:
         *[(t, False) for t in ("www", "www.example.org", "1.example.org", "www.example.org.")],
     ],
 )
-def test_what_is_an_endpoint_and_what_a_name(text: str, is_one: bool) -> None:
+def test_argument_is_classified_as_endpoint_or_name(text: str, is_one: bool) -> None:
     assert is_endpoint(text) is is_one

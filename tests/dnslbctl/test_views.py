@@ -42,7 +42,9 @@ def _daemon(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         ("endpoints --sort state", ["NAME", "192.0.2.2", "192.0.2.1:443", "192.0.2.1:80"]),
     ],
 )
-def test_in_this_order(line: str, shown: list[str], capsys: pytest.CaptureFixture[str]) -> None:
+def test_output_shows_the_selected_items_in_order(
+    line: str, shown: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(line.split()) == 0
     text = capsys.readouterr().out
     places = [text.find(words) for words in shown]
@@ -50,14 +52,14 @@ def test_in_this_order(line: str, shown: list[str], capsys: pytest.CaptureFixtur
     assert places == sorted(places), text
 
 
-def test_a_window_has_the_beginning_of_the_page() -> None:
+def test_top_renders_only_the_first_rows_and_keeps_the_page_length() -> None:
     view = endpoints(Session(Call("endpoints", [], {"--sort": "state"})))
     page, seen = [*view.page()], [*view.top(2)]
     assert seen == [*page[:3], "", ""], "a heading and two endpoints"
     assert len(seen) == len(page)
 
 
-def test_an_address_has_endpoints_in_json(capsys: pytest.CaptureFixture[str]) -> None:
+def test_why_for_an_address_lists_its_endpoints_in_json(capsys: pytest.CaptureFixture[str]) -> None:
     for address, count in (("192.0.2.1", 2), ("192.0.2.3", 1)):
         assert main(["--json", "why", address]) == 0
         assert len(json.loads(capsys.readouterr().out)) == count
@@ -90,7 +92,9 @@ def test_an_address_has_endpoints_in_json(capsys: pytest.CaptureFixture[str]) ->
         ("endpoints --site fra", 1, "no endpoint has a site"),
     ],
 )
-def test_mistakes(line: str, code: int, said: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_selection_gives_an_error_and_exit_code(
+    line: str, code: int, said: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(line.split()) == code
     answer = capsys.readouterr()
     assert answer.out == ""

@@ -79,7 +79,7 @@ def test_a_change_is_printed_below_its_time(
     assert [page.count("✓ up") for page in pages] == [0, 1, 0], "an age alone is no change"
 
 
-def test_a_minute_that_passes_is_no_change() -> None:
+def test_advancing_history_alone_is_not_a_change() -> None:
     before, after = ({"state": "up", "history": text} for text in ("?99", "999"))
     assert watch_mode.without_ages([before]) == watch_mode.without_ages([after])
     decided: list[dict[str, object]] = [{"history": [{"rule": rule}]} for rule in ("a", "b")]
@@ -131,7 +131,7 @@ def test_events_go_on_after_a_restart(
 @pytest.mark.parametrize(
     ("words", "code"), [("endpoints", 3), ("why x --at 5m", 2), ("availability --csv", 2)]
 )
-def test_what_cannot_begin_ends_at_once(stage: Stage, words: str, code: int) -> None:
+def test_error_on_the_first_request_exits_immediately(stage: Stage, words: str, code: int) -> None:
     assert stage.run(*words.split(), "--watch", then=[]) == code
 
 

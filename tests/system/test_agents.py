@@ -76,7 +76,7 @@ def test_agents_vote_and_the_majority_moves_dns(fleet: Fleet) -> None:
     stage.wait_answer("1")
 
 
-def test_an_agent_under_another_name_is_refused_and_told_so(fleet: Fleet) -> None:
+def test_agent_with_a_mismatched_certificate_is_refused_and_logs_it(fleet: Fleet) -> None:
     stage = fleet.stage
     stage.start()
     fleet.start_agent("ams", certificate_of="waw")

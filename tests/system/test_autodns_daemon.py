@@ -83,7 +83,7 @@ def scene(tmp_path: Path) -> Iterator[Scene]:
     made.close()
 
 
-def test_a_death_is_one_patch_and_three_calls(scene: Scene) -> None:
+def test_failover_takes_one_patch_and_three_calls(scene: Scene) -> None:
     foreign = scene.autodns.foreign()
     scene.leave_cleanly()
     scene.stage.start()
@@ -110,7 +110,7 @@ def test_a_death_is_one_patch_and_three_calls(scene: Scene) -> None:
     scene.check_pace()
 
 
-def test_with_bulk_an_address_that_zones_share_leaves_them_in_one_call(scene: Scene) -> None:
+def test_address_shared_by_zones_is_withdrawn_in_one_bulk_call(scene: Scene) -> None:
     zones = ["example.org", "example.com", "example.net"]
     config = scene.stage.config
     top, lb = config.read_text().split('[lb."www.example.org"]')
@@ -157,7 +157,9 @@ LONG = [
 
 
 @pytest.mark.parametrize("storms", [SHORT, pytest.param(LONG, marks=pytest.mark.long)])
-def test_storms_end_in_the_right_zone(scene: Scene, storms: list[list[Fault]]) -> None:
+def test_zone_converges_despite_repeated_api_faults(
+    scene: Scene, storms: list[list[Fault]]
+) -> None:
     foreign = scene.autodns.foreign()
     scene.leave_cleanly()
     scene.stage.start()
@@ -188,7 +190,7 @@ def test_restarts_in_a_loop_stay_within_the_budget(scene: Scene) -> None:
     scene.check_pace()
 
 
-def test_a_lost_password_stops_all_calls_until_a_reload_and_is_shown_nowhere(
+def test_rejected_password_suspends_calls_until_reload_and_is_never_shown(
     scene: Scene,
 ) -> None:
     stage, api = scene.stage, scene.api

@@ -79,7 +79,7 @@ def scene(tmp_path: Path, named: StartNamed) -> Iterator[Scene]:
     made.close()
 
 
-def test_a_newcomer_publishes_and_a_death_changes_the_answer(scene: Scene) -> None:
+def test_new_instance_publishes_and_withdraws_a_failed_endpoint(scene: Scene) -> None:
     foreign = scene.ground.foreign()
     scene.stage.start()
     scene.wait_answer("1", "2")
@@ -95,7 +95,7 @@ def test_a_newcomer_publishes_and_a_death_changes_the_answer(scene: Scene) -> No
     assert scene.ground.foreign() == foreign
 
 
-def test_named_may_restart_at_any_time(scene: Scene) -> None:
+def test_failover_during_named_outage_is_applied_after_its_restart(scene: Scene) -> None:
     scene.stage.start()
     scene.wait_answer("1", "2")
     scene.named.stop()
@@ -105,7 +105,7 @@ def test_named_may_restart_at_any_time(scene: Scene) -> None:
     scene.wait_answer("2")
 
 
-def test_the_secret_is_shown_to_nobody(scene: Scene) -> None:
+def test_tsig_secret_never_appears_in_any_output(scene: Scene) -> None:
     stage = scene.stage
     stage.start("-debug")
     scene.wait_answer("1", "2")

@@ -71,7 +71,7 @@ def check(ground: Ground, tmp_path: Path, capsys: Captured) -> Check:
     return Check(ground, tmp_path, capsys)
 
 
-def test_a_sound_one_is_looked_at_and_left_alone(check: Check) -> None:
+def test_healthy_provider_passes_and_is_not_modified(check: Check) -> None:
     ground = check.ground
     ground.set_values(WWW, "192.0.2.1", "192.0.2.2")
     ground.set_marker(OURS)
@@ -87,7 +87,7 @@ def test_a_sound_one_is_looked_at_and_left_alone(check: Check) -> None:
     assert ground.version() == before
 
 
-def test_what_is_wrong_is_told_all_at_once(
+def test_all_problems_are_reported_at_once(
     ground: Ground, tmp_path: Path, capsys: Captured
 ) -> None:
     check = Check(ground, tmp_path, capsys, f"ftp.{ZONE}", "www.example.com", "a.example.net")
@@ -102,7 +102,7 @@ def test_what_is_wrong_is_told_all_at_once(
     assert ground.version() == before
 
 
-def test_wrong_credentials_and_nobody_there(
+def test_wrong_credentials_and_unreachable_server_are_errors(
     check: Check, capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if isinstance(check.ground, AutoDnsGround):
@@ -131,7 +131,7 @@ def test_a_policy_that_would_refuse_is_seen_without_writing(
     assert ground.version() == before
 
 
-def test_a_policy_without_the_marker_is_seen(
+def test_policy_without_a_marker_grant_is_an_error(
     named: StartNamed, tmp_path: Path, capsys: Captured
 ) -> None:
     policy = 'update-policy { grant "admin-key." zonesub ANY; grant "dnslb-key." zonesub A AAAA; };'
@@ -141,7 +141,7 @@ def test_a_policy_without_the_marker_is_seen(
     assert check.errors("-bind-ownership=off") == []
 
 
-def test_without_names_the_provider_is_asked_all_the_same(
+def test_provider_is_checked_even_without_load_balancers(
     ground: Ground, tmp_path: Path, capsys: Captured, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     check = Check(ground, tmp_path, capsys)
@@ -153,7 +153,7 @@ def test_without_names_the_provider_is_asked_all_the_same(
     assert len(check.errors(*wrong)) == 1
 
 
-def test_a_clock_that_is_wrong_is_seen(check: Check) -> None:
+def test_clock_skew_gives_a_warning(check: Check) -> None:
     if not isinstance(check.ground, AutoDnsGround):
         return
     check.ground.api.clock_ahead_s = -90.0
@@ -204,7 +204,7 @@ def test_a_canary_is_written_measured_and_removed(check: Check, held: str | None
         ("a..b", "is no DNS name"),
     ],
 )
-def test_a_name_that_somebody_may_need_is_refused(check: Check, name: str, told: str) -> None:
+def test_canary_name_that_may_be_in_use_is_refused(check: Check, name: str, told: str) -> None:
     before = check.ground.version()
     code, _ = check.text("--canary", name)
     assert code == 1
@@ -212,7 +212,7 @@ def test_a_name_that_somebody_may_need_is_refused(check: Check, name: str, told:
     assert check.ground.version() == before
 
 
-def test_what_a_killed_canary_left_is_named(check: Check) -> None:
+def test_leftover_of_a_killed_canary_is_reported(check: Check) -> None:
     check.ground.set_values(CANARY, "192.0.2.1")
     code, _ = check.text("--canary", CANARY)
     assert code == 1
@@ -260,7 +260,7 @@ def test_an_interrupted_canary_is_removed(
     assert check.ground.foreign() == foreign
 
 
-def test_a_ttl_that_is_refused_is_told_and_another_one_tried(
+def test_refused_canary_ttl_is_reported_and_a_higher_one_is_tried(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write = Canary._write
@@ -307,7 +307,9 @@ def test_a_canary_that_takes_too_long_is_removed(
     assert check.ground.markers() == []
 
 
-def test_what_cannot_be_removed_is_named(check: Check, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_canary_cleanup_reports_the_leftover_records(
+    check: Check, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def fails(canary: Canary) -> float:
         raise ProviderTemporary("the disk is full")
 
@@ -323,7 +325,7 @@ def test_what_cannot_be_removed_is_named(check: Check, monkeypatch: pytest.Monke
     assert check.ground.values(CANARY) == {"192.0.2.1"}
 
 
-def test_an_address_that_somebody_else_put_there_stays(
+def test_canary_cleanup_keeps_an_address_written_by_another_writer(
     check: Check, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def meddle(canary: Canary) -> None:
@@ -350,9 +352,7 @@ def test_an_instance_that_takes_the_zone_meanwhile_keeps_it(
     assert check.ground.values(CANARY) == set()
 
 
-def test_a_fence_that_does_not_hold_is_an_error(
-    check: Check, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_ineffective_fencing_is_an_error(check: Check, monkeypatch: pytest.MonkeyPatch) -> None:
     """As if the provider compared nothing: the strange token is let through as ours."""
     monkeypatch.setattr(FencingToken, "_replace", lambda token, **changed: token)
     code, shown = check.json("--canary", CANARY)
@@ -361,7 +361,7 @@ def test_a_fence_that_does_not_hold_is_an_error(
     assert check.ground.markers() == []
 
 
-def test_a_canary_in_zone_files(tmp_path: Path, capsys: Captured) -> None:
+def test_canary_works_with_zone_files_and_is_cleaned_up(tmp_path: Path, capsys: Captured) -> None:
     zone = tmp_path / f"{ZONE}.zone"
     zone.write_text(stage.ZONE)
     config = tmp_path / "dnslb.toml"

@@ -49,7 +49,7 @@ def test_refusing_and_hanging_endpoints_leave_and_return(stage: Stage) -> None:
     assert stage.stop() == 0
 
 
-def test_the_last_living_endpoints_stay_when_all_die(stage: Stage) -> None:
+def test_addresses_stay_published_when_all_endpoints_fail(stage: Stage) -> None:
     stage.start()
     stage.wait_answer("1", "2")
     for endpoint in stage.endpoints:
@@ -62,7 +62,7 @@ def test_the_last_living_endpoints_stay_when_all_die(stage: Stage) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
-def test_a_restart_loses_nothing(stage: Stage, number: int) -> None:
+def test_overrides_survive_a_restart(stage: Stage, number: int) -> None:
     stage.start()
     stage.wait_answer("1", "2")
     drained = stage.ctl("drain", "192.0.2.2", "--reason", "new disk")
@@ -81,7 +81,7 @@ def test_a_restart_loses_nothing(stage: Stage, number: int) -> None:
     stage.wait_answer("1", "2")
 
 
-def test_a_deployment_stops_a_server_only_when_nobody_is_sent_there(stage: Stage) -> None:
+def test_drain_wait_returns_only_after_withdrawal_and_ttl_expiry(stage: Stage) -> None:
     stage.options["ttl"] = 1
     stage.configure()
     stage.start()
@@ -114,7 +114,7 @@ def test_healthy_endpoints_never_vanish_over_restarts(stage: Stage) -> None:
             time.sleep(0.01)
 
 
-def test_a_reload_takes_a_good_file_and_keeps_the_old_one_for_a_bad_one(stage: Stage) -> None:
+def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(stage: Stage) -> None:
     stage.start()
     stage.wait_answer("1", "2")
     assert stage.process is not None
