@@ -66,7 +66,7 @@ def test_without_verification_ttl_counts_from_the_write() -> None:
     assert seen.endswith("a longer --timeout")
 
 
-def test_address_withdrawn_long_ago_needs_no_further_wait() -> None:
+def test_withdrawal_missing_from_history_waits_one_ttl_from_history_start() -> None:
     assert until(drained()) == BEGAN + 300
     others = [replace(SEEN, before=(B,), applied_wall=WALL - 9, published_wall=WALL - 9)] * DONE_MAX
     assert until(drained(*others)) == WALL - 9 + 300, "what was before that is forgotten"
