@@ -92,7 +92,7 @@ def add(
             )
     if more and not before.voting:
         raise DnslbError(
-            "this cluster's members do not accept reports from agents; see docs/getting-started.md "
+            "this cluster's members do not accept reports from agents; see docs/guides/agents.md "
             "to enable that"
         )
     hosts = replace(

@@ -123,7 +123,7 @@ class KubernetesCoordinator(Coordinator):
                 "this replica is its only agent: it treats endpoints that it cannot reach as "
                 "down, whatever other replicas see",
                 "give all replicas the same reports: use --etcd, or agents that post to each "
-                "replica (docs/kubernetes.md)",
+                "replica (docs/install/kubernetes.md)",
             )
 
     async def leave(self, *, clean: bool) -> None:
