@@ -92,7 +92,7 @@ rows.Rows.now = fail"""
     assert terminal.finish() == 1
     assert is_restored(terminal.output)
     after = terminal.output[terminal.output.rfind(LEAVES) :]
-    assert b"the console failed (ValueError)" in after
+    assert b"the console crashed (ValueError)" in after
     assert b"dnslbctl status" in after
     assert b", in fail" in after, "it says where"
     assert b"swordfish-" not in terminal.output
