@@ -132,7 +132,7 @@ LIBERTIES = {
 }
 
 
-def test_a_breach_breaks_its_contract_and_a_liberty_none(tmp_path: Path) -> None:
+def test_forbidden_imports_break_their_contract_and_allowed_ones_do_not(tmp_path: Path) -> None:
     """A house has one breach of each contract, so that a few houses do for all."""
     files: dict[str, dict[str, str]] = {"liberties": LIBERTIES}
     expected: dict[str, set[str]] = {"liberties": set()}
@@ -256,7 +256,7 @@ def needless_to_the_command_line(modules: Iterable[str]) -> Iterator[str]:
     )
 
 
-def test_the_verbs_load_the_standard_library_and_the_api_only() -> None:
+def test_commands_load_only_the_standard_library_and_the_api() -> None:
     modules = ["cli", "commands", "output", "client"]
     loaded = modules_loaded_by("-c", f"from dnslbctl import {', '.join(modules)}")
     assert {f"dnslbctl.{module}" for module in modules} <= loaded
@@ -317,7 +317,7 @@ def test_the_daemon_loads_no_election_or_provider_that_was_not_asked_for() -> No
     assert_none(module for module in loaded if _package(module) in heavy)
 
 
-def test_only_who_connects_to_kubernetes_loads_its_package() -> None:
+def test_kubernetes_package_is_not_imported_until_connecting() -> None:
     """It takes a fifth of a second, so even a daemon of this mode imports it in a thread."""
     electors = ("singleton", "raft.elector", "kubernetes.client")
     imports = "; ".join(f"import dnslb.election.{elector}" for elector in electors)
@@ -330,7 +330,7 @@ def test_only_who_connects_to_kubernetes_loads_its_package() -> None:
     assert_none(module for module in loaded if _package(module) in foreign)
 
 
-def test_who_stands_for_a_lease_loads_nothing_of_raft() -> None:
+def test_kubernetes_election_imports_no_raft_modules() -> None:
     loaded = modules_loaded_by(
         "-c", "import dnslb.daemon.coordinators.kubernetes, dnslb.daemon.instance"
     )
@@ -374,18 +374,18 @@ def test_every_file_is_tidy() -> None:
     assert_none(offence for source in tidy.sources() for offence in offences(source))
 
 
-def test_the_two_packages_hold_a_version_and_nothing_else() -> None:
+def test_top_level_init_files_contain_only_the_same_version() -> None:
     inits = list(tidy.sources(*(f"{package}/__init__.py" for package in PACKAGES)))
     assert len(inits) == len(PACKAGES)
     assert_none(offence for source in inits for offence in tidy.more_than_a_version(source))
     assert len({source.text for source in inits}) == 1, "the two versions differ"
 
 
-def test_files_are_named_by_nouns_of_the_field() -> None:
+def test_no_file_has_a_vague_name() -> None:
     assert_none(path for path in tidy.project_files() if tidy.vague_name(path))
 
 
-def test_nothing_else_lies_at_the_top() -> None:
+def test_repository_root_has_only_the_expected_entries() -> None:
     expected = {"pyproject.toml", "dnslb", "dnslbctl", "tests", "docs", "LICENSE", "README.md"}
     tops = {path.partition("/")[0] for path in tidy.project_files(tracked_only=True)}
     assert_none(top for top in tops - expected if not top.startswith("."))

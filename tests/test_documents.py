@@ -26,7 +26,7 @@ def ids(path: Path) -> str:
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=ids)
-def test_links_lead_somewhere(document: Path) -> None:
+def test_link_targets_exist(document: Path) -> None:
     links = LINK.findall(document.read_text())
     assert [link for link in links if not (document.parent / link).exists()] == []
 
@@ -49,7 +49,7 @@ def test_links_lead_to_headings_that_exist(document: Path) -> None:
 
 
 @pytest.mark.parametrize("document", DOCUMENTS, ids=ids)
-def test_what_is_named_exists(document: Path) -> None:
+def test_referenced_paths_tests_and_metrics_exist(document: Path) -> None:
     known = (ROOT / "docs/reference/metrics.md").read_text()
     words = CODE.findall(document.read_text())
     paths = [word for word in words if re.fullmatch(r"tests/[\w/.*]+", word)]
@@ -74,7 +74,7 @@ def is_test(name: str) -> bool:
     return any(f"def {name}(" in text for text in TESTS.values())
 
 
-def test_each_scenario_of_the_dangerous_cases_is_played() -> None:
+def test_every_scenario_named_in_dangerous_cases_exists() -> None:
     text = (ROOT / "docs/internals/dangerous-cases.md").read_text()
     lists = re.findall(r"scenarios? ((?:`[a-z-]+\*?`(?:, )?)+)", text)
     named = [scenario for found in lists for scenario in CODE.findall(found)]

@@ -31,7 +31,7 @@ def answer(octets: Sequence[int], rcode: int = dns.rcode.NOERROR, flags: int = 0
     return message.to_wire()
 
 
-def test_answers_are_read() -> None:
+def test_dns_responses_are_parsed_into_address_sets() -> None:
     assert read_answer(answer([7, 1, 60]), QUERY) == {1, 7, 60}
     assert read_answer(answer([], dns.rcode.NXDOMAIN), QUERY) == set()
     assert read_answer(answer([], dns.rcode.SERVFAIL), QUERY) is None
@@ -39,7 +39,7 @@ def test_answers_are_read() -> None:
         read_answer(answer([1], flags=dns.flags.TC), QUERY)
 
 
-def test_the_time_until_answers_follow() -> None:
+def test_observer_measures_failover_and_recovery_time() -> None:
     observer = Observer()
     observer.see(frozenset({1, 2, 3}), 0.0)
     observer.begin()
@@ -69,7 +69,7 @@ def test_wrong_answers_are_counted() -> None:
     assert (observer.counts.healthy_missing, observer.counts.dead_again) == (1, 1)
 
 
-def test_a_death_that_nobody_noticed_is_no_return() -> None:
+def test_undetected_failure_is_not_counted_as_a_recovery() -> None:
     observer = Observer()
     observer.see(frozenset({1, 2}), 0.0)
     observer.begin()
@@ -79,7 +79,7 @@ def test_a_death_that_nobody_noticed_is_no_return() -> None:
     assert (observer.left_s, observer.returned_s, observer.is_waiting) == ([], [], False)
 
 
-def test_the_page_has_the_table_that_the_command_prints() -> None:
+def test_performance_page_has_every_row_of_the_benchmark_table() -> None:
     figures = Figures(deaths=1, restart=[(0.0, 0.0, 0.0)], cores=[0.1], resident_mb=[80])
     for kind in (KILLED, CLOSED, SILENT):
         figures.left_s[kind].append(0.5)
@@ -91,7 +91,7 @@ def test_the_page_has_the_table_that_the_command_prints() -> None:
 
 
 @pytest.mark.long
-def test_the_command_measures_what_is_installed() -> None:
+def test_benchmark_measures_the_installed_programs() -> None:
     command = [sys.executable, ROOT / "tests/bench/peers", "--rounds=2", "--interval=1", "--json"]
     done = subprocess.run(command, stdout=subprocess.PIPE, check=True, timeout=250)
     (interval,) = json.loads(done.stdout)["intervals"]

@@ -105,7 +105,7 @@ def test_an_option_that_pytest_does_not_know_is_refused_before_anything_is_insta
     assert machine.calls.read_text() == ""
 
 
-def test_packages_that_are_there_are_not_upgraded(machine: Machine) -> None:
+def test_installed_packages_are_not_upgraded(machine: Machine) -> None:
     machine.upgrades.write_text(SIMULATED)
     done = machine.run("tests/test_run.py")
     assert done.returncode != 0

@@ -59,7 +59,7 @@ def run_pytest(
     return done.returncode, done.stdout + done.stderr
 
 
-def test_a_skip_fails_where_everything_must_be_real(tests: Path) -> None:
+def test_skip_fails_the_run_when_require_real_is_set(tests: Path) -> None:
     """And allowances that nobody needs are named."""
     (tests / "test_some.py").write_text(SKIPPING)
     (tests / "test_whole.py").write_text(SKIPPED_WHOLE)
@@ -73,13 +73,13 @@ def test_a_skip_fails_where_everything_must_be_real(tests: Path) -> None:
     assert "*::test_gone: no test of this run has that name" in output
 
 
-def test_a_skip_passes_elsewhere(tests: Path) -> None:
+def test_skip_passes_when_require_real_is_unset(tests: Path) -> None:
     (tests / "test_some.py").write_text(SKIPPING)
     code, output = run_pytest(tests, "", require_real=False)
     assert code == pytest.ExitCode.OK, output
 
 
-def test_an_allowed_skip_passes_and_so_does_an_idle_allowance(tests: Path) -> None:
+def test_allowed_skip_and_unused_allowance_do_not_fail_the_run(tests: Path) -> None:
     (tests / "test_some.py").write_text(SKIPPING)
     allowed = "tests/test_some.py::test_skips[*]  # needs a name server\n*::test_gone  # gone\n"
     code, output = run_pytest(tests, allowed)
@@ -95,7 +95,7 @@ def test_an_allowance_without_a_reason_stops_the_run(tests: Path) -> None:
     assert "line 1: wanted 'nodeid-pattern  # reason'" in output
 
 
-def test_only_the_star_is_special() -> None:
+def test_star_is_the_only_wildcard_in_patterns() -> None:
     (allowance,) = parse_allowances("# a remark\n\ntests/test_a.py::test_b[*]  # why\n")
     assert allowance == Allowance("tests/test_a.py::test_b[*]", "why")
     assert allowance.covers("tests/test_a.py::test_b[x-1]")
@@ -104,10 +104,10 @@ def test_only_the_star_is_special() -> None:
 
 
 @pytest.mark.parametrize("line", ["a::b", "a::b  #", "  # only a reason", "a::b#glued"])
-def test_malformed_lines(line: str) -> None:
+def test_malformed_allowance_lines_are_rejected(line: str) -> None:
     with pytest.raises(MalformedAllowance):
         parse_allowances(line)
 
 
-def test_the_list_of_this_project_reads() -> None:
+def test_allowed_skips_file_is_valid() -> None:
     parse_allowances(LEDGER.with_name("allowed-skips").read_text())

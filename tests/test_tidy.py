@@ -35,7 +35,7 @@ def clock(text: str, *allowed: str) -> list[str]:
         ),
     ],
 )
-def test_reading_a_clock_is_seen(text: str, name: str) -> None:
+def test_direct_clock_reads_are_flagged(text: str, name: str) -> None:
     assert any(offence.endswith(f": {name}") for offence in clock(text))
 
 
@@ -49,16 +49,16 @@ def test_reading_a_clock_is_seen(text: str, name: str) -> None:
         "def f(time):\n    return time.time()",
     ],
 )
-def test_what_reads_no_clock_is_left_alone(text: str) -> None:
+def test_code_without_clock_reads_is_not_flagged(text: str) -> None:
     assert clock(text) == []
 
 
-def test_an_allowed_clock_is_left_alone() -> None:
+def test_allowed_clock_is_not_flagged() -> None:
     text = "import time\nat = time.monotonic()\nnow = time.time()"
     assert clock(text, "time.monotonic") == ["some.py:3: time.time"]
 
 
-def test_headers() -> None:
+def test_missing_module_docstring_is_flagged() -> None:
     assert list(tidy.missing_header(Source("dnslb/a.py", "x = 1")))
     assert list(tidy.missing_header(Source("dnslb/model/__init__.py", "x = 1")))
     assert not list(tidy.missing_header(Source("dnslb/a.py", '"""What it is."""')))
@@ -66,13 +66,13 @@ def test_headers() -> None:
     assert not list(tidy.missing_header(Source("dnslb/__init__.py", "x = 1")))
 
 
-def test_a_version_and_nothing_else() -> None:
+def test_init_file_with_more_than_a_version_is_flagged() -> None:
     assert not list(tidy.more_than_a_version(Source("a.py", '__version__ = "1"\n')))
     assert list(tidy.more_than_a_version(Source("a.py", '__version__ = "1"\nimport os')))
     assert list(tidy.more_than_a_version(Source("a.py", "")))
 
 
-def test_sizes() -> None:
+def test_long_functions_and_lines_are_flagged() -> None:
     function = "async def f():\n" + "    x = 1\n" * 69
     assert not list(tidy.long_function(Source("a.py", function)))
     assert list(tidy.long_function(Source("a.py", function + "    x = 1\n"))) == [
@@ -82,7 +82,7 @@ def test_sizes() -> None:
     assert not list(tidy.long_line(Source("a.py", "#" * 100)))
 
 
-def test_postponed_work() -> None:
+def test_postponed_work_markers_and_stubs_are_flagged() -> None:
     assert list(tidy.postponed_work(Source("a.py", f"x = 1  # {OFFENCE}: later"))) == [
         f"a.py:1: {OFFENCE}"
     ]
@@ -91,7 +91,7 @@ def test_postponed_work() -> None:
 
 
 @pytest.mark.parametrize("above", ["/home", "/root", "/work", "/Users"])
-def test_paths_of_a_build_machine(above: str) -> None:
+def test_build_machine_paths_are_flagged(above: str) -> None:
     assert list(tidy.build_path(Source("a.py", f"here = '{above}/me/dnslb'")))
     assert not list(tidy.build_path(Source("a.py", f"url = 'http://192.0.2.1{above}/me'")))
 
@@ -108,5 +108,5 @@ def test_paths_of_a_build_machine(above: str) -> None:
         ("docs/internals/0007-utilisation.md", False),
     ],
 )
-def test_vague_names(path: str, vague: bool) -> None:
+def test_vague_file_names_are_flagged(path: str, vague: bool) -> None:
     assert tidy.vague_name(path) is vague

@@ -55,7 +55,7 @@ def run_pytest(directory: Path, *options: str) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
-def test_the_report_is_that_of_one_process(tmp_path: Path) -> None:
+def test_parallel_run_gives_one_combined_report(tmp_path: Path) -> None:
     code, output = run_pytest(tmp_path, "--workers", "3")
     assert code == pytest.ExitCode.TESTS_FAILED, output
     counts = "2 failed, 41 passed, 1 skipped, 1 warning"
@@ -65,14 +65,14 @@ def test_the_report_is_that_of_one_process(tmp_path: Path) -> None:
     assert "test_kills_its_process - its process ended: -9" in output
 
 
-def test_the_first_failure_can_end_the_run(tmp_path: Path) -> None:
+def test_exitfirst_stops_the_run_at_the_first_failure(tmp_path: Path) -> None:
     code, output = run_pytest(tmp_path, "--workers", "1", "-x")
     assert code == pytest.ExitCode.TESTS_FAILED, output
     assert "stopping after 1 failures" in output
     assert "1 failed, 40 passed" in output
 
 
-def test_each_test_is_dealt_once_and_what_waits_first() -> None:
+def test_each_test_is_assigned_once_and_system_tests_go_first() -> None:
     names = [
         f"tests/{part}/test_{i}.py::{j}"
         for part in ("decide", "system")

@@ -14,14 +14,14 @@ INSTANTS = st.integers(-62_135_596_800_000, 253_402_300_799_999)  # years 1 to 9
 
 
 @given(INSTANTS)
-def test_times_are_what_datetime_says(milliseconds: int) -> None:
+def test_time_formatting_matches_datetime(milliseconds: int) -> None:
     at = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(milliseconds=milliseconds)
     expected = at.isoformat(timespec="milliseconds").replace(".000+00:00", "+00:00")
     assert to_time(milliseconds / 1000) == expected.replace("+00:00", "Z")
 
 
 @given(INSTANTS)
-def test_times_come_back(milliseconds: int) -> None:
+def test_times_round_trip(milliseconds: int) -> None:
     assert round(from_time(to_time(milliseconds / 1000)) * 1000) == milliseconds
 
 
@@ -57,12 +57,12 @@ def test_offsets_are_understood(milliseconds: int, minutes: int) -> None:
         "2026-01-31T03:12:00.Z",
     ],
 )
-def test_what_is_no_time_is_malformed(text: str) -> None:
+def test_invalid_timestamp_is_malformed(text: str) -> None:
     with pytest.raises(Malformed, match="RFC 3339"):
         from_time(text)
 
 
-def test_a_time_of_day() -> None:
+def test_time_of_day_is_parsed_and_validated() -> None:
     assert to_second_of_day("03:12") == 3 * 3600 + 12 * 60
     assert to_second_of_day("23:59:59.5") == 86399.5
     for text in ("3:12", "24:00", "03", "03:1", "03:12:", "aa:bb", "03:12.5"):
@@ -82,21 +82,21 @@ JSON_VALUES = st.recursive(
 
 
 @given(JSON_VALUES)
-def test_values_come_back(value: object) -> None:
+def test_json_values_round_trip(value: object) -> None:
     assert decode(encode(value)) == json.loads(json.dumps(value))
 
 
-def test_a_lone_surrogate_does_not_stop_an_answer() -> None:
+def test_lone_surrogate_is_replaced_when_encoding() -> None:
     assert encode("a\ud800b") == b'"a?b"'
 
 
-def test_infinity_is_no_json() -> None:
+def test_infinity_is_rejected_when_encoding() -> None:
     with pytest.raises(ValueError, match="JSON"):
         encode(float("inf"))
 
 
 @pytest.mark.parametrize("data", [b"", b"{", b"\xff", b"[" * 100_000, b'{"a":1,}'])
-def test_what_is_no_json_is_malformed(data: bytes) -> None:
+def test_invalid_json_is_malformed(data: bytes) -> None:
     with pytest.raises(Malformed, match="JSON"):
         decode(data)
 

@@ -136,7 +136,7 @@ class TestRaft:
     def raft(self, tmp_path: Path, *argv: str) -> list[str]:
         return ["-election=raft", "-instance-id=a", f"-raft-dir={tmp_path}", *argv]
 
-    def test_needs(self, loader: Loader) -> None:
+    def test_raft_requires_address_and_directory(self, loader: Loader) -> None:
         assert loader.problems(argv=["-election=raft"]) == [
             "--raft-address: required with election raft (configuration key: raft-address)",
             "--raft-dir: required with election raft (configuration key: raft-dir)",
@@ -220,7 +220,7 @@ class TestRaft:
 class TestKubernetes:
     ARGV = ("-election=k8s", "-instance-id=a", "-k8s-lock-namespace=dns")
 
-    def test_needs(self, loader: Loader) -> None:
+    def test_k8s_requires_a_lock_namespace(self, loader: Loader) -> None:
         assert loader.problems(argv=["-election=k8s"]) == [
             (
                 "--k8s-lock-namespace: required with election k8s "

@@ -62,7 +62,7 @@ class Admin:
 
 
 @pytest.mark.timeout(550)  # everything in it starts from nothing
-def test_a_cluster_from_one_file_for_each_host(
+def test_cluster_guide_sets_up_three_hosts_from_host_files(
     boot: Boot, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
 ) -> None:
     ground = BindGround(tmp_path, named, place=network.place(NAME_SERVER))

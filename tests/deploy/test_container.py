@@ -63,7 +63,7 @@ def test_hadolint_finds_nothing_wrong(tmp_path: Path) -> None:
     assert (code, "DL3002" in text) == (1, True)
 
 
-def test_the_image_is_nobody_s_and_has_no_tools() -> None:
+def test_image_runs_as_non_root_and_has_no_build_tools() -> None:
     build, final = instructions()
     assert build[0][1].endswith("AS build")
     (user,) = last("USER")
@@ -73,7 +73,7 @@ def test_the_image_is_nobody_s_and_has_no_tools() -> None:
     assert last("STOPSIGNAL") == ["SIGTERM"]
 
 
-def test_what_is_copied_is_not_ignored() -> None:
+def test_ignore_file_allows_exactly_the_copied_paths() -> None:
     """The whole context is left out but for what COPY names."""
     lines = IGNORED.read_text().splitlines()
     assert lines[0] == "*"
@@ -147,7 +147,7 @@ class Podman:
         wait_until(lambda: "ready: " in self.log.read_text(), self.process, self.log)
 
 
-def test_a_single_instance(seal: Seal, tmp_path: Path) -> None:
+def test_container_guide_runs_a_single_instance(seal: Seal, tmp_path: Path) -> None:
     podman = Podman(seal, tmp_path / "log", {"dnslb.toml": CONFIG}, set())
     shell = Shell(ROOT, {"podman": podman}, tmp_path)
     for heading in ("Build the image", "A single instance"):
@@ -168,7 +168,9 @@ def test_a_single_instance(seal: Seal, tmp_path: Path) -> None:
     shell.close()
 
 
-def test_three_members(seal: Seal, switch: Switch, tmp_path: Path) -> None:
+def test_container_guide_runs_a_three_member_cluster(
+    seal: Seal, switch: Switch, tmp_path: Path
+) -> None:
     """On three hosts, for which ``ssh`` and ``scp`` of this test stand."""
     tags = {"registry.example.org/dnslb:0.3.0"}
     hosts = {f"fra-{n}": Podman(seal, tmp_path / f"{n}.log", {}, tags) for n in (1, 2, 3)}
@@ -202,7 +204,7 @@ def test_three_members(seal: Seal, switch: Switch, tmp_path: Path) -> None:
     shell.close()
 
 
-def test_any_user_will_do(seal: Seal, tmp_path: Path) -> None:
+def test_container_runs_under_an_arbitrary_uid(seal: Seal, tmp_path: Path) -> None:
     """In the directory that the image makes for the group 0."""
     (made,) = [rest for word, rest in instructions()[-1] if word == "RUN"]
     assert "install -d -o 65532 -g 0 -m 0770 /var/lib/dnslb" in made
@@ -294,7 +296,7 @@ def buildah(tmp_path: Path) -> Iterator[Buildah]:
 
 
 @pytest.mark.long
-def test_it_builds(buildah: Buildah) -> None:
+def test_image_builds_and_stays_minimal(buildah: Buildah) -> None:
     buildah.make_base()
     buildah.build()
     container = buildah("from", "--pull-never", "localhost/dnslb")

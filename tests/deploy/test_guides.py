@@ -48,7 +48,7 @@ FOLLOWED[KUBERNETES] = FOLLOWED[HELM] | {
 
 
 @pytest.mark.parametrize("page", FOLLOWED)
-def test_no_section_is_left_out(page: str) -> None:
+def test_every_guide_section_is_covered_by_a_test(page: str) -> None:
     """By the tests here and in test_container.py."""
     assert set(headings(page)) == FOLLOWED[page]
 
@@ -133,7 +133,9 @@ def hears_agent(pod: Running) -> bool:
     return any(agent["fresh"] for agent in pod.status()["agents"] if agent["name"] == "fra-1")
 
 
-def test_three_members_and_an_agent(machine: Machine, seal: Seal, switch: Switch) -> None:
+def test_kubernetes_guide_runs_three_members_and_an_agent(
+    machine: Machine, seal: Seal, switch: Switch
+) -> None:
     """With the changes that the guide names for agents elsewhere. What an agent tells one member
     the others know."""
     machine.follow(KUBERNETES, FIRST)
@@ -162,7 +164,7 @@ def test_three_members_and_an_agent(machine: Machine, seal: Seal, switch: Switch
         assert "secret" not in pod.log
 
 
-def test_a_majority_that_is_lost(machine: Machine, tmp_path: Path) -> None:
+def test_kubernetes_guide_recovers_from_a_lost_quorum(machine: Machine, tmp_path: Path) -> None:
     """Of three members one has its volume still."""
     kept = tmp_path / "volume"
     (kept / "dnslb-0").mkdir(parents=True)
@@ -185,7 +187,7 @@ def test_a_majority_that_is_lost(machine: Machine, tmp_path: Path) -> None:
     cluster.pods["dnslb-0"].wait(machine.publishes)
 
 
-def test_two_replicas_with_a_lease(machine: Machine) -> None:
+def test_kubernetes_guide_runs_two_replicas_with_a_lease(machine: Machine) -> None:
     machine.follow(KUBERNETES, FIRST)
     machine.follow(KUBERNETES, "Two replicas with a Lease")
     pods = [*machine.cluster.pods.values()]
@@ -213,7 +215,7 @@ def in_order(pods: list[Running]) -> list[Running]:
     return sorted(pods, key=lambda pod: pod is not first[0])
 
 
-def test_the_chart(machine: Machine) -> None:
+def test_helm_guide_commands_run_as_written(machine: Machine) -> None:
     """Its pods are those of the plain manifests, so they are not run again."""
     machine.cluster.runs = False
     machine.follow(HELM, FIRST)

@@ -57,7 +57,7 @@ def plain(objects: list[Object]) -> list[Object]:
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_it_renders_the_plain_manifests(mode: str) -> None:
+def test_chart_renders_the_same_objects_as_the_plain_manifests(mode: str) -> None:
     config = one(kustomized(mode), "ConfigMap")["data"]["dnslb.toml"]
     chart = rendered("--set", VALUES[mode], "--set-literal", f"config={config}")
     # The guide of the plain manifests makes it by hand.
@@ -70,7 +70,7 @@ def test_it_renders_the_plain_manifests(mode: str) -> None:
         assert left == right
 
 
-def test_its_own_configuration_is_that_of_the_plain_manifests() -> None:
+def test_default_config_matches_the_plain_manifests() -> None:
     values = yaml.safe_load((CHART / "values.yaml").read_text())
     theirs = one(kustomized("raft"), "ConfigMap")["data"]["dnslb.toml"]
     assert tomllib.loads(values["config"]) == tomllib.loads(theirs)
@@ -147,7 +147,7 @@ AS_GIVEN = ("imagePullSecrets", "priorityClassName", "nodeSelector", "affinity",
 AS_GIVEN += ("dnsPolicy", "dnsConfig")
 
 
-def test_the_values_that_are_tried_are_all_that_there_are() -> None:
+def test_every_chart_value_is_in_the_schema_and_tested() -> None:
     known = yaml.safe_load((CHART / "values.yaml").read_text()).keys()
     schema = json.loads((CHART / "values.schema.json").read_text())["properties"].keys()
     assert schema - {"global"} == known
@@ -157,7 +157,7 @@ def test_the_values_that_are_tried_are_all_that_there_are() -> None:
 
 
 @pytest.mark.parametrize("election", ELECTIONS)
-def test_every_value_changes_what_it_says(kube: Namespace, election: str, tmp_path: Path) -> None:
+def test_every_value_takes_effect(kube: Namespace, election: str, tmp_path: Path) -> None:
     """Under another name, in which all names must agree."""
     path = tmp_path / "values.yaml"
     given = copy.deepcopy({"election": election, **EVERYTHING})
@@ -229,7 +229,7 @@ def test_the_name_can_be_chosen(given: str, name: str) -> None:
     assert {o["metadata"]["name"].removeprefix(name)[:1] for o in objects} == {"", "-"}
 
 
-def test_the_first_pod_founds_once_and_upgrades_leave_that_alone() -> None:
+def test_only_the_first_pod_bootstraps_and_only_on_install() -> None:
     founder = one(rendered(), "ConfigMap", "dnslb-founder")
     maps = {"dnslb-founder": founder["data"]}
     pods = [Pod(workload(rendered()), f"dnslb-{number}") for number in range(3)]
@@ -241,7 +241,7 @@ def test_the_first_pod_founds_once_and_upgrades_leave_that_alone() -> None:
         assert names == ["dnslb-config"]
 
 
-def test_prometheus_operator_gets_what_it_needs() -> None:
+def test_service_monitor_and_prometheus_rule_are_rendered() -> None:
     """The alerts as they are, and a job for the installation."""
     on = "serviceMonitor.enabled=true,prometheusRule.enabled=true"
     chart = rendered(
@@ -267,7 +267,7 @@ def test_a_lock_may_have_dots() -> None:
     assert Pod(workload(chart), "dnslb-a").environ({})["K8S_LOCK_NAME"] == "dnslb.eu-1"
 
 
-def test_more_flags_reach_the_daemon() -> None:
+def test_extra_args_reach_the_daemon() -> None:
     """Through the shell that decides who founds."""
     chart = rendered("--set", "extraArgs={-debug,-owner-id,two words}")
     flags = Pod(one(chart, "StatefulSet"), "dnslb-0").spoken({"dnslb-founder": {"pod": "dnslb-0"}})

@@ -42,7 +42,7 @@ def test_example_secrets_are_valid_and_hold_placeholders(kube: Namespace) -> Non
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_each_file_alone_is_right_too(kube: Namespace, mode: str) -> None:
+def test_api_server_accepts_each_manifest_file_on_its_own(kube: Namespace, mode: str) -> None:
     """But for what is only laid over others."""
     folder = KUBERNETES / mode
     listed = yaml.safe_load((folder / "kustomization.yaml").read_text())
@@ -65,7 +65,9 @@ def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(kube: Na
         assert_accepted(kube, [wrong])
 
 
-def test_all_is_in_one_namespace_and_every_selector_meets_the_pods(objects: list[Object]) -> None:
+def test_objects_share_one_namespace_and_every_selector_matches_the_pods(
+    objects: list[Object],
+) -> None:
     labels = workload(objects)["spec"]["template"]["metadata"]["labels"]
     selectors = [workload(objects)["spec"]["selector"]["matchLabels"]]
     for found in objects:
@@ -83,7 +85,7 @@ def test_all_is_in_one_namespace_and_every_selector_meets_the_pods(objects: list
         assert selector.items() <= labels.items()
 
 
-def test_every_port_that_is_named_is_one_of_the_container(objects: list[Object]) -> None:
+def test_referenced_port_names_match_the_container_ports(objects: list[Object]) -> None:
     pod = Pod(workload(objects), "dnslb-0")
     names = {port["name"] for port in pod.container["ports"]}
     policies = [found["spec"] for found in objects if found["kind"] == "NetworkPolicy"]
@@ -94,7 +96,7 @@ def test_every_port_that_is_named_is_one_of_the_container(objects: list[Object])
     assert used == names
 
 
-def test_the_go_program_s_chart_may_ask_as_before(objects: list[Object]) -> None:
+def test_liveness_probe_matches_that_of_the_go_chart(objects: list[Object]) -> None:
     """Its only probe. `test_guides.py` asks running pods the same."""
     assert Pod(workload(objects), "dnslb-0").probe("livenessProbe") == (8080, "/healthz")
 
@@ -112,7 +114,7 @@ def test_pods_are_confined_beyond_the_restricted_standard(objects: list[Object])
     assert pod.spec["enableServiceLinks"] is False
 
 
-def test_a_role_of_just_what_is_needed() -> None:
+def test_role_grants_only_the_required_permissions() -> None:
     """What `dnslb.election.kubernetes.connection` says that it asks for, and nothing else."""
     role = one(kustomized("lease"), "Role")
     allowed = {
@@ -157,7 +159,7 @@ def test_role_allows_the_lease_and_the_configmap_only(kube: Namespace) -> None:
         assert pod.get(kube.path("Secret")).status_code == 403
 
 
-def test_the_daemon_has_no_settings_that_the_tools_beside_it_lack(objects: list[Object]) -> None:
+def test_daemon_takes_no_arguments_that_kubectl_exec_would_miss(objects: list[Object]) -> None:
     """``kubectl exec`` has a pod's variables, but not the arguments of its process."""
     found = workload(objects)
     if found["kind"] == "StatefulSet":
@@ -176,7 +178,7 @@ def test_the_daemon_has_no_settings_that_the_tools_beside_it_lack(objects: list[
         ("dnslb-0", None, False),
     ],
 )
-def test_only_the_founder_founds_and_only_in_its_time(
+def test_pod_bootstraps_only_when_the_founder_configmap_allows_it(
     name: str, founder: dict[str, str] | None, founds: bool
 ) -> None:
     """Else a member that lost its volume would found a cluster of its own."""
@@ -186,7 +188,7 @@ def test_only_the_founder_founds_and_only_in_its_time(
 
 
 @pytest.mark.parametrize("mode", [*MODES, "autodns"])
-def test_the_examples_are_configurations(mode: str, tmp_path: Path) -> None:
+def test_example_configurations_load_in_their_pods(mode: str, tmp_path: Path) -> None:
     """With the variables of their pods, and files where these look for them."""
     example = KUBERNETES / (f"{mode}.toml" if mode == "autodns" else f"{mode}/dnslb.toml")
     key = 'key "k." { algorithm hmac-sha256; secret "c2VjcmV0"; };'

@@ -118,11 +118,11 @@ def test_only_metrics_and_labels_that_exist_are_used() -> None:
         ("rate(dnslb_decision_to_applied_seconds[5m])", {"dnslb_decision_to_applied_seconds"}),
     ],
 )
-def test_others_are_found(expr: str, wrong: set[str]) -> None:
+def test_unknown_metrics_and_labels_are_detected(expr: str, wrong: set[str]) -> None:
     assert unknown(expr) == wrong
 
 
-def test_a_running_daemon_has_them(tmp_path: Path) -> None:
+def test_running_daemon_exports_the_documented_metrics(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     try:
         stage.start("-port", "0")
@@ -140,7 +140,7 @@ def test_a_running_daemon_has_them(tmp_path: Path) -> None:
     assert len(bare) > 40
 
 
-def test_every_alert_says_what_to_press() -> None:
+def test_every_alert_runbook_names_a_dnslbctl_command() -> None:
     verbs = {verb.name for verb in VERBS}
     for rule in rules():
         assert rule["labels"]["severity"] in {"critical", "warning"}
@@ -150,7 +150,7 @@ def test_every_alert_says_what_to_press() -> None:
         assert set(pressed) <= verbs, rule["alert"]
 
 
-def test_every_panel_is_described_and_none_lies_on_another() -> None:
+def test_every_panel_has_a_description_and_none_overlap() -> None:
     taken: set[tuple[int, int]] = set()
     for panel in panels():
         assert panel["description"].endswith("."), panel["title"]
@@ -179,12 +179,12 @@ def promtool(*words: str) -> tuple[int, str]:
     return done.returncode, done.stdout + done.stderr
 
 
-def test_promtool_takes_the_rules() -> None:
+def test_promtool_accepts_the_rules() -> None:
     code, text = promtool("check", "rules", "--lint=all", "--lint-fatal", str(RULES))
     assert (code, f"SUCCESS: {len(rules())} rules found" in text) == (0, True), text
 
 
-def test_promtool_takes_the_configurations_of_the_guide(tmp_path: Path) -> None:
+def test_promtool_accepts_the_scrape_configurations_of_the_guides(tmp_path: Path) -> None:
     shutil.copy(RULES, tmp_path)
     pages = ("docs/install/README.md", "docs/deploy/kubernetes/README.md")
     text = "".join((ROOT / page).read_text() for page in pages)
@@ -199,7 +199,7 @@ def test_promtool_takes_the_configurations_of_the_guide(tmp_path: Path) -> None:
         assert (code, f"{len(rules())} rules found" in said) == (0, True), said
 
 
-def test_the_alerts_fire_when_they_should_and_not_else(tmp_path: Path) -> None:
+def test_alert_rules_pass_their_promtool_unit_tests(tmp_path: Path) -> None:
     code, text = promtool("test", "rules", str(UNIT_TESTS))
     assert code == 0, text
     for rule in rules():
@@ -213,7 +213,7 @@ def test_the_alerts_fire_when_they_should_and_not_else(tmp_path: Path) -> None:
     assert (code, "DnslbGone" in text) == (1, True)
 
 
-def test_promtool_takes_what_the_dashboard_asks(tmp_path: Path) -> None:
+def test_promtool_accepts_the_dashboard_queries(tmp_path: Path) -> None:
     """As recording rules, with values for Grafana's variables."""
     exprs = [target["expr"] for panel in panels() for target in panel["targets"]]
     exprs = [re.sub(r"\$(job|lb)\b", "x", one.replace("$__rate_interval", "5m")) for one in exprs]

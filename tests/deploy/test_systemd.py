@@ -79,13 +79,13 @@ def test_systemd_finds_nothing_wrong(root: Path, unit: str) -> None:
 
 
 @pytest.mark.parametrize("mistake", ["Restrat=no", "ExecStartPre=/no/such/program", "User=+"])
-def test_systemd_finds_what_is_wrong(root: Path, mistake: str) -> None:
+def test_systemd_verify_detects_a_broken_drop_in(root: Path, mistake: str) -> None:
     (root / "etc/systemd/system/dnslb.service.d/wrong.conf").write_text(f"[Service]\n{mistake}\n")
     assert analyze(root, "verify", "--man=no", "dnslb.service") != (0, "")
 
 
 @pytest.mark.parametrize("unit", UNITS)
-def test_how_exposed_they_are(root: Path, unit: str) -> None:
+def test_unit_exposure_score_does_not_exceed_the_documented_one(root: Path, unit: str) -> None:
     """At most what the documentation says; a later systemd may count otherwise, but not much."""
     code, text = analyze(root, "security", "--offline=true", "--threshold=20", unit)
     found = re.search(rf"exposure level for {unit}: ([\d.]+) OK", text)
@@ -96,7 +96,7 @@ def test_how_exposed_they_are(root: Path, unit: str) -> None:
     assert (code, float(found[1]) <= float(told[1]) + 0.3) == (0, True)
 
 
-def test_the_user_can_be_made(root: Path) -> None:
+def test_sysusers_file_creates_the_dnslb_user(root: Path) -> None:
     (root / "etc/sysusers.d").mkdir()
     shutil.copy(DIRECTORY / "dnslb.sysusers", root / "etc/sysusers.d/dnslb.conf")
     subprocess.run(
@@ -108,7 +108,7 @@ def test_the_user_can_be_made(root: Path) -> None:
     assert "dnslb:" in (root / "etc/group").read_text()
 
 
-def test_each_unit_stays_within_what_the_daemon_promises() -> None:
+def test_units_have_the_expected_type_timeouts_and_restart_policy() -> None:
     for name in UNITS:
         unit = Unit.read(name)
         assert unit.one("Type") == "notify"
@@ -146,7 +146,7 @@ def write_certificates(host: Host, directory: Path) -> None:
         shutil.copy(files.key, place.with_suffix(".key"))
 
 
-def test_zone_files_and_an_agent_on_one_host(boot: Boot, tmp_path: Path) -> None:
+def test_systemd_guide_runs_zone_files_and_an_agent_on_one_host(boot: Boot, tmp_path: Path) -> None:
     host = boot({"fra-1": "127.0.0.1"})["fra-1"]
     (install,) = section(str(GUIDE), "1. Install")
     host.run(install)

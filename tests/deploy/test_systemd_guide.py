@@ -106,7 +106,7 @@ class Guided:
 
 
 @pytest.mark.timeout(550)  # everything in it starts from nothing
-def test_three_members_from_the_first_command_to_the_last(
+def test_systemd_guide_sets_up_and_upgrades_three_members(
     boot: Boot, network: Switch, web: list[Endpoint], named: StartNamed, tmp_path: Path
 ) -> None:
     ground = BindGround(tmp_path, named, place=network.place(NAME_SERVER))

@@ -25,7 +25,9 @@ SOLO = "docs/deploy/systemd/by-hand.md"
 
 
 @pytest.mark.timeout(550)  # everything in it starts from nothing
-def test_the_page(boot: Boot, named: StartNamed, tmp_path: Path) -> None:
+def test_backup_restore_upgrade_and_rollback_commands_work(
+    boot: Boot, named: StartNamed, tmp_path: Path
+) -> None:
     host = boot({"solo": "127.0.0.1"})["solo"]
     ground = BindGround(tmp_path, named, place=Place(pid=int(host.pid)))
     (host.files / "etc/bind/dnslb.key").write_bytes(ground.key_file.read_bytes())

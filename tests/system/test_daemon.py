@@ -135,7 +135,7 @@ def test_reload_applies_a_valid_file_and_keeps_old_config_for_an_invalid_one(sta
 
 
 @pytest.mark.parametrize("what", ["configuration", "secret"])
-def test_a_reload_that_hangs_keeps_nobody_from_stopping(stage: Stage, what: str) -> None:
+def test_hanging_reload_does_not_block_shutdown(stage: Stage, what: str) -> None:
     """A pipe without a writer hangs as a file on a dead mount does."""
     stage.start()
     stage.wait_answer("1", "2")
@@ -157,7 +157,7 @@ def test_a_reload_that_hangs_keeps_nobody_from_stopping(stage: Stage, what: str)
     assert "reload rejected" not in stage.log
 
 
-def test_a_second_instance_hears_at_once_all_that_it_needs(stage: Stage) -> None:
+def test_second_instance_error_lists_all_conflicting_settings(stage: Stage) -> None:
     """Whichever of them is in use first."""
     stage.start()
     own_state = ("-state-dir", str(stage.config.parent / "second"))
@@ -171,7 +171,7 @@ def test_a_second_instance_hears_at_once_all_that_it_needs(stage: Stage) -> None
     assert stage.ctl("status").returncode == 0
 
 
-def test_a_port_that_was_given_and_is_taken_is_among_what_another_instance_needs(
+def test_explicit_port_in_use_is_listed_as_a_conflicting_setting(
     stage: Stage,
 ) -> None:
     """Also if it is the usual one."""
@@ -184,7 +184,7 @@ def test_a_port_that_was_given_and_is_taken_is_among_what_another_instance_needs
     assert "-port" in done.stderr.partition("each needs its own ")[2]
 
 
-def test_a_hand_edit_of_ours_is_restored_and_one_of_theirs_stays(stage: Stage) -> None:
+def test_manual_edit_of_managed_record_is_reverted_and_foreign_one_is_kept(stage: Stage) -> None:
     stage.start()
     stage.wait_answer("1", "2")
     text = stage.zone.read_text()
@@ -233,7 +233,7 @@ def test_a_dry_run_writes_nothing_and_shows_what_it_would(stage: Stage) -> None:
     assert "dry run" in refused.stderr
 
 
-def test_plan_tells_and_changes_nothing(stage: Stage) -> None:
+def test_plan_shows_changes_without_applying_them(stage: Stage) -> None:
     def plan() -> subprocess.CompletedProcess[str]:
         return daemons.run("plan", "-cfg", str(stage.config))
 
@@ -249,7 +249,7 @@ def test_plan_tells_and_changes_nothing(stage: Stage) -> None:
     assert "connection refused" in plan().stdout, "a plan says what the checks said"
 
 
-def test_sigterm_ends_it_in_good_order(stage: Stage) -> None:
+def test_sigterm_exits_with_0_and_removes_the_socket(stage: Stage) -> None:
     stage.start()
     stage.wait_answer("1", "2")
     assert stage.stop() == 0

@@ -61,7 +61,7 @@ def watch_demo(*arguments: str, tmp_path: Path, enough: Callable[[str], bool]) -
     assert errors.read_text() == ""
 
 
-def test_a_death_and_a_return_are_seen_in_the_zone(tmp_path: Path) -> None:
+def test_endpoint_failure_and_recovery_show_in_the_zone(tmp_path: Path) -> None:
     everyone = {f"192.0.2.{i}" for i in range(1, 5)}
 
     def enough(told: str) -> bool:
@@ -74,7 +74,7 @@ def test_a_death_and_a_return_are_seen_in_the_zone(tmp_path: Path) -> None:
     watch_demo(tmp_path=tmp_path, enough=enough)
 
 
-def test_a_leader_dies_and_dns_stays_right(tmp_path: Path) -> None:
+def test_failover_continues_after_the_leader_is_killed(tmp_path: Path) -> None:
     # In whichever round of the demo it comes in time.
     story = re.compile(
         r"""->\ www\.demo\.test\ A\ \ 192\.0\.2\.1\ \ 192\.0\.2\.3\ \ 192\.0\.2\.4
@@ -97,7 +97,7 @@ def test_a_leader_dies_and_dns_stays_right(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_ends_it_and_it_cleans_up(tmp_path: Path, number: int) -> None:
+def test_signal_stops_the_demo_and_removes_its_directory(tmp_path: Path, number: int) -> None:
     tmp = tmp_path / "tmp"
     tmp.mkdir()
     with demo("--plain", tmp=tmp, stderr=tmp_path / "stderr") as (process, stdout):
@@ -143,7 +143,7 @@ def state_of(pid: int) -> tuple[str, int]:
         (["--nonsense"], "usage: dnslb demo"),
     ],
 )
-def test_wrong_use_is_one_sentence(arguments: list[str], expected: str) -> None:
+def test_invalid_usage_gives_one_error(arguments: list[str], expected: str) -> None:
     done = daemons.run("demo", *arguments)
     assert done.returncode == 1
     assert expected in done.stderr
@@ -151,7 +151,9 @@ def test_wrong_use_is_one_sentence(arguments: list[str], expected: str) -> None:
     assert "Traceback" not in done.stderr
 
 
-async def test_a_member_that_cannot_start_is_told_at_once_with_its_reason(tmp_path: Path) -> None:
+async def test_member_startup_failure_is_reported_immediately_with_its_cause(
+    tmp_path: Path,
+) -> None:
     member = Member(DemoFiles(tmp_path), "frankfurt", 1)
     (tmp_path / "frankfurt.toml").write_text("election = \n")
     member.start()
@@ -159,7 +161,7 @@ async def test_a_member_that_cannot_start_is_told_at_once_with_its_reason(tmp_pa
         await member.wait_ready()
 
 
-async def test_an_endpoint_is_out_of_reach_for_one_agent_alone(nursery: trio.Nursery) -> None:
+async def test_endpoint_can_be_made_unreachable_for_a_single_agent(nursery: trio.Nursery) -> None:
     async def answer(agent: int) -> bytes:
         async with await trio.open_tcp_stream("127.0.0.1", endpoint.port) as stream:
             await stream.send_all(b"GET / HTTP/1.1\r\nX-Agent: %d\r\n\r\n" % agent)

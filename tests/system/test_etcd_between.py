@@ -34,7 +34,7 @@ def between(nursery: trio.Nursery) -> Between:
 
 
 @both
-async def test_a_cut_connection_goes_on_where_it_was(
+async def test_watch_resumes_after_a_dropped_connection(
     etcd: StartEtcd, between: Between, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
@@ -62,7 +62,7 @@ async def test_a_cut_connection_goes_on_where_it_was(
         assert not seen.stored
 
 
-async def test_a_connection_after_a_failure_has_to_last_before_all_is_called_well(
+async def test_alert_clears_only_after_the_new_connection_is_stable(
     etcd: StartEtcd, between: Between, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(source, "STABLE_S", 3600)
@@ -80,7 +80,9 @@ async def test_a_connection_after_a_failure_has_to_last_before_all_is_called_wel
         assert "etcd" in b.rows
 
 
-async def test_a_compacted_history_is_read_anew(etcd: StartEtcd, between: Between) -> None:
+async def test_keys_are_reread_after_v3_history_compaction(
+    etcd: StartEtcd, between: Between
+) -> None:
     server = etcd(v2=False)
     store, proxy = Store(server, "v3"), await between(server)
     async with bench(proxy.url) as b:
@@ -107,7 +109,9 @@ async def test_a_compacted_history_is_read_anew(etcd: StartEtcd, between: Betwee
         await b.wait_votes("ams", "up up")
 
 
-async def test_a_history_that_was_outrun_is_read_anew(etcd: StartEtcd, between: Between) -> None:
+async def test_keys_are_reread_after_v2_event_history_overflows(
+    etcd: StartEtcd, between: Between
+) -> None:
     server = etcd()
     store, proxy = Store(server, "v2"), await between(server)
     async with bench(proxy.url) as b:
@@ -126,7 +130,7 @@ async def test_a_history_that_was_outrun_is_read_anew(etcd: StartEtcd, between: 
 
 
 @both
-async def test_lies_are_neither_votes_nor_an_empty_list(
+async def test_bogus_responses_yield_neither_votes_nor_an_empty_monitor_list(
     etcd: StartEtcd, between: Between, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
@@ -154,7 +158,7 @@ async def test_lies_are_neither_votes_nor_an_empty_list(
 
 
 @both
-async def test_silence_is_noticed_and_another_endpoint_is_used(
+async def test_unresponsive_endpoint_is_detected_and_another_is_used(
     etcd: StartEtcd, between: Between, monkeypatch: pytest.MonkeyPatch, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
@@ -177,7 +181,7 @@ async def test_silence_is_noticed_and_another_endpoint_is_used(
 
 
 @both
-async def test_a_slow_way_is_late_and_nothing_else(
+async def test_slow_connection_only_delays_reports(
     etcd: StartEtcd, between: Between, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
@@ -193,7 +197,7 @@ async def test_a_slow_way_is_late_and_nothing_else(
 
 
 @both
-async def test_a_paused_etcd_is_shown_and_comes_back(
+async def test_paused_etcd_raises_an_alert_until_it_resumes(
     etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch, api: str
 ) -> None:
     monkeypatch.setattr(client, "HEAD_S_MAX", 0.5)
@@ -210,7 +214,7 @@ async def test_a_paused_etcd_is_shown_and_comes_back(
 
 
 @both
-async def test_endpoints_of_two_clusters_are_never_taken_for_one(
+async def test_watch_position_is_not_reused_across_different_clusters(
     etcd: StartEtcd, between: Between, api: str
 ) -> None:
     """A mistake in the configuration; what was followed in one says nothing of the other."""

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.usefixtures("quick")
 
 
 @pytest.mark.parametrize("api", ["v2", "v3"])
-async def test_a_member_may_die_and_without_a_majority_nothing_is_believed(
+async def test_one_member_may_fail_but_no_reports_are_accepted_without_quorum(
     etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch, api: str
 ) -> None:
     monkeypatch.setattr(client, "HEAD_S_MAX", 1.0)

@@ -84,7 +84,7 @@ def installed(
 
 
 @both
-def test_the_monitor_list_is_pushed_and_mended(installed: Installation) -> None:
+def test_monitor_list_is_written_and_restored_after_an_edit(installed: Installation) -> None:
     stage, store = installed.stage, installed.store
     stage.start()
     installed.wait_list()
@@ -114,7 +114,7 @@ def test_two_of_three_agents_decide(installed: Installation) -> None:
     stage.wait_answer("1", "2")
 
 
-def test_an_agent_five_minutes_old_does_not_count(installed: Installation) -> None:
+def test_five_minute_old_report_does_not_count(installed: Installation) -> None:
     stage = installed.stage
     installed.vote(True, True)
     stage.start()
@@ -142,7 +142,7 @@ def test_all_down_leaves_the_name_alone(installed: Installation) -> None:
     assert stage.ctl("status", "--check").returncode == 1
 
 
-def test_etcd_away_changes_nothing_is_shown_and_it_recovers(installed: Installation) -> None:
+def test_etcd_outage_raises_an_alert_and_leaves_dns_unchanged(installed: Installation) -> None:
     stage, server = installed.stage, installed.server
     installed.vote(True, True)
     stage.start()
@@ -171,7 +171,7 @@ def test_a_dry_run_writes_no_list(installed: Installation) -> None:
     assert installed.store.get("monitors") is None
 
 
-def test_a_clock_that_is_wrong_is_shown_and_counts_for_nothing(
+def test_agent_with_wrong_clock_is_reported_and_its_votes_are_ignored(
     installed: Installation,
 ) -> None:
     stage = installed.stage
@@ -202,7 +202,7 @@ def test_a_clock_that_is_wrong_is_shown_and_counts_for_nothing(
         poster.join()
 
 
-def test_an_etcd_that_is_away_at_the_start_is_no_reason_not_to_start(
+def test_daemon_starts_while_etcd_is_unreachable(
     installed: Installation,
 ) -> None:
     stage = installed.stage
@@ -216,7 +216,7 @@ def test_an_etcd_that_is_away_at_the_start_is_no_reason_not_to_start(
     installed.wait_list()
 
 
-def test_the_bytes_of_go_programs_are_what_was_documented() -> None:
+def test_simulated_go_reports_match_the_documented_format() -> None:
     """What the other tests write in the place of Go's healthd (`health-protocol.md`)."""
     assert stored({"10.0.0.1:80": True}, at=1_700_000_000.9) == (
         '{"Status":[{"DidChange":false,"Healthy":true,"IP":"10.0.0.1","Message":"success",'

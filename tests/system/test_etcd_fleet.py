@@ -115,7 +115,7 @@ async def fleet(tmp_path: Path, etcd: StartEtcd, nursery: trio.Nursery) -> Async
     made.close()
 
 
-async def test_three_ways_to_vote(fleet: Fleet) -> None:
+async def test_mixed_fleet_votes_through_healthd_and_directly(fleet: Fleet) -> None:
     await trio.to_thread.run_sync(play, fleet)
     assert fleet.healthd.refused == []
 

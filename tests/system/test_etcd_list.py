@@ -29,7 +29,7 @@ async def differs(b: Bench) -> bool:
 
 
 @both
-async def test_a_missing_or_other_list_is_written_and_a_spaced_one_is_ours(
+async def test_list_is_written_if_missing_or_different_ignoring_whitespace(
     etcd: StartEtcd, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
@@ -50,7 +50,7 @@ async def test_a_missing_or_other_list_is_written_and_a_spaced_one_is_ours(
 
 
 @both
-async def test_nothing_is_overwritten_that_was_not_seen(etcd: StartEtcd, api: str) -> None:
+async def test_concurrently_changed_list_is_not_overwritten(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     store = Store(server, api)
     async with bench(server.url) as b:
@@ -79,7 +79,7 @@ async def test_an_empty_list_is_never_written(etcd: StartEtcd) -> None:
     assert server.get("monitors") == OURS
 
 
-async def test_what_old_agents_cannot_parse_is_left_out_and_named(
+async def test_monitors_that_go_agents_cannot_parse_are_omitted_and_reported(
     etcd: StartEtcd, caplog: pytest.LogCaptureFixture
 ) -> None:
     server = etcd()
@@ -101,7 +101,7 @@ async def test_what_old_agents_cannot_parse_is_left_out_and_named(
         assert "etcd-left-out" not in b.rows
 
 
-async def test_v2_goes_before_v3_and_keys_in_both_are_shown(etcd: StartEtcd) -> None:
+async def test_v2_is_preferred_and_keys_in_both_stores_raise_an_alert(etcd: StartEtcd) -> None:
     server = etcd()
     Store(server, "v2").report("ams", {A: True, B: True})
     Store(server, "v3").report("ams", {A: False, B: False})
@@ -122,7 +122,7 @@ async def test_v2_goes_before_v3_and_keys_in_both_are_shown(etcd: StartEtcd) -> 
         await b.wait(lambda: b.rows == {})
 
 
-async def test_the_api_can_be_chosen_and_v2_keys_beside_are_shown(etcd: StartEtcd) -> None:
+async def test_explicit_v3_is_used_and_v2_only_keys_raise_an_alert(etcd: StartEtcd) -> None:
     server = etcd()
     Store(server, "v2").report("ams", {A: True, B: True})
     Store(server, "v3").report("ams", {A: False, B: False})
@@ -144,14 +144,14 @@ async def test_v2_without_a_gateway_is_enough(etcd: StartEtcd) -> None:
         assert b.rows == {}
 
 
-async def test_neither_api_is_said_in_words(etcd: StartEtcd) -> None:
+async def test_etcd_without_v2_or_v3_gateway_raises_an_alert(etcd: StartEtcd) -> None:
     server = etcd(v2=False, gateway=False)
     async with bench(server.url) as b:
         await b.wait(lambda: "there is no JSON gateway of v3" in b.rows.get("etcd", ""))
         assert not await differs(b)
 
 
-async def test_v3_is_spoken_only_when_no_endpoint_has_v2(etcd: StartEtcd) -> None:
+async def test_v3_is_used_only_when_no_endpoint_serves_v2(etcd: StartEtcd) -> None:
     """Endpoints of one cluster may be of several versions while it is upgraded."""
     without, having = etcd(v2=False), etcd()
     Store(having, "v2").report("ams", {A: True, B: True})
@@ -166,7 +166,7 @@ async def test_v3_is_spoken_only_when_no_endpoint_has_v2(etcd: StartEtcd) -> Non
 
 
 @both
-async def test_user_and_password(etcd: StartEtcd, api: str) -> None:
+async def test_user_and_password_authentication_works(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     _lock(server, api)
     store = Store(server, api)
@@ -191,7 +191,7 @@ async def test_user_and_password(etcd: StartEtcd, api: str) -> None:
 
 @both
 @pytest.mark.parametrize("user", ["root", None])
-async def test_a_wrong_password_is_said_and_shown_nowhere(
+async def test_wrong_password_raises_an_alert_without_showing_it(
     etcd: StartEtcd, caplog: pytest.LogCaptureFixture, api: str, user: str | None
 ) -> None:
     server = etcd(v2=api == "v2")
@@ -204,7 +204,7 @@ async def test_a_wrong_password_is_said_and_shown_nowhere(
         assert row.next.startswith(step)
 
 
-async def test_a_user_without_rights_is_told_what_it_lacks(etcd: StartEtcd) -> None:
+async def test_permission_denied_alert_names_the_missing_permission(etcd: StartEtcd) -> None:
     server = etcd(v2=False)
     server.v3("auth/user/add", name="dnslb", password="geheim-2")
     _lock(server, "v3")
@@ -226,7 +226,7 @@ async def test_a_user_without_rights_is_told_what_it_lacks(etcd: StartEtcd) -> N
         await b.wait(lambda: b.rows == {})
 
 
-async def test_a_login_may_come_to_be_needed(etcd: StartEtcd) -> None:
+async def test_source_logs_in_when_authentication_is_enabled_later(etcd: StartEtcd) -> None:
     server = etcd(v2=False)
     store = Store(server, "v3")
     async with bench(server.url, user="root", password="geheim-1") as b:
@@ -241,7 +241,7 @@ async def test_a_login_may_come_to_be_needed(etcd: StartEtcd) -> None:
 
 
 @both
-async def test_a_new_password_in_the_file_is_used_by_itself(
+async def test_changed_password_file_is_picked_up_without_reload(
     etcd: StartEtcd, tmp_path: Path, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
@@ -282,7 +282,9 @@ def _take_token(server: Etcd) -> None:
 
 
 @both
-async def test_mutual_tls(etcd: StartEtcd, tmp_path: Path, api: str) -> None:
+async def test_mutual_tls_works_and_certificate_errors_raise_an_alert(
+    etcd: StartEtcd, tmp_path: Path, api: str
+) -> None:
     ca, other = Authority(tmp_path / "pki"), Authority(tmp_path / "other")
     ours = ca.issue("dnslb.test", name="client")
     server = etcd(v2=api == "v2", tls=ca.issue("127.0.0.1", name="server"), client=ours)

@@ -21,7 +21,9 @@ both = pytest.mark.parametrize("api", ["v2", "v3"])
 
 
 @both
-async def test_what_is_found_is_stored_and_what_changes_arrives(etcd: StartEtcd, api: str) -> None:
+async def test_existing_reports_are_marked_stored_and_updates_are_delivered(
+    etcd: StartEtcd, api: str
+) -> None:
     server = etcd(v2=api == "v2")
     store = Store(server, api)
     reported_at = time.time() - 7
@@ -50,7 +52,7 @@ async def test_what_is_found_is_stored_and_what_changes_arrives(etcd: StartEtcd,
 
 
 @both
-async def test_every_agent_is_followed_and_changes_follow_fast(etcd: StartEtcd, api: str) -> None:
+async def test_rapid_updates_of_every_agent_are_delivered(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     store = Store(server, api)
     async with bench(server.url) as b:
@@ -85,7 +87,7 @@ async def test_unchecked_slots_and_positions_are_honoured(etcd: StartEtcd, api: 
 
 
 @both
-async def test_values_that_are_no_reports_are_named_and_cost_nobody_else(
+async def test_malformed_report_raises_an_alert_and_affects_only_its_agent(
     etcd: StartEtcd, api: str
 ) -> None:
     server = etcd(v2=api == "v2")
@@ -108,7 +110,7 @@ async def test_values_that_are_no_reports_are_named_and_cost_nobody_else(
         await b.wait(lambda: b.rows == {})
 
 
-async def test_a_giant_costs_its_own_agent_alone(
+async def test_oversized_report_affects_only_its_agent(
     etcd: StartEtcd, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """By v3, where all keys share one watch."""
@@ -149,7 +151,9 @@ async def test_a_giant_costs_its_own_agent_alone(
 
 
 @both
-async def test_a_deleted_key_is_no_vote_and_no_end(etcd: StartEtcd, api: str) -> None:
+async def test_deleted_key_yields_no_vote_and_does_not_end_the_watch(
+    etcd: StartEtcd, api: str
+) -> None:
     server = etcd(v2=api == "v2")
     store = Store(server, api)
     async with bench(server.url) as b:
@@ -164,7 +168,7 @@ async def test_a_deleted_key_is_no_vote_and_no_end(etcd: StartEtcd, api: str) ->
 
 
 @both
-async def test_a_full_report_of_healthds_largest_post(etcd: StartEtcd, api: str) -> None:
+async def test_report_of_the_maximum_healthd_size_is_accepted(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     store = Store(server, api)
     urls = [f"tcp://10.{i >> 16}.{(i >> 8) & 255}.{i & 255}:65535" for i in range(9000)]
@@ -180,7 +184,7 @@ async def test_a_full_report_of_healthds_largest_post(etcd: StartEtcd, api: str)
 
 
 @both
-async def test_agents_come_and_go_with_the_configuration(etcd: StartEtcd, api: str) -> None:
+async def test_watched_agents_follow_configuration_changes(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     store = Store(server, api)
     store.report("new", {A: True, B: False})
@@ -196,7 +200,7 @@ async def test_agents_come_and_go_with_the_configuration(etcd: StartEtcd, api: s
 
 @pytest.mark.parametrize("number", [9, 15])
 @both
-async def test_etcd_restarts_and_what_was_missed_is_found(
+async def test_missed_reports_are_read_after_an_etcd_restart(
     etcd: StartEtcd, api: str, number: int
 ) -> None:
     server = etcd(v2=api == "v2")
@@ -219,7 +223,7 @@ async def test_etcd_restarts_and_what_was_missed_is_found(
 
 
 @both
-async def test_an_etcd_that_lost_everything_is_read_anew(etcd: StartEtcd, api: str) -> None:
+async def test_source_resynchronizes_after_etcd_loses_its_data(etcd: StartEtcd, api: str) -> None:
     server = etcd(v2=api == "v2")
     store = Store(server, api)
     async with bench(server.url) as b:

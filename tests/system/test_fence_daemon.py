@@ -81,7 +81,7 @@ def test_a_marker_that_is_removed_is_taken_again(scene: Scene) -> None:
     assert stage.stop() == 0
 
 
-def test_a_zone_that_is_remade_from_its_first_file_is_written_on(scene: Scene) -> None:
+def test_zone_recreated_without_marker_is_reclaimed_and_republished(scene: Scene) -> None:
     """Which has neither our marker nor our addresses."""
     stage, named = scene.stage, scene.ground.named
     conf, (zone,) = named.directory / "named.conf", named.directory.glob(f"{ZONE}*")
@@ -103,7 +103,7 @@ def test_a_zone_that_is_remade_from_its_first_file_is_written_on(scene: Scene) -
 
 
 @pytest.mark.parametrize("copied", [False, True])
-def test_of_two_singletons_the_marker_decides_and_the_advice_helps(
+def test_marker_fences_out_one_of_two_singletons_until_fence_reset(
     scene: Scene, tmp_path: Path, copied: bool
 ) -> None:
     """The second one has a state directory of its own, or a copy of the first one's."""
@@ -152,7 +152,7 @@ def beside(stage: Stage, state: Path) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("copied", [False, True])
-def test_addresses_at_another_provider_are_ours_only_where_its_marker_says_so(
+def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
     scene: Scene, copied: bool
 ) -> None:
     stage = scene.stage
@@ -179,7 +179,7 @@ def test_addresses_at_another_provider_are_ours_only_where_its_marker_says_so(
     assert stage.stop() == 0
 
 
-def test_a_new_state_directory_lists_what_was_released(scene: Scene) -> None:
+def test_released_name_is_reported_after_losing_the_state_directory(scene: Scene) -> None:
     """Its name left the configuration while the state directory was lost."""
     stage, old = scene.stage, f"old.{ZONE}"
     stage.configure()

@@ -57,7 +57,7 @@ def token(ground: Ground) -> FencingToken:
     return marker.from_text(text)
 
 
-def test_a_zone_is_adopted_from_whom_was_named(verbs: Verbs) -> None:
+def test_adopt_requires_the_current_owner_in_from(verbs: Verbs) -> None:
     ground = verbs.ground
     ground.set_marker(THEIRS)
     foreign, before = ground.foreign(), ground.version()
@@ -75,7 +75,9 @@ def test_a_zone_is_adopted_from_whom_was_named(verbs: Verbs) -> None:
     assert "example.org already has the owner id of this configuration" in verbs.out
 
 
-def test_the_owner_is_typed_at_a_terminal(verbs: Verbs, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_adopt_prompts_for_the_owner_at_a_terminal(
+    verbs: Verbs, monkeypatch: pytest.MonkeyPatch
+) -> None:
     verbs.ground.set_marker(THEIRS)
     typed("then\n", monkeypatch)
     assert verbs.run("adopt", ZONE) == 1
@@ -88,13 +90,13 @@ def test_the_owner_is_typed_at_a_terminal(verbs: Verbs, monkeypatch: pytest.Monk
     assert token(verbs.ground).owner_id == "tests"
 
 
-def test_a_zone_of_nobody_needs_no_adoption(verbs: Verbs) -> None:
+def test_zone_without_a_marker_needs_no_adoption(verbs: Verbs) -> None:
     assert verbs.run("adopt", ZONE) == 0
     assert "has no ownership marker, so there is nothing to adopt" in verbs.out
     assert verbs.ground.markers() == []
 
 
-def test_a_marker_is_removed_after_its_zone_was_named(
+def test_fence_reset_removes_the_marker_only_after_confirmation(
     verbs: Verbs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ground = verbs.ground
@@ -119,7 +121,7 @@ def test_a_marker_is_removed_after_its_zone_was_named(
     assert "has no ownership marker: there is nothing to reset" in verbs.out
 
 
-def test_what_is_no_marker_is_shown_and_only_reset(verbs: Verbs) -> None:
+def test_invalid_marker_can_be_reset_but_not_adopted(verbs: Verbs) -> None:
     verbs.ground.set_marker("hands off")
     assert verbs.run("adopt", ZONE, "--from", "them") == 1
     assert "'dnslb fence reset example.org --config FILE' removes" in verbs.err
@@ -147,7 +149,9 @@ def test_what_is_no_marker_is_shown_and_only_reset(verbs: Verbs) -> None:
         (["fence", "reset", "example.com", "--yes"], "is not a zone at the provider"),
     ],
 )
-def test_wrong_input_is_a_sentence(verbs: Verbs, argv: list[str], told: str) -> None:
+def test_invalid_input_gives_one_error_and_changes_nothing(
+    verbs: Verbs, argv: list[str], told: str
+) -> None:
     before = verbs.ground.version()
     assert verbs.run(*argv) == 1
     assert told in verbs.err
@@ -155,7 +159,9 @@ def test_wrong_input_is_a_sentence(verbs: Verbs, argv: list[str], told: str) -> 
     assert verbs.ground.version() == before
 
 
-def test_where_no_marker_is_kept(named: StartNamed, tmp_path: Path, capsys: Captured) -> None:
+def test_commands_fail_for_a_provider_without_ownership_markers(
+    named: StartNamed, tmp_path: Path, capsys: Captured
+) -> None:
     verbs = Verbs(BindGround(tmp_path, named, POLICY), tmp_path, capsys)
     assert verbs.run("adopt", ZONE, "-bind-ownership=off") == 1
     assert "provider bind uses no ownership marker with --bind-ownership off" in verbs.err
@@ -215,7 +221,7 @@ def test_all_zones_of_one_owner_are_adopted_at_once(many: Verbs) -> None:
     assert "No zone belongs to another owner id (3 zones checked)." in many.out
 
 
-def test_the_markers_of_ours_are_removed_at_once(
+def test_fence_reset_all_removes_only_our_markers(
     many: Verbs, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = marked(many, org=OURS, net=THEIRS, com=OURS)
@@ -230,7 +236,7 @@ def test_the_markers_of_ours_are_removed_at_once(
     assert "there is nothing to reset" in many.out
 
 
-def test_a_zone_that_cannot_be_told_keeps_no_other_from_its_turn(many: Verbs) -> None:
+def test_unreadable_zone_does_not_block_resetting_the_others(many: Verbs) -> None:
     marked(many, org="hands off", net=OURS)
     many.cfg.write_text(f'{many.cfg.read_text()}"www.example.edu" = ["tcp://192.0.2.1:80"]\n')
     assert many.run("fence", "reset", "--all", "--yes") == 1
@@ -249,7 +255,7 @@ def test_unread_zones_are_not_reported_as_needing_no_change(
     assert "not all markers could be read; nothing was changed" in many.err
 
 
-def test_help(capsys: Captured) -> None:
+def test_help_prints_usage(capsys: Captured) -> None:
     for argv in (["adopt", "-h"], ["fence", "--help"], ["fence", "reset", "-help"]):
         assert run(argv) == 0
         assert capsys.readouterr().out.startswith("usage: dnslb ")

@@ -22,7 +22,7 @@ def has_row(cluster: Cluster, name: str, kind: str, text: str) -> bool:
     return any(row["kind"] == kind and text in row["sentence"] for row in rows)
 
 
-def test_three_hosts_in_any_order(
+def test_three_hosts_bootstrap_a_cluster_in_any_start_order(
     tmp_path: Path, make_cluster: MakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = make_cluster(endpoints=1)

@@ -137,7 +137,7 @@ def test_tutorial_and_discovery_guide_publish_the_documented_addresses(tmp_path:
     assert "0 errors" in read(newcomer.log)
 
 
-def test_beside_a_named_that_reads_other_files_nothing_is_called_healthy(
+def test_status_is_not_healthy_while_named_serves_a_different_zone_file(
     named: StartNamed, network: MakeNetwork, tmp_path: Path
 ) -> None:
     """The status becomes HEALTHY only once named serves the file that the tutorial writes."""
@@ -212,7 +212,7 @@ while [ -e restarting ]; do sleep 0.05; done
 """Commands for dns1 run here. A restart waits for the test, which plays the server."""
 
 
-def test_a_deployment_ends_at_a_server_that_does_not_return(tmp_path: Path) -> None:
+def test_rolling_deploy_stops_at_a_server_that_does_not_recover(tmp_path: Path) -> None:
     (script,) = blocks("docs/guides/rolling-deploys.md", "sh")
     script = script.replace("--timeout 60", "--timeout 1")
     stage = Stage(tmp_path, endpoints=3, ttl=1)
@@ -250,7 +250,7 @@ def test_a_deployment_ends_at_a_server_that_does_not_return(tmp_path: Path) -> N
         stage.close()
 
 
-def test_a_pod_leaves_dns_before_its_grace_period_is_over_and_returns() -> None:
+def test_pod_hooks_drain_within_the_grace_period_and_clear_on_start() -> None:
     pod = yaml.safe_load(blocks("docs/guides/rolling-deploys.md", "yaml")[2])["spec"]
     (web,) = pod["containers"]
     variables = {one["name"]: one.get("value", "192.0.2.1") for one in web["env"]}
@@ -280,7 +280,7 @@ def read(path: Path) -> str:
     return path.read_text() if path.exists() else ""
 
 
-def test_a_newcomer_publishes_to_a_named_of_their_own(named: StartNamed, tmp_path: Path) -> None:
+def test_bind_guide_publishes_to_a_real_named(named: StartNamed, tmp_path: Path) -> None:
     (conf,) = blocks(BIND, "")
     policy = re.search(r"update-policy \{.*?\};\n", conf, re.DOTALL)
     assert policy is not None
@@ -325,7 +325,7 @@ def test_a_newcomer_publishes_to_a_named_of_their_own(named: StartNamed, tmp_pat
         stage.close()
 
 
-def test_the_key_is_made_as_the_page_says(tmp_path: Path, named: StartNamed) -> None:
+def test_bind_guide_key_command_creates_the_granted_key(tmp_path: Path, named: StartNamed) -> None:
     command = blocks(BIND, "sh")[0].partition("|")[0].split()
     path = f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin"
     made = subprocess.run(
@@ -337,7 +337,7 @@ def test_the_key_is_made_as_the_page_says(tmp_path: Path, named: StartNamed) -> 
     assert f'grant "{key.name}." zonesub A AAAA;' in conf
 
 
-def test_the_zone_is_one_that_named_loads(tmp_path: Path, named: StartNamed) -> None:
+def test_bind_guide_zone_file_is_valid(tmp_path: Path, named: StartNamed) -> None:
     (text,) = blocks(BIND, "dns")
     (tmp_path / "zone").write_text(text)
     path = f"{os.environ['PATH']}:/usr/sbin:/usr/local/sbin:/usr/bin"

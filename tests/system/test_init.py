@@ -152,7 +152,9 @@ def parsed(done: subprocess.CompletedProcess[str]) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("chroot", [False, True])
-def test_a_zone_that_takes_updates(sites: tuple[Site, Site], chroot: bool) -> None:
+def test_init_generates_configuration_for_a_dynamic_zone(
+    sites: tuple[Site, Site], chroot: bool
+) -> None:
     here, _ = sites
     here.serve(UPDATES, chroot=chroot)
     here.open_web(80, "192.0.2.1", "192.0.2.2")
@@ -174,7 +176,7 @@ def test_a_zone_that_takes_updates(sites: tuple[Site, Site], chroot: bool) -> No
     assert done.returncode == 0
 
 
-def test_a_zone_in_a_file(sites: tuple[Site, Site]) -> None:
+def test_init_generates_configuration_for_a_static_zone_file(sites: tuple[Site, Site]) -> None:
     here, _ = sites
     here.serve("")
     here.open_web(80, "192.0.2.1", "192.0.2.2")
@@ -195,7 +197,7 @@ def test_a_zone_in_a_file(sites: tuple[Site, Site]) -> None:
     assert f"{path} already exists; refusing to overwrite it" in again.stderr
 
 
-def test_a_zone_at_a_service(sites: tuple[Site, Site]) -> None:
+def test_init_generates_octodns_configuration_for_a_hosted_zone(sites: tuple[Site, Site]) -> None:
     """Its name servers say which service that is, and what the zone has."""
     here, away = sites
     away.serve("", "ns.cloudflare.com", ns="ada.ns.cloudflare.com.")
@@ -218,7 +220,9 @@ def test_a_zone_at_a_service(sites: tuple[Site, Site]) -> None:
     assert done.returncode == 1
 
 
-def test_a_zone_at_servers_that_nobody_knows(sites: tuple[Site, Site]) -> None:
+def test_init_needs_provider_settings_for_unrecognized_name_servers(
+    sites: tuple[Site, Site],
+) -> None:
     here, away = sites
     away.serve(UPDATES)
     (here.directory / "resolv.conf").write_text(f"nameserver {away.place.address}\n")

@@ -63,7 +63,7 @@ class Scene:
         return self.ground.version()
 
 
-def test_holders_come_and_go_and_dns_is_right(
+def test_dns_stays_correct_while_the_lease_changes_holders(
     named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
     ground = BindGround(tmp_path, named, members=("r1", "r2"))
@@ -179,7 +179,7 @@ def be_without_an_api_server(scene: Scene) -> None:
     scene.mend(FIRST)
 
 
-def test_a_dry_run_writes_nothing_there_either(
+def test_dry_run_writes_neither_lease_nor_dns(
     named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
     ground = BindGround(tmp_path, named)

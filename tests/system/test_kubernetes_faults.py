@@ -98,7 +98,7 @@ class Scene:
 
 
 @pytest.mark.long
-def test_people_and_kubelets_change_what_is_theirs_to_change(
+def test_leader_survives_token_rotation_and_edits_of_lease_and_state(
     kube: Namespace, named: StartNamed, tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
     ground = BindGround(tmp_path, named)
@@ -156,7 +156,7 @@ def damage_the_state(scene: Scene) -> None:
     assert json.loads(person.get(STATE_MAP)["data"][STATE])["format"] == 1
 
 
-def test_a_start_without_an_api_server_says_so_and_ends_when_told(
+def test_start_without_api_server_raises_an_alert_and_stops_cleanly(
     tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
     (tmp_path / "zones").mkdir()
@@ -170,7 +170,7 @@ def test_a_start_without_an_api_server_says_so_and_ends_when_told(
     assert "forcing exit" not in fleet["r1"].log
 
 
-def test_a_proxy_that_closes_each_connection_is_no_trouble(
+def test_daemon_works_through_a_proxy_that_closes_each_connection(
     tmp_path: Path, make_fleet: Callable[..., Fleet]
 ) -> None:
     """Its answers, those of a watch too, end with the connection."""

@@ -203,7 +203,7 @@ def go_back(m: Migration) -> None:
 
 
 @pytest.mark.long
-def test_what_the_go_program_published_well_is_taken_over_without_a_word(
+def test_correct_records_of_the_go_program_are_adopted_without_approval(
     migration: Migration,
 ) -> None:
     m = migration
@@ -219,7 +219,7 @@ def test_what_the_go_program_published_well_is_taken_over_without_a_word(
     m.stop()
 
 
-def test_only_what_is_the_machines_own_is_left_out() -> None:
+def test_only_host_specific_guide_commands_are_not_run() -> None:
     lines = [
         line
         for block in re.findall(r"(?ms)^```sh\n(.*?)^```$", GUIDE.read_text())

@@ -33,9 +33,7 @@ def heartbeat() -> Iterator[tuple[str, list[str]]]:
         server.shutdown()
 
 
-def test_a_name_that_is_down_is_told_by_the_command(
-    tmp_path: Path, heartbeat: tuple[str, list[str]]
-) -> None:
+def test_outage_runs_the_notify_command(tmp_path: Path, heartbeat: tuple[str, list[str]]) -> None:
     stage = Stage(tmp_path)
     url, asked = heartbeat
     heard = tmp_path / "heard"

@@ -59,7 +59,7 @@ def scene(tmp_path: Path) -> Iterator[Scene]:
     made.stage.close()
 
 
-def test_endpoints_leave_and_return_and_all_else_stays(scene: Scene) -> None:
+def test_failover_and_recovery_leave_foreign_records_unchanged(scene: Scene) -> None:
     stage = scene.stage
     # A first run that ends cleanly, so that the second need not wait for a predecessor's write.
     stage.start()
@@ -81,7 +81,7 @@ def test_endpoints_leave_and_return_and_all_else_stays(scene: Scene) -> None:
     scene.wait_values("1", "2")
 
 
-def test_a_deployment_that_removes_our_names_is_noticed_by_asking_the_name_servers(
+def test_externally_removed_records_are_detected_by_querying_name_servers(
     tmp_path: Path, named: StartNamed
 ) -> None:
     server = named(NamedZone("example.org"))
@@ -111,7 +111,7 @@ def test_a_deployment_that_removes_our_names_is_noticed_by_asking_the_name_serve
         stage.close()
 
 
-def test_a_class_that_is_not_there_is_said_in_attention(scene: Scene) -> None:
+def test_missing_provider_class_raises_an_alert_with_install_advice(scene: Scene) -> None:
     text = scene.stage.config.read_text()
     scene.stage.config.write_text(
         text.replace("octodns.provider.yaml.YamlProvider", "octodns_nowhere.NowhereProvider")

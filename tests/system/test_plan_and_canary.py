@@ -72,7 +72,7 @@ def test_a_plan_takes_no_marker_and_writes_nothing(
 
 
 @pytest.mark.parametrize("known", [False, True], ids=["never read", "read before"])
-def test_who_cannot_ask_does_not_say_that_nothing_would_change(
+def test_plan_with_unreachable_provider_fails_instead_of_showing_no_changes(
     named: StartNamed, tmp_path: Path, known: bool
 ) -> None:
     ground = BindGround(tmp_path, named)
@@ -92,7 +92,7 @@ def test_who_cannot_ask_does_not_say_that_nothing_would_change(
         stage.close()
 
 
-def test_a_plan_names_what_the_write_would_meet(tmp_path: Path) -> None:
+def test_plan_reports_problems_that_would_block_the_write(tmp_path: Path) -> None:
     stage = Stage(tmp_path)
     try:
         before = sorted(stage.zone.parent.iterdir())
@@ -159,7 +159,7 @@ def test_a_canary_beside_a_daemon_disturbs_nobody(named: StartNamed, tmp_path: P
         stage.close()
 
 
-def test_a_plan_beside_a_raft_member_knows_what_it_stores(
+def test_plan_on_a_raft_member_honours_its_stored_overrides(
     named: StartNamed, tmp_path: Path
 ) -> None:
     """Without the drain it would show the address coming back."""

@@ -28,7 +28,7 @@ def stage(tmp_path: Path, pdns: Pdns) -> Iterator[Stage]:
     made.close()
 
 
-def test_endpoints_leave_and_return_and_all_else_stays(stage: Stage, pdns: Pdns) -> None:
+def test_failover_and_recovery_leave_foreign_records_unchanged(stage: Stage, pdns: Pdns) -> None:
     def wait_values(*octets: int) -> None:
         wanted = [f"192.0.2.{octet}" for octet in octets]
         stage.wait(lambda: pdns.records(ZONE).get(WWW, (0, []))[1] == wanted)
@@ -51,7 +51,7 @@ def test_endpoints_leave_and_return_and_all_else_stays(stage: Stage, pdns: Pdns)
     assert KEY not in stage.log
 
 
-def test_check_provider_tells_what_can_be_written(stage: Stage) -> None:
+def test_check_provider_reports_write_permission_as_untested(stage: Stage) -> None:
     done = daemons.run("check", "provider", "-cfg", str(stage.config))
     assert done.returncode == 0, done.stdout + done.stderr
     assert "write permission was not tested" in done.stdout

@@ -62,9 +62,7 @@ def test_a_cluster_of_one_does_not_take_its_zone_back_from_a_copy(
     assert marker.from_text(*ground.markers()) == theirs
 
 
-def test_a_snapshot_makes_a_new_cluster_where_none_is_left(
-    ground: BindGround, tmp_path: Path
-) -> None:
+def test_snapshot_restores_a_cluster_after_total_loss(ground: BindGround, tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, publisher=ground.toml, size=1, endpoints=2)
     try:
         cluster.form()

@@ -33,7 +33,7 @@ class Typed:
         return shown[1]
 
 
-def test_a_command_that_nobody_waits_for(make_cluster: Callable[..., Cluster]) -> None:
+def test_async_command_result_can_be_awaited_later(make_cluster: Callable[..., Cluster]) -> None:
     cluster = make_cluster()
     typed, (m1, m2, m3) = Typed(cluster), cluster.seats.values()
     cluster.start("m1", "-raft-bootstrap")

@@ -173,7 +173,7 @@ def tell(theatre: Theatre, chaos: Chaos) -> None:
             print(f"{label}: n {len(taken)} median {middle:.2f} s max {taken[-1]:.2f} s")
 
 
-def test_not_one_answer_is_wrong_while_everything_dies(theatre: Theatre) -> None:
+def test_dns_answers_stay_correct_under_random_failures(theatre: Theatre) -> None:
     """Then a leader sleeps with a write in the network, which arrives when another one leads."""
     chaos = Chaos(theatre, 3)
     for _ in range(60):
@@ -182,7 +182,7 @@ def test_not_one_answer_is_wrong_while_everything_dies(theatre: Theatre) -> None
 
 
 @pytest.mark.long
-def test_ten_minutes_of_it(theatre: Theatre) -> None:
+def test_dns_answers_stay_correct_under_ten_minutes_of_random_failures(theatre: Theatre) -> None:
     """Each run with another seed, which stands in its output."""
     seed = time.time_ns()
     print(f"seed {seed}")

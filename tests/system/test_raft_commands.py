@@ -13,7 +13,7 @@ from tests.system.stage import metric
 MakeCluster = Callable[..., Cluster]
 
 
-def test_the_walk_through(make_cluster: MakeCluster) -> None:
+def test_documented_cluster_commands_work_end_to_end(make_cluster: MakeCluster) -> None:
     """The commands of the contract, word for word but for ports."""
     cluster = make_cluster()
     m1, m2, m3 = cluster.seats.values()

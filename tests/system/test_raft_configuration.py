@@ -32,7 +32,7 @@ def reload(cluster: Cluster, name: str) -> None:
     cluster.send_signal(name, signal.SIGHUP)
 
 
-def test_a_leader_whose_file_lacks_an_endpoint_withdraws_nothing_for_that(
+def test_endpoint_missing_only_from_the_leader_config_is_not_withdrawn(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     """Then the change goes round all members, and is made by the last of them."""
@@ -85,7 +85,7 @@ def agents(cluster: Cluster, name: str) -> set[str]:
     return {row["name"] for row in cluster.json(name, "status")["agents"]}
 
 
-def test_a_change_of_members_leaves_the_reloaded_agents_in_force(
+def test_membership_change_keeps_the_reloaded_agent_list(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     cluster = make_cluster(endpoints=1)

@@ -159,7 +159,9 @@ def besiege(cluster: Cluster, name: str) -> None:
 
 
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="there is no /proc here")
-def test_a_leader_under_siege_goes_on_and_does_not_grow(make_cluster: MakeCluster) -> None:
+def test_leader_flooded_with_garbage_keeps_working_with_bounded_resources(
+    make_cluster: MakeCluster,
+) -> None:
     cluster = make_cluster(endpoints=2)
     cluster.form()
     leader = cluster.leader()

@@ -46,7 +46,7 @@ def use_of(cluster: Cluster, name: str) -> Use:
 
 
 @pytest.mark.long
-def test_an_hour_of_changes_levels_off(
+def test_resource_use_levels_off_during_an_hour_of_changes(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     ground = BindGround(tmp_path, named)

@@ -124,7 +124,7 @@ def _have_reached(steersmen: list[Steersman], counts: list[int]) -> bool:
 
 
 @pytest.mark.parametrize("rounds", [5, pytest.param(300, marks=pytest.mark.long)])
-def test_what_was_acknowledged_outlives_kill_9(cluster: Cluster, rounds: int) -> None:
+def test_acknowledged_commands_survive_kill_9(cluster: Cluster, rounds: int) -> None:
     """Of the leader, of a follower, of all at once."""
     luck = random.Random(rounds)
     steersmen = [Steersman(cluster, f"192.0.2.{i}", random.Random(rounds * i)) for i in range(1, 4)]

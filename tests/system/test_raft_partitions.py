@@ -191,7 +191,7 @@ def dead(scene: Scene, name: str, address: str) -> bool:
 
 
 @pytest.mark.long
-def test_one_link_that_is_broken_stops_nobody(scene: Scene) -> None:
+def test_single_broken_link_does_not_stop_failovers(scene: Scene) -> None:
     """A member that does not hear the leader, while the third hears both, unseats nobody for
     long: with each election it would else be another one's turn."""
     leader = scene.cluster.leader()
@@ -231,7 +231,7 @@ def test_a_leader_that_does_not_reach_the_server_says_so(scene: Scene, lost: str
 
 
 @pytest.mark.long
-def test_a_network_that_loses_what_it_likes(scene: Scene) -> None:
+def test_dns_answers_stay_correct_under_random_partitions(scene: Scene) -> None:
     """Any way is cut at any time, for as long as it takes a packet or an election; one seed for
     each run, which stands in its output."""
     seed = time.time_ns()

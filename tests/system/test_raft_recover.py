@@ -43,7 +43,7 @@ def kinds(cluster: Cluster, name: str) -> str:
     return cluster.ctl(name, "--json", "events").stdout
 
 
-def test_a_recovered_member_takes_the_zone_from_the_others_that_live(
+def test_recovered_member_fences_out_the_surviving_old_cluster(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     ground = BindGround(tmp_path, named)
@@ -97,7 +97,7 @@ def test_a_recovered_member_takes_the_zone_from_the_others_that_live(
     assert ground.foreign() == foreign
 
 
-def test_a_cluster_takes_over_from_a_single_instance_when_a_person_says_so(
+def test_cluster_takes_over_from_a_single_instance_only_on_request(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     """It knows nothing of the markers that the single one took, and its clock is behind theirs."""

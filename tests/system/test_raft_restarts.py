@@ -89,9 +89,7 @@ def test_a_rolling_restart_loses_no_decision(
     assert ground.foreign() == foreign
 
 
-def test_a_disk_that_is_full_costs_one_member(
-    make_cluster: MakeCluster, small_disk: MakeDisk
-) -> None:
+def test_full_disk_affects_only_one_member(make_cluster: MakeCluster, small_disk: MakeDisk) -> None:
     cluster = make_cluster(endpoints=4)
     disk = small_disk(cluster.directory / SMALL, "6m")
     cluster[SMALL].place = disk

@@ -40,7 +40,7 @@ class Scene:
         return marker.from_text(text)
 
 
-def test_leaders_come_and_go_and_dns_is_right(
+def test_dns_stays_correct_across_leader_changes(
     named: StartNamed, tmp_path: Path, make_cluster: Callable[..., Cluster]
 ) -> None:
     """One cluster, since it is the processes that take the time. Each member has a key of its own

@@ -69,7 +69,7 @@ def greet(address: str, pair: Path, hello: Hello) -> Refusal | Hello:
     return greeting_from_bytes(answer)
 
 
-def test_a_cluster_with_certificates_and_whom_it_refuses(
+def test_tls_cluster_works_and_rejects_invalid_certificates(
     tmp_path: Path, make_cluster: MakeCluster
 ) -> None:
     """One cluster, since it is the processes that take the time."""

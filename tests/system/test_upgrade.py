@@ -40,7 +40,7 @@ def stage(release: str, tmp_path: Path) -> Iterator[Stage]:
     made.close()
 
 
-def test_orders_and_records_are_still_there(stage: Stage, release: str) -> None:
+def test_overrides_and_records_survive_an_upgrade(stage: Stage, release: str) -> None:
     before = stage.zone.read_bytes()
     stage.start()
     # The drained one does not count.

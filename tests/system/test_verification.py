@@ -71,7 +71,9 @@ def metrics(stage: Stage) -> str:
         return str(answer.read().decode())
 
 
-def test_a_death_is_published_when_the_server_answers_so(stage: Stage, named: StartNamed) -> None:
+def test_withdrawal_is_marked_published_once_the_server_serves_it(
+    stage: Stage, named: StartNamed
+) -> None:
     server = serve(stage, named)
     stage.start()
     stage.wait_answer("1", "2")
@@ -127,7 +129,7 @@ def test_changes_go_out_while_a_server_never_answers(stage: Stage) -> None:
         assert stage.stop() == 0
 
 
-def test_without_anybody_to_ask_nothing_is_called_published(stage: Stage) -> None:
+def test_change_stays_applied_without_verification_servers(stage: Stage) -> None:
     stage.start()
     stage.wait_answer("1", "2")
     stage.wait(lambda: newest(stage)["state"] == "applied")

@@ -141,7 +141,9 @@ def foreign(server: Named) -> list[list[str]]:
     ]
 
 
-def test_a_year_of_operation(installation: Installation) -> None:
+def test_names_always_resolve_through_a_year_of_operational_events(
+    installation: Installation,
+) -> None:
     stage, endpoints = installation.stage, installation.endpoints
     installation.wait_all("192.0.2.1", "192.0.2.2")
     others = foreign(installation.named)

@@ -49,7 +49,7 @@ def served(server: Named, name: str = "www.example.org") -> set[str]:
 @pytest.mark.parametrize(
     "options", ["ixfr-from-differences yes;", "dnssec-policy default; inline-signing yes;"]
 )
-def test_static_zone_of_which_named_keeps_a_journal(
+def test_failover_works_in_a_static_zone_with_a_journal(
     stage: Stage, named: StartNamed, options: str
 ) -> None:
     server = serve(stage, named, options)
@@ -62,7 +62,9 @@ def test_static_zone_of_which_named_keeps_a_journal(
     stage.wait(lambda: served(server) == {"1", "2"})
 
 
-def test_template_that_is_put_back_is_completed_again(stage: Stage, named: StartNamed) -> None:
+def test_records_are_restored_after_the_zone_template_is_redeployed(
+    stage: Stage, named: StartNamed
+) -> None:
     server = serve(stage, named)
     template = stage.zone.read_text()
     stage.start()
@@ -102,7 +104,7 @@ def test_reload_command_that_is_added_loads_what_was_written_before(
     stage.wait(lambda: served(server) == {"1", "2"})
 
 
-def test_change_that_named_refuses_is_taken_back(stage: Stage, named: StartNamed) -> None:
+def test_change_that_named_refuses_is_rolled_back(stage: Stage, named: StartNamed) -> None:
     """The file has a TTL that this zone may not have, which only this server knows."""
     server = serve(stage, named, "max-zone-ttl 300;")
     before = stage.zone.read_text()
@@ -124,7 +126,7 @@ def test_change_that_named_refuses_is_taken_back(stage: Stage, named: StartNamed
     stage.wait(lambda: served(server) == {"1", "2"})
 
 
-def test_reload_command_that_hangs_keeps_nobody_from_stopping(stage: Stage) -> None:
+def test_hanging_reload_command_does_not_block_shutdown(stage: Stage) -> None:
     stage.more = 'file-reload-command = "sleep 60"\n'
     stage.configure()
     stage.start()
@@ -132,7 +134,9 @@ def test_reload_command_that_hangs_keeps_nobody_from_stopping(stage: Stage) -> N
     assert stage.stop() == 0
 
 
-def test_broken_file_is_told_where_no_server_is_asked(stage: Stage, named: StartNamed) -> None:
+def test_broken_zone_file_raises_an_alert_without_verification_servers(
+    stage: Stage, named: StartNamed
+) -> None:
     """No reload command, no `verify-servers`, and a line that somebody wrote by hand."""
     server = named(NamedZone("example.org"))
     stage.zone.write_text(f"{stage.zone.read_text()}shop IN A 192.0.2.300\n")
