@@ -1,4 +1,4 @@
-# Pods of members in which dnslb does not run, so that `dnslb raft recover` can (README.md):
+# Keeps the pods running without dnslb, for `dnslb raft recover` (see README.md). Apply and undo:
 #   kubectl -n dns patch statefulset dnslb --patch-file docs/deploy/kubernetes/raft-stopped.yaml
 #   kubectl -n dns rollout undo statefulset/dnslb
 spec:

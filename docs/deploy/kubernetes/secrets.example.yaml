@@ -1,4 +1,4 @@
-# What the secrets look like. Better made from files, which then lie nowhere else:
+# Example Secrets. Prefer creating them from files, so that no manifest contains a key:
 #   kubectl -n dns create secret generic dnslb-provider --from-file=tsig.key
 #   kubectl -n dns create secret generic dnslb-tls --from-file=ca.crt=pki/ca.crt \
 #     --from-file=pki/dnslb-0.crt --from-file=pki/dnslb-0.key ...
@@ -11,7 +11,7 @@ stringData:
   tsig.key: |
     key "dnslb-key." { algorithm hmac-sha256; secret "PUT-HERE-WHAT-tsig-keygen-WROTE"; };
 ---
-# raft alone.
+# Raft only.
 apiVersion: v1
 kind: Secret
 metadata:

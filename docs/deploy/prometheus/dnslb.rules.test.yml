@@ -1,7 +1,7 @@
 # promtool test rules dnslb.rules.test.yml
 #
-# For each alert: what lets it fire, and beside it what must not. Job a is calm, job b is in
-# trouble, job c has no agents.
+# Tests when each alert fires and when it must not. Job a is healthy, job b has problems, and job c
+# has no agents.
 rule_files: [dnslb.rules.yml]
 evaluation_interval: 1m
 
@@ -21,10 +21,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: dnslb-b}
             exp_annotations:
-              summary: No instance of dnslb-b is scraped
-              description: DNS stays as it is, but endpoints that die now stay published.
+              summary: All instances of dnslb-b are down or cannot be scraped
+              description: DNS records are unchanged, but failed endpoints may not be withdrawn.
               runbook: >-
-                On its hosts: systemctl status dnslb, journalctl -u dnslb; then dnslbctl status.
+                On each host, run `systemctl status dnslb`, `journalctl -u dnslb` and `dnslbctl
+                status`.
     promql_expr_test:
       - expr: ALERTS{alertstate="firing", alertname="DnslbInstanceGone"}
         eval_time: 5m
@@ -38,7 +39,7 @@ tests:
               ALERTS{alertname="DnslbInstanceGone", alertstate="firing", instance="x1",
               job="dnslb-agents", severity="warning"}
 
-  - name: dnslb is no target at all
+  - name: dnslb is not a scrape target
     interval: 1m
     input_series:
       - {series: 'up{job="other", instance="o1"}', values: "1x10"}
@@ -48,7 +49,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="DnslbGone"}', value: 1}
 
-  - name: one instance is calm, the other in trouble
+  - name: one installation is healthy and the other has problems
     interval: 1m
     input_series:
       - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x140"}
@@ -121,7 +122,7 @@ tests:
       - {series: 'etcdcontroller_errors_etcd{job="b", instance="b1"}', values: "0+2x140"}
       - {series: 'dnslb_refused_total{job="b", instance="b1", listener="l", reason="r"}', values: "0+120x140"}
     promql_expr_test:
-      # At first nobody may write, so nobody is asked about DNS; later two may.
+      # At first there is no leader, so no alert about DNS fires; later there are two leaders.
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 4m
         exp_samples:
@@ -169,7 +170,7 @@ tests:
           - {labels: '{alertname="DnslbEtcdFails", job="b"}', value: 1}
           - {labels: '{alertname="DnslbRefusesClients", job="b"}', value: 1}
 
-  - name: a standby without a route is no page
+  - name: a follower with a network problem does not page
     interval: 1m
     input_series:
       - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x30"}
@@ -228,7 +229,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="DnslbWriterNotScraped", job="a"}', value: 1}
 
-  - name: the DNS server is down, or the interface of the provider
+  - name: the DNS server is down, or the provider's API is down
     interval: 1m
     input_series:
       - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x10"}
@@ -255,7 +256,7 @@ tests:
           - {labels: '{alertname="DnslbProviderFails", job="b"}', value: 1}
           - {labels: '{alertname="DnslbProviderFails", job="c"}', value: 1}
 
-  - name: who only looks on is missed by nobody
+  - name: a dry run without a lease does not alert
     interval: 1m
     input_series:
       - {series: 'dnslb_build_info{job="dry", instance="d1"}', values: "1x10"}
@@ -266,7 +267,7 @@ tests:
         eval_time: 10m
         exp_samples: []
 
-  - name: half of everything dies, and a standby without a route sees more
+  - name: half of all endpoints fail, and an isolated follower reports more
     interval: 1m
     input_series:
       - {series: 'dnslb_build_info{job="a", instance="a1"}', values: "1x10"}

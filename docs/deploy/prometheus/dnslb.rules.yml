@@ -1,11 +1,12 @@
-# Alerts for dnslb. One installation (the instances that share an owner id) is one Prometheus job.
+# Prometheus alerting rules for dnslb. Use one job per installation (the instances that share an
+# owner ID).
 #
-# critical: DNS may be wrong, or nobody could correct it. warning: can wait for the morning.
-# `runbook` says what to do; the first step is always `dnslbctl status` on any of the hosts.
+# critical: DNS may be wrong, or failover does not work. warning: can wait for working hours.
+# The `runbook` annotation lists the next steps. Start with `dnslbctl status` on any instance.
 #
-# What is in DNS is judged by the instance that holds the lease, since only that one writes:
-# `and on (job, instance) dnslb_lease_held == 1`. What the others see may be a fault of their own
-# network, so it is a warning at most.
+# Only the leader updates DNS, so alerts about DNS use its metrics:
+# `and on (job, instance) dnslb_lease_held == 1`. A problem that only a follower reports may be
+# caused by its own network, and is at most a warning.
 groups:
   - name: dnslb
     rules:
@@ -16,24 +17,24 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: No instance of {{ or $labels.job "dnslb" }} is scraped
-          description: DNS stays as it is, but endpoints that die now stay published.
+          summary: All instances of {{ or $labels.job "dnslb" }} are down or cannot be scraped
+          description: DNS records are unchanged, but failed endpoints may not be withdrawn.
           runbook: >-
-            On its hosts: systemctl status dnslb, journalctl -u dnslb; then dnslbctl status.
+            On each host, run `systemctl status dnslb`, `journalctl -u dnslb` and `dnslbctl status`.
 
       - alert: DnslbInstanceGone
         expr: up{job=~".*dnslb.*"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is not scraped"
-          description: The others of {{ $labels.job }} do its work; fewer are in reserve.
+          summary: "{{ $labels.instance }} is down or cannot be scraped"
+          description: "{{ $labels.job }} has lost an instance, so its redundancy is reduced."
           runbook: >-
-            On its host: systemctl status dnslb, journalctl -u dnslb; in Kubernetes: kubectl
-            describe pod, kubectl logs. With raft, dnslbctl members at another instance says when
-            it was last heard.
+            On its host, run `systemctl status dnslb` and `journalctl -u dnslb`; in Kubernetes,
+            `kubectl describe pod` and `kubectl logs`. With Raft, `dnslbctl members` on another
+            member shows when it was last seen.
 
-      # Not while an instance knows a leader that Prometheus does not see: that one writes.
+      # Does not fire if a leader exists but is not scraped; see DnslbWriterNotScraped.
       - alert: DnslbNobodyMayWrite
         expr: >-
           max by (job) (dnslb_lease_held) == 0 and min by (job) (dnslb_dry_run) == 0
@@ -41,49 +42,48 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: No instance of {{ $labels.job }} may write
-          description: DNS stays as it is, and endpoints that die now stay published.
+          summary: "{{ $labels.job }} has no leader that can update DNS"
+          description: DNS records are unchanged, and failed endpoints are not withdrawn.
           runbook: >-
-            dnslbctl status says why. With raft: dnslbctl members shows who is missing; start those,
-            or repair the network between them; if they are lost for good,
-            docs/operations/disaster-recovery.md says how to go on without them.
-            With a Lease in Kubernetes: look at the API server and at the
-            Role; docs/install/kubernetes.md says what each row means.
+            Run `dnslbctl status` for the reason. With Raft, `dnslbctl members` lists the
+            unreachable members; start them or fix the network. If they are permanently lost, see
+            docs/operations/disaster-recovery.md. With a Kubernetes Lease, check the API server and
+            the Role; see docs/install/kubernetes.md.
 
       - alert: DnslbWriterNotScraped
         expr: max by (job) (dnslb_leader_known) > max by (job) (dnslb_leader)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The instance of {{ $labels.job }} that writes is not scraped
-          description: No alert can tell what it sees. DNS is looked after meanwhile.
+          summary: The leader of {{ $labels.job }} is not being scraped
+          description: Failover still works, but alerts that use the leader's metrics cannot fire.
           runbook: >-
-            dnslbctl members on any host names the leader; let Prometheus reach its port (listen,
-            port), and add it to the targets of this job.
+            Find the leader with `dnslbctl members`. Make its metrics port reachable (settings
+            `listen` and `port`), and add it to the targets of this job.
 
       - alert: DnslbTwoMayWrite
         expr: sum by (job) (dnslb_lease_held) > 1
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} instances of {{ $labels.job }} say that they may write"
-          description: There are two clusters, or two singletons, where there should be one.
+          summary: "{{ $value }} instances of {{ $labels.job }} hold the leader lease (split brain)"
+          description: Separate clusters or single instances are running where there should be one.
           runbook: >-
-            dnslbctl members on each host: instances that do not list each other are two clusters,
-            and in Kubernetes two Leases. Stop the one that should not be.
+            Run `dnslbctl members` on each host. Instances that do not list each other belong to
+            different clusters, or use different Kubernetes Leases. Stop the unintended one.
 
       - alert: DnslbMayNotWriteYet
         expr: max by (job) (dnslb_gate_closed and on (job, instance) dnslb_lease_held == 1) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} waits for its agents before it writes"
+          summary: "{{ $labels.job }} is waiting for agent reports before it updates DNS"
           description: >-
-            After a start and after a long stall, enough agents have to report first. Until then
-            endpoints that die stay published.
-          runbook: dnslbctl status says who has not reported; look at those agents.
+            After startup or a long stall, enough agents must report first. Until then, failed
+            endpoints are not withdrawn.
+          runbook: Run `dnslbctl status` to see which agents have not reported, and check them.
 
-      # Rows that have an alert of their own below are left out.
+      # Excludes the kinds that have their own rule below.
       - alert: DnslbNeedsSomebody
         expr: >-
           sum by (job) (
@@ -93,9 +93,9 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} needs somebody now"
-          description: "{{ $value }} critical rows of attention."
-          runbook: dnslbctl status names each, with its next step.
+          summary: "{{ $labels.job }} requires immediate action"
+          description: The leader reports {{ $value }} critical alerts.
+          runbook: Run `dnslbctl status` to see each alert and its next step.
 
       - alert: DnslbWarns
         expr: >-
@@ -106,9 +106,9 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has something for a person"
-          description: "{{ $value }} warnings."
-          runbook: dnslbctl status names each, with its next step.
+          summary: "{{ $labels.job }} needs attention"
+          description: The leader reports {{ $value }} warnings.
+          runbook: Run `dnslbctl status` to see each warning and its next step.
 
       - alert: DnslbStandbyWarns
         expr: >-
@@ -121,13 +121,13 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} sees trouble that the instance which writes does not see"
+          summary: Follower {{ $labels.instance }} reports problems that the leader does not
           description: >-
-            DNS is right, but this instance may not be able to take over. Its network is a usual
-            cause.
-          runbook: dnslbctl status on its host names each row, with its next step.
+            DNS is not affected, but this instance may be unable to take over. The usual cause is
+            its own network.
+          runbook: Run `dnslbctl status` on its host to see each alert and its next step.
 
-      # One alert for all its effects, which are told below only where no outage explains them.
+      # One alert per outage. It suppresses DnslbAllDown, DnslbHalfDown and DnslbHolds.
       - alert: DnslbOutage
         expr: >-
           max by (job) (dnslb_outages{severity="critical"}
@@ -135,12 +135,13 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Endpoints of {{ $labels.job }} died, and it needs somebody
+          summary: An endpoint outage in {{ $labels.job }} requires action
           description: >-
-            Names lost all their endpoints, or so many died at once that dnslb asks before it takes
-            them out of DNS.
+            Some names have no healthy endpoint, or so many endpoints failed at once that
+            withdrawing them requires approval.
           runbook: >-
-            dnslbctl status says how many died, what became of them, and which command decides it.
+            Run `dnslbctl status` to see how many endpoints failed, which were withdrawn, and the
+            command to run next.
 
       - alert: DnslbAllDown
         expr: >-
@@ -151,11 +152,12 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} load balancers of {{ $labels.job }} have no living endpoint"
-          description: Their when-all-down setting decides what is published.
+          summary: "{{ $value }} load balancers of {{ $labels.job }} have no healthy endpoint"
+          description: Their `when-all-down` setting determines which addresses are published.
           runbook: >-
-            dnslbctl endpoints says what each agent saw; dnslbctl why NAME what is answered and why.
-            If the agents are wrong, dnslbctl force-up ENDPOINT --reason R --for 1h.
+            `dnslbctl endpoints` shows the votes, and `dnslbctl why NAME` explains what is
+            published. If the health checks are wrong, run `dnslbctl force-up ENDPOINT --reason
+            REASON --for 1h`.
 
       - alert: DnslbHalfDown
         expr: >-
@@ -168,9 +170,12 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} load balancers of {{ $labels.job }} lost half of their endpoints"
-          description: The others carry their load. Drained endpoints do not count as lost.
-          runbook: dnslbctl endpoints shows which are dead, and what each agent saw.
+          summary: >-
+            {{ $value }} load balancers of {{ $labels.job }} have at least half of their endpoints
+            down
+          description: >-
+            The remaining endpoints carry all traffic. Drained endpoints do not count as down.
+          runbook: Run `dnslbctl endpoints` to see which endpoints are down and why.
 
       - alert: DnslbKnowsNothing
         expr: >-
@@ -181,9 +186,9 @@ groups:
         annotations:
           summary: The state of {{ $value }} load balancers is unknown
           description: >-
-            Too few agents agree, so what is published stays, whatever dies. Or nobody finds what
-            dnslb publishes, for example because a new sub-zone hides the name.
-          runbook: dnslbctl status says which of the two it is, and for which names.
+            Either too few agents agree, so failed endpoints are not withdrawn, or clients cannot
+            resolve the published records, for example because a new delegation hides the name.
+          runbook: Run `dnslbctl status` to see the cause and the affected names.
 
       - alert: DnslbHolds
         expr: >-
@@ -194,11 +199,11 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} withdrawals of {{ $labels.job }} wait for a person"
-          description: Dead endpoints are published until somebody decides.
+          summary: "{{ $value }} withdrawals in {{ $labels.job }} are awaiting approval"
+          description: Unhealthy endpoints stay in DNS until you approve the change.
           runbook: >-
-            dnslbctl changes shows them and why; dnslbctl approve ID lets exactly that one out,
-            dnslbctl drop ID ends it.
+            Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
+            reject it with `dnslbctl drop ID`.
 
       - alert: DnslbAsks
         expr: >-
@@ -207,13 +212,13 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} changes of {{ $labels.job }} wait for an approval"
+          summary: "{{ $value }} changes in {{ $labels.job }} are awaiting approval"
           description: >-
-            dnslb found addresses that it did not write, a name that a wildcard answers for, or
-            another configuration than the one in force. DNS stays as it was.
+            A change would overwrite an unmanaged record or shadow a wildcard, or the leader's
+            configuration differs from the active one. The affected records are unchanged.
           runbook: >-
-            dnslbctl changes shows them and why; dnslbctl approve ID lets one out, dnslbctl drop ID
-            ends it.
+            Review the changes with `dnslbctl changes`. Apply one with `dnslbctl approve ID`, or
+            reject it with `dnslbctl drop ID`.
 
       - alert: DnslbDrift
         expr: >-
@@ -222,11 +227,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Somebody else changes {{ $value }} records of {{ $labels.job }}
-          description: What is in DNS is not what dnslb would publish.
+          summary: "{{ $value }} records of {{ $labels.job }} were changed outside dnslb"
+          description: The records in DNS differ from the desired records (drift).
           runbook: >-
-            dnslbctl status names the records; find the other writer. dnslbctl approve ID restores a
-            record that is held.
+            Run `dnslbctl status` to see the records, and find what else writes to them. If the
+            correction is held, apply it with `dnslbctl approve ID`.
 
       - alert: DnslbChangeWaits
         expr: >-
@@ -235,9 +240,10 @@ groups:
           unless on (job) max by (job) (dnslb_paused) > 0
         labels: {severity: warning}
         annotations:
-          summary: A change of {{ $labels.job }} has waited for {{ $value | humanizeDuration }}
-          description: It is decided, needs no approval, and is not in DNS yet.
-          runbook: dnslbctl changes shows it and for what it waits.
+          summary: >-
+            A DNS change in {{ $labels.job }} has been pending for {{ $value | humanizeDuration }}
+          description: The change needs no approval, but has not reached DNS.
+          runbook: Run `dnslbctl changes` to see what it is waiting for.
 
       - alert: DnslbAgentsWithoutMajority
         expr: >-
@@ -247,9 +253,13 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: Half of the agents of {{ $labels.job }} or more are silent
-          description: No verdict is possible. Nothing is withdrawn, and nothing returns.
-          runbook: dnslbctl status names the silent ones; restart them, or repair their connection.
+          summary: At least half of the agents of {{ $labels.job }} are not reporting
+          description: >-
+            Without a majority of agents, endpoint health is unknown. No endpoint is withdrawn or
+            restored.
+          runbook: >-
+            Run `dnslbctl status` to see which agents are affected. Restart them or fix their
+            connection.
 
       - alert: DnslbAgentSilent
         expr: >-
@@ -258,9 +268,11 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} agents of {{ $labels.job }} are silent"
-          description: The others still decide; fewer are in reserve.
-          runbook: dnslbctl status names them; on their hosts systemctl status dnslb-agent.
+          summary: "{{ $value }} agents of {{ $labels.job }} are not reporting"
+          description: Redundancy is reduced. Failover works as long as a majority of agents report.
+          runbook: >-
+            Run `dnslbctl status` to see which agents are affected, then `systemctl status
+            dnslb-agent` on their hosts.
 
       - alert: DnslbAgentSuspect
         expr: >-
@@ -269,9 +281,10 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Agent {{ $labels.agent }} sees everything down, the others do not
-          description: It cannot decide alone, but its vote is wrong, usually because of its network.
-          runbook: dnslbctl endpoints shows what it says; check its network to the endpoints.
+          summary: Agent {{ $labels.agent }} reports most endpoints down, unlike the other agents
+          description: The other agents outvote it. The usual cause is its own network.
+          runbook: >-
+            Run `dnslbctl endpoints` to see its votes, and check its connectivity to the endpoints.
 
       - alert: DnslbServerDown
         expr: >-
@@ -280,15 +293,15 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: The DNS server of {{ $labels.job }} does not answer
+          summary: The DNS server of {{ $labels.job }} is not responding
           description: >-
-            It may answer nobody. Nothing can be changed there, so endpoints that die stay
-            published.
+            Clients may be affected too. Records cannot be updated, so failed endpoints are not
+            withdrawn.
           runbook: >-
-            Start the DNS server, or repair the network to it; dnslbctl status names it. dnslb then
-            goes on by itself.
+            Run `dnslbctl status` to identify the server. Start it or fix the network; dnslb resumes
+            automatically.
 
-      # A provider's interface may fail for minutes while its name servers answer.
+      # A provider's API can be down for minutes while its name servers keep responding.
       - alert: DnslbProviderFails
         expr: >-
           (min by (job) (dnslb_zone_down and on (job, instance) dnslb_lease_held == 1) > 0
@@ -298,11 +311,11 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} can read or write none of its zones"
-          description: What is published stays, and endpoints that die now stay published.
+          summary: "{{ $labels.job }} cannot read or update any of its zones"
+          description: DNS records are unchanged, and failed endpoints are not withdrawn.
           runbook: >-
-            dnslbctl status says what the provider answered; dnslb check provider -cfg FILE tries it
-            by itself. After the repair, dnslbctl sync tries again at once.
+            `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
+            tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
 
       - alert: DnslbZoneFails
         expr: >-
@@ -313,11 +326,11 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.zone }} failed {{ $value }} times in a row"
-          description: It cannot be read or written; what is published there stays.
+          summary: Access to zone {{ $labels.zone }} failed {{ $value }} times in a row
+          description: The zone cannot be read or updated, so its records are unchanged.
           runbook: >-
-            dnslbctl status says what the provider answered; dnslb check provider -cfg FILE tries
-            it by itself; after the repair, dnslbctl sync tries again at once.
+            `dnslbctl status` shows the provider's error, and `dnslb check provider --config FILE`
+            tests the provider. After the fix, run `dnslbctl sync` to retry immediately.
 
       - alert: DnslbZoneNotRead
         expr: >-
@@ -326,9 +339,9 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.zone }} was not read for {{ $value | humanizeDuration }}"
-          description: dnslb does not see what others have changed there.
-          runbook: dnslbctl sync reads it now; dnslbctl status says why it was not read.
+          summary: Zone {{ $labels.zone }} has not been read for {{ $value | humanizeDuration }}
+          description: Changes made outside dnslb (drift) are not being detected.
+          runbook: Run `dnslbctl status` for the reason, and `dnslbctl sync` to read the zone now.
 
       - alert: DnslbServerLags
         expr: >-
@@ -337,11 +350,11 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.server }} lacks changes of {{ $labels.zone }}"
-          description: It has answered old addresses for {{ $value | humanizeDuration }}.
+          summary: Name server {{ $labels.server }} is serving stale records for {{ $labels.zone }}
+          description: It has returned outdated addresses for {{ $value | humanizeDuration }}.
           runbook: >-
-            dnslbctl changes names what is applied and not published; look at the transfer to that
-            server. dnslb goes on meanwhile.
+            `dnslbctl changes` lists the changes that are applied but not yet published. Check zone
+            transfers to that server. dnslb keeps updating the zone meanwhile.
 
       - alert: DnslbUnverified
         expr: >-
@@ -350,67 +363,74 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: Nobody can say whether changes of {{ $labels.zone }} are published
-          description: None of its servers can be asked.
-          runbook: dnslbctl status says why; -verify-servers names others, or off.
+          summary: DNS updates for {{ $labels.zone }} cannot be verified
+          description: None of the zone's name servers can be queried.
+          runbook: >-
+            Run `dnslbctl status` for the reason. Set `verify-servers` to reachable name servers, or
+            to `off`.
 
       - alert: DnslbFrozen
         expr: >-
           max by (job, lb) (dnslb_frozen and on (job, instance) dnslb_lease_held == 1) > 0
         labels: {severity: critical}
         annotations:
-          summary: The evaluation of {{ $labels.lb }} failed
-          description: Its records stay as they are, and all others go on. dnslbctl status says why.
+          summary: Load balancer {{ $labels.lb }} is frozen by an error
+          description: >-
+            Its configuration is invalid or its evaluation failed, so its records are not updated.
+            Other load balancers are not affected.
           runbook: >-
-            dnslbctl why {{ $labels.lb }} says what happened; keep the journal. A restart tries
-            again: systemctl restart dnslb.
+            Run `dnslbctl why {{ $labels.lb }}` to see the error. Fix a configuration error and
+            reload. Otherwise, save the journal and run `systemctl restart dnslb` to retry.
 
       - alert: DnslbPausedLong
         expr: max by (job) (dnslb_paused) > 0
         for: 2h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} was paused for two hours"
-          description: dnslb does not write what is paused, even if endpoints die.
-          runbook: dnslbctl overrides says by whom and why; dnslbctl resume ends it.
+          summary: DNS updates in {{ $labels.job }} have been paused for two hours
+          description: Paused records are not updated, even if endpoints fail.
+          runbook: >-
+            `dnslbctl overrides` shows who paused them and why. Run `dnslbctl resume` to resume
+            updates.
 
       - alert: DnslbLeadersChange
         expr: >-
           changes(max by (job) (dnslb_term and on (job, instance) dnslb_lease_held == 1)[15m:]) > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} changed its leader {{ $value }} times in 15 minutes"
+          summary: "{{ $labels.job }} had {{ $value }} leader changes in 15 minutes"
           description: >-
-            Heartbeats or renewals come too late; each change costs a moment in which nobody writes.
+            Heartbeats or Lease renewals are late. DNS updates stop briefly at each leader change.
           runbook: >-
-            dnslbctl events shows when; look at disks and network. With raft, set
-            raft-profile = "wan" on all of them; with a Lease, see how fast the API server answers.
+            `dnslbctl events` shows when. Check disk and network latency. With Raft, set
+            raft-profile = "wan" on all members; with a Lease, check the API server's latency.
 
       - alert: DnslbStalls
         expr: increase(dnslb_loop_stalls_total[10m]) > 20
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} stalls again and again"
-          description: Each stall delays withdrawals, above all those of 2 seconds and more.
+          summary: The event loop of {{ $labels.instance }} stalls frequently
+          description: Stalls delay failover, especially those of 2 seconds or more.
           runbook: >-
-            The host is short of CPU, or its disk is slow; dnslbctl events shows when. Give it
-            more, or move it.
+            `dnslbctl events` shows when. The host is short of CPU or has a slow disk; add resources
+            or move the instance.
 
       - alert: DnslbEtcdFails
         expr: increase(etcdcontroller_errors_etcd[10m]) > 10
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} failed {{ $value }} times at etcd in 10 minutes"
-          description: What is known of the endpoints stays until it is too old to count.
-          runbook: dnslbctl status says what etcd answered; etcdctl endpoint health.
+          summary: "{{ $labels.instance }} had {{ $value }} etcd errors in 10 minutes"
+          description: The last health reports remain in use until they expire.
+          runbook: "`dnslbctl status` shows the error. Check etcd with `etcdctl endpoint health`."
 
       - alert: DnslbRefusesClients
         expr: sum by (job, instance, listener) (rate(dnslb_refused_total[5m])) > 1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} refuses clients at its {{ $labels.listener }} listener"
-          description: A client sends too many requests, or wrong ones.
+          summary: >-
+            {{ $labels.instance }} is rejecting requests on its {{ $labels.listener }} listener
+          description: A client is sending too many requests, or invalid ones.
           runbook: >-
-            With -debug the log names them; dnslbctl status still works. Block
-            them from that port.
+            Enable `debug` to log the clients, and block them from that port. `dnslbctl status`
+            still works.

@@ -1,10 +1,10 @@
-"""Makes the directory of dnslb and its libraries, for several versions of Python.
+"""Install dnslb and its dependencies into one tree that supports several Python versions.
 
 libraries.py DNSLB KUBERNETES PYTHON...
 
-DNSLB becomes a virtual environment, so that `sys.executable` has the libraries in child processes,
-too. KUBERNETES gets what only the election by Kubernetes needs. Compiled modules have the version
-of Python in their names, so one directory can have those for all of them.
+DNSLB becomes a virtual environment, so that `sys.executable` finds the dependencies in child
+processes too. KUBERNETES receives the dependencies of the Kubernetes election. Extension modules
+have the Python version in their file names, so one directory can hold them for all versions.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from shutil import copytree, ignore_patterns, rmtree
 
 RELEASES = "/usr/lib/dnslb"
 MORE = ("/usr/lib/dnslb-kubernetes", "/usr/local/lib/dnslb")
-"""Where dnslb looks for other libraries: those of the second package, and octoDNS' classes."""
+"""Extra import paths, for the dnslb-kubernetes package and for octoDNS providers."""
 ONLY_KUBERNETES = ("kubernetes", "urllib3")
 _THIS = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 
 class Pip:
-    """That of a virtual environment, since Debian's refuses to install outside of one."""
+    """Runs pip in a virtual environment, because Debian's pip refuses to install outside one."""
 
     def __init__(self, directory: Path) -> None:
         subprocess.run([sys.executable, "-m", "venv", directory], check=True)
@@ -41,12 +41,12 @@ class Pip:
     def install(self, requirements: Iterable[str], target: Path) -> None:
         constraints = ("--constraint", "tests/constraints.txt")
         self("install", "--no-compile", "--target", target, *constraints, *requirements)
-        # Commands of the libraries.
+        # Remove the dependencies' own scripts.
         rmtree(target / "bin", ignore_errors=True)
 
 
 def add_modules_for(python: str, pip: Pip, target: Path, work: Path) -> None:
-    """Adds the compiled modules of another Python to what was installed for this one."""
+    """Add the extension modules for another Python version to the packages in `target`."""
     compiled = [
         f"{one.metadata['Name']}=={one.version}"
         for one in distributions(path=[str(target)])

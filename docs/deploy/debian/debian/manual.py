@@ -1,4 +1,4 @@
-"""Writes the manual pages, from the declarations that `--help` and the reference are made of.
+"""Generate the manual pages from the same declarations as `--help` and the reference.
 
 manual.py DIRECTORY
 """
@@ -21,7 +21,7 @@ _MARKDOWN = ((r"\[(.+?)\]\(.+?\)", r"\1"), (r"`(.+?)`", r"\1"))
 
 
 def text(plain: str) -> str:
-    """As a line of roff; see groff(7) on what begins a request, and man(7) on hyphens."""
+    """Escape text as a roff line; see groff(7) for control characters and man(7) for hyphens."""
     for pattern, to in _MARKDOWN:
         plain = re.sub(pattern, to, plain)
     plain = plain.replace("\\", "\\e").replace("-", "\\-")
@@ -70,10 +70,10 @@ def dnslb() -> Iterator[str]:
 
 
 def dnslbctl() -> Iterator[str]:
-    yield from (".SH SYNOPSIS", ".B dnslbctl", "[options] VERB [arguments]")
-    yield from (".SH DESCRIPTION", "Without a verb, dnslbctl shows the console.")
+    yield from (".SH SYNOPSIS", ".B dnslbctl", "[options] COMMAND [arguments]")
+    yield from (".SH DESCRIPTION", "Without a command, dnslbctl opens the console.")
     yield from map(text, help_text.CLOSING)
-    yield ".SH VERBS"
+    yield ".SH COMMANDS"
     for verb in filter(
         None, (cli.find_verb(name) for _, names in help_text.GROUPS for name in names)
     ):
@@ -92,9 +92,9 @@ def dnslbctl() -> Iterator[str]:
 def dnslb_toml() -> Iterator[str]:
     yield from (
         ".SH DESCRIPTION",
-        "The file that the flag \\-\\-config of dnslb names, in the format",
+        "dnslb reads its configuration from the TOML file given with \\-\\-config.",
     )
-    yield "TOML. The package has it at /etc/dnslb/dnslb.toml."
+    yield "The packaged service uses /etc/dnslb/dnslb.toml."
     yield "dnslb check validates it, and systemctl reload dnslb applies it."
     reference = Path("docs/reference/configuration.md").read_text()
     example, *_ = re.findall(r"(?s)```toml\n(.*?)```", reference)
@@ -105,7 +105,7 @@ def dnslb_toml() -> Iterator[str]:
         for flag in flags:
             if flag.key:
                 yield from item(flag.key, f"{flag.meaning} (default: {default_text(flag)})")
-    yield from (".SH LOAD BALANCERS", 'The keys of a table [lb."NAME"]:')
+    yield from (".SH LOAD BALANCERS", 'Each [lb."NAME"] table accepts these keys:')
     for key, option in LB_KEYS.items():
         yield from item(key, f"{option.meaning} (default: {option_default(option)})")
     yield from (".SH SEE ALSO", ".BR dnslb (1)")
@@ -113,8 +113,8 @@ def dnslb_toml() -> Iterator[str]:
 
 PAGES = (
     page("dnslb", 1, SUMMARY, dnslb()),
-    page("dnslbctl", 1, "shows and steers a running dnslb", dnslbctl()),
-    page("dnslb.toml", 5, "the configuration of dnslb", dnslb_toml()),
+    page("dnslbctl", 1, "inspect and control a running dnslb", dnslbctl()),
+    page("dnslb.toml", 5, "dnslb configuration file", dnslb_toml()),
 )
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: dnslb
-description: A DNS controller that keeps only living endpoints published
+description: A DNS failover controller that keeps only healthy endpoints in DNS
 type: application
 version: 0.3.0
 appVersion: 0.3.0

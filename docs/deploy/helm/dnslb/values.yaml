@@ -1,11 +1,11 @@
 # For a parent chart's `condition: dnslb.enabled`. This chart does not read it.
 enabled: true
 
-# raft: members that elect among themselves (StatefulSet, volumes, certificates).
-# k8s: replicas, of which the holder of a Lease writes (Deployment, no volumes).
+# Leader election. raft: a Raft cluster (StatefulSet; needs volumes and certificates). k8s: a
+# Kubernetes Lease (Deployment; no volumes).
 election: raft
-# Default: three with raft, two with k8s. With raft, use an odd number. `replicas` means the same.
-# 0 stops dnslb and keeps its state; DNS records stay as they are.
+# Default: 3 with raft (use an odd number), 2 with k8s. 0 stops dnslb and keeps its state and DNS
+# records. `replicas` is an alias.
 replicaCount: null
 replicas: null
 
@@ -13,23 +13,23 @@ replicas: null
 # change them later: the pods would start with new, empty volumes.
 nameOverride: ""
 fullnameOverride: ""
-# Adds the label app.kubernetes.io/component to all selectors. If one release contains this chart
-# several times (aliases), give each a different value. It cannot be changed after the installation.
+# Adds the label app.kubernetes.io/component to all selectors. If one release includes this chart
+# several times (aliases), give each a different value. Immutable after installation.
 component: ""
-# For all objects.
+# Labels added to all objects.
 commonLabels: {}
 
 image:
   repository: registry.example.org/dnslb
-  # The version of the chart's program.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # Such as sha256:...; used instead of the tag.
+  # An image digest (sha256:...); takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# dnslb.toml, the same for all instances. Leave out what the chart sets: election,
-# instance-identifier, raft and Kubernetes settings, listen, port and directories.
+# The contents of dnslb.toml, shared by all instances. Omit what the chart sets: election,
+# instance-identifier, Raft and Kubernetes settings, listen, port and directories.
 config: |
   owner-id = "example"
   provider = "bind"
@@ -39,51 +39,49 @@ config: |
   [lb]
   "www.example.org" = ["https://192.0.2.1:443", "https://192.0.2.2:443"]
 
-# A Secret that you make before the installation; its keys are files in /etc/dnslb/provider. Empty:
-# none.
+# An existing Secret with provider credentials, mounted at /etc/dnslb/provider. Empty: none.
 providerSecret: dnslb-provider
-# Refuse an installation whose Secrets are missing. Set this to false if something else makes them
-# at the same time.
+# Fail the installation if a Secret is missing. Set to false if the Secrets are created at the same
+# time as the release.
 checkSecrets: true
-# More settings as variables: the flag in capitals, with _ instead of -. An entry replaces the
-# chart's variable of the same name.
+# Extra environment variables. A setting's name is its flag in upper case, with _ for -. An entry
+# replaces the chart's variable of the same name.
 extraEnv: []
-# More flags. Only the daemon sees them, not `dnslb check` and `dnslb plan` in the pod.
+# Extra flags for the daemon. `dnslb check` and `dnslb plan` in the pod do not see them.
 extraArgs: []
 # Sidecars and init containers. They can mount extraVolumes.
 extraContainers: []
 extraInitContainers: []
 extraVolumes: []
-# Mounts of the dnslb container.
+# Extra volume mounts for the dnslb container.
 extraVolumeMounts: []
 
 raft:
-  # A Secret that you make before the installation: ca.crt, and for each member POD.crt and POD.key
-  # (dnslb pki).
+  # An existing Secret with ca.crt, and POD.crt and POD.key for each member (see `dnslb pki`).
   tlsSecret: dnslb-tls
-  # Empty: `helm install` lets the first pod found the cluster. Tools that only render the chart
-  # (Argo CD) need a ConfigMap that you make; its key `pod` names the pod.
+  # Empty: `helm install` lets the first pod bootstrap the cluster. With tools that only render the
+  # chart (Argo CD), create a ConfigMap whose key `pod` names that pod, and set its name here.
   founderConfigMap: ""
-  # Kubernetes refuses to change this in an installation that exists (see the guide).
+  # Immutable after installation. To resize the volumes, see docs/deploy/helm/README.md.
   storage:
     size: 1Gi
-    # The cluster's default one.
+    # null uses the default StorageClass.
     className: null
 
-# Receive reports of health agents outside of Kubernetes. List them as `agents` in `config`. Only
-# with raft, whose members share the reports.
+# Receive reports from external health agents; list them as `agents` in `config`. Requires raft,
+# whose members share the reports.
 agents:
   enabled: false
-  # ClusterIP, or LoadBalancer for those outside of the cluster.
+  # ClusterIP, or LoadBalancer for agents outside the cluster.
   serviceType: ClusterIP
 
 k8s:
-  # The name of the Lease and of its ConfigMap. Empty: that of the other objects.
+  # The name of the Lease and its ConfigMap. Defaults to the release's full name.
   lockName: ""
 
 serviceAccount:
   create: true
-  # Empty: that of the other objects. With `create: false`, an existing account (empty: `default`).
+  # Defaults to the release's full name. With `create: false`, an existing account (or `default`).
   name: ""
   annotations: {}
 
@@ -100,17 +98,17 @@ networkPolicy:
 serviceMonitor:
   enabled: false
   interval: 15s
-  # The labels by which your Prometheus selects them, such as `release: kube-prometheus-stack`.
+  # Labels that your Prometheus selects on, such as `release: kube-prometheus-stack`.
   labels: {}
 prometheusRule:
   enabled: false
   labels: {}
 
-# Set no CPU limit: a throttled instance loses its lease.
+# Do not set a CPU limit: a throttled leader can lose its lease.
 resources:
   requests: {cpu: 100m, memory: 128Mi}
   limits: {memory: 512Mi}
-# OpenShift chooses the ids itself. There, set runAsUser, runAsGroup and fsGroup to null.
+# On OpenShift, which assigns the IDs itself, set runAsUser, runAsGroup and fsGroup to null.
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532

@@ -20,9 +20,9 @@ spec:
     spec:
       serviceAccountName: dnslb
       automountServiceAccountToken: true
-      # A service may be called like a flag, and its variables would be taken for settings.
+      # The variables that Kubernetes injects for Services could be mistaken for dnslb settings.
       enableServiceLinks: false
-      # It ends within 5 s, having released the Lease.
+      # dnslb releases its lease and exits within 5 s.
       terminationGracePeriodSeconds: 15
       securityContext:
         runAsNonRoot: true
@@ -43,8 +43,8 @@ spec:
       containers:
         - name: dnslb
           image: dnslb
-          # Variables, since `kubectl exec` has these too: so `dnslb plan` and others see what the daemon
-          # sees. A flag is a variable in capitals, with _ instead of -.
+          # Settings are environment variables, so that `dnslb plan` and other commands run with
+          # `kubectl exec` see them too. The name is the flag in upper case, with _ for -.
           env:
             - name: POD_NAME
               valueFrom:
@@ -75,18 +75,18 @@ spec:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 2
             failureThreshold: 60
-          # Ready whatever its role: that another one leads is no reason to be taken away. With a
-          # mistake in its configuration, dnslb runs and is not ready, so that a rollout stops.
+          # Followers are ready too. With a configuration error, dnslb runs but is not ready, which
+          # stops a rollout.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
-          # The event loop turns. Trouble of a provider or of the API server never fails it.
+          # Checks only that the event loop responds; provider and election problems never fail it.
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
-          # No limit of CPU: a replica that is throttled loses its Lease.
+          # No CPU limit: a throttled leader can lose its lease.
           resources:
             requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 512Mi}
@@ -99,9 +99,9 @@ spec:
             - {name: tmp, mountPath: /tmp}
             - {name: config, mountPath: /etc/dnslb/dnslb.toml, subPath: dnslb.toml, readOnly: true}
             - {name: provider, mountPath: /etc/dnslb/provider, readOnly: true}
-      # What must last is in the ConfigMap beside the Lease.
+      # Persistent state is stored in a ConfigMap next to the Lease.
       volumes:
-        # With the control socket, in a directory that only dnslb may enter.
+        # Holds the control socket, in a directory that only dnslb can access.
         - name: tmp
           emptyDir: {sizeLimit: 64Mi}
         - name: config

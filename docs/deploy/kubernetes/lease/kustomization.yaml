@@ -1,4 +1,4 @@
-# Two replicas, of which the holder of a Lease writes; their memory is a ConfigMap beside it.
+# Two replicas. The holder of a Lease updates DNS, and state is stored in a ConfigMap.
 #   kubectl apply -k docs/deploy/kubernetes/lease
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -10,8 +10,8 @@ resources:
   - poddisruptionbudget.yaml
   - networkpolicy.yaml
 configMapGenerator:
-  # Its name ends in a digest: a changed file is a rolling restart. The one that dnslb itself keeps
-  # is called as the Lease, dnslb.
+  # The generated name ends in a hash, so a change triggers a rolling restart. The ConfigMap that
+  # holds dnslb's state is a different one, named dnslb like the Lease.
   - name: dnslb-config
     files: [dnslb.toml]
 labels:

@@ -1,5 +1,5 @@
-# Who may come in. Out goes anywhere: to the API server, the endpoints, the provider and the name
-# servers.
+# Restricts ingress only. dnslb needs egress to the endpoints, the provider, the name servers and,
+# with a Lease, the API server.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -11,7 +11,7 @@ spec:
       app.kubernetes.io/instance: dnslb
   policyTypes: [Ingress]
   ingress:
-    # Prometheus; the kubelet of the node is let in by itself.
+    # Prometheus. The kubelet's probes are always allowed.
     - from:
         - namespaceSelector:
             matchLabels:

@@ -1,11 +1,11 @@
-# One replica must stay to take the Lease.
+# Keep one replica available to hold the Lease.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: dnslb
 spec:
   maxUnavailable: 1
-  # A replica that is not ready does not keep a node from being drained.
+  # An unready pod does not block a node drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

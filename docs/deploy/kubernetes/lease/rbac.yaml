@@ -4,8 +4,7 @@ metadata:
   name: dnslb
 automountServiceAccountToken: false
 ---
-# Just what is needed: one Lease and one ConfigMap. `create` cannot be bound to a name, since the
-# server decides before it reads one.
+# Least privilege: one Lease and one ConfigMap. RBAC cannot restrict `create` by resource name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -1,4 +1,4 @@
-# For Prometheus, which asks each replica by itself.
+# Lets Prometheus discover and scrape each pod.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,5 +1,5 @@
-# The three members of ../raft, and health agents elsewhere that report to any one of them: members
-# hand reports to each other.
+# The three members of ../raft, plus external health agents. An agent can report to any member,
+# which forwards its reports to the others.
 #   kubectl apply -k docs/deploy/kubernetes/raft-with-agents
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

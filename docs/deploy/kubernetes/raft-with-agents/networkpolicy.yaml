@@ -1,4 +1,4 @@
-# Agents may come from anywhere: their certificates say who they are.
+# Agents may connect from anywhere; they authenticate with client certificates.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,5 +1,5 @@
-# The receiver of reports at each member, with the member's own certificate. That must name the
-# host by which agents reach it, too: dnslb pki issue dnslb-0 ... -host dnslb-agents.example.org
+# Receives agent reports on each member, using the member's certificate. It must also include the
+# host name that agents use: dnslb pki issue dnslb-0 ... --host dnslb-agents.example.org
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -10,7 +10,7 @@ spec:
       containers:
         - name: dnslb
           env:
-            # Again, since those below need it before them.
+            # Repeated here: $(VAR) expands only variables that are defined earlier in the list.
             - name: POD_NAME
               valueFrom:
                 fieldRef:

@@ -1,4 +1,4 @@
-# Where agents report. For those outside of the cluster say `type: LoadBalancer`.
+# Receives agent reports. For agents outside the cluster, set `type: LoadBalancer`.
 apiVersion: v1
 kind: Service
 metadata:

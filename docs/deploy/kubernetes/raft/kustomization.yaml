@@ -1,4 +1,4 @@
-# Three members that elect among themselves, and need nothing of the API server.
+# A three-member Raft cluster. It needs no access to the Kubernetes API.
 #   kubectl apply -k docs/deploy/kubernetes/raft
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -10,7 +10,7 @@ resources:
   - poddisruptionbudget.yaml
   - networkpolicy.yaml
 configMapGenerator:
-  # Its name ends in a digest: a changed file is a rolling restart, one member after the other.
+  # The generated name ends in a hash, so a change triggers a rolling restart.
   - name: dnslb-config
     files: [dnslb.toml]
 labels:

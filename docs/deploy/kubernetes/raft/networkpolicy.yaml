@@ -1,4 +1,5 @@
-# Who may come in. Out goes anywhere: to the endpoints, the provider and the name servers.
+# Restricts ingress only. dnslb needs egress to the endpoints, the provider, the name servers and,
+# with a Lease, the API server.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -10,7 +11,7 @@ spec:
       app.kubernetes.io/instance: dnslb
   policyTypes: [Ingress]
   ingress:
-    # Members among themselves.
+    # Raft traffic between members.
     - from:
         - podSelector:
             matchLabels:
@@ -18,7 +19,7 @@ spec:
               app.kubernetes.io/instance: dnslb
       ports:
         - port: raft
-    # Prometheus; the kubelet of the node is let in by itself.
+    # Prometheus. The kubelet's probes are always allowed.
     - from:
         - namespaceSelector:
             matchLabels:

@@ -1,11 +1,11 @@
-# Of three voters two must stay.
+# Keep a quorum: two of three voters.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: dnslb
 spec:
   maxUnavailable: 1
-  # A member that is not ready does not keep a node from being drained.
+  # An unready pod does not block a node drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

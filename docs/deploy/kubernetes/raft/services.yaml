@@ -1,5 +1,5 @@
-# Gives each member a name of its own, dnslb-0.dnslb-raft and so on. Members must find each other
-# before any of them is ready.
+# Gives each member a stable DNS name, such as dnslb-0.dnslb-raft. Members must be able to resolve
+# each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -15,7 +15,7 @@ spec:
       port: 3648
       targetPort: raft
 ---
-# For Prometheus, which asks each member by itself.
+# Lets Prometheus discover and scrape each pod.
 apiVersion: v1
 kind: Service
 metadata:

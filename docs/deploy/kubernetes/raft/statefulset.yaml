@@ -5,7 +5,7 @@ metadata:
 spec:
   serviceName: dnslb-raft
   replicas: 3
-  # After an outage of all no member waits for another one.
+  # Start all pods at once after a full outage.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -25,9 +25,9 @@ spec:
     spec:
       serviceAccountName: dnslb
       automountServiceAccountToken: false
-      # A service may be called like a flag, and its variables would be taken for settings.
+      # The variables that Kubernetes injects for Services could be mistaken for dnslb settings.
       enableServiceLinks: false
-      # It ends within 5 s, having handed the lease over.
+      # dnslb releases its lease and exits within 5 s.
       terminationGracePeriodSeconds: 15
       securityContext:
         runAsNonRoot: true
@@ -37,7 +37,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # Two members on one node are lost together: then the third cannot elect.
+      # Two members on one node would fail together, leaving the third without a quorum.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -51,18 +51,18 @@ spec:
           image: dnslb
           command: [/bin/sh, -c]
           args:
-            # Only the member that this ConfigMap names may found the cluster, only with an empty
-            # volume, and only until the time that stands there: else a member that lost its volume
-            # later would found a second cluster.
+            # Only the pod named in this ConfigMap may bootstrap the cluster, with an empty volume
+            # and before the deadline stored there. Otherwise, a member that later lost its volume
+            # would bootstrap a second cluster.
             - |
               if [ "$POD_NAME" = "$FOUNDER" ] && [ "$(date +%s)" -lt "${FOUNDER_UNTIL:-9999999999}" ]; then
                 set -- -raft-bootstrap "$@"
               fi
               exec dnslb "$@"
-            # What stands after this name are more flags.
+            # Arguments after this name are passed to dnslb as flags.
             - dnslb
-          # Variables, since `kubectl exec` has these too: so `dnslb plan` and others see what the daemon
-          # sees. A flag is a variable in capitals, with _ instead of -.
+          # Settings are environment variables, so that `dnslb plan` and other commands run with
+          # `kubectl exec` see them too. The name is the flag in upper case, with _ for -.
           env:
             - name: POD_NAME
               valueFrom:
@@ -113,18 +113,18 @@ spec:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 2
             failureThreshold: 60
-          # Ready whatever its role: that another one leads is no reason to be taken away. With a
-          # mistake in its configuration, dnslb runs and is not ready, so that a rollout stops.
+          # Followers are ready too. With a configuration error, dnslb runs but is not ready, which
+          # stops a rollout.
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
-          # The event loop turns. Trouble of a provider or of the cluster never fails it.
+          # Checks only that the event loop responds; provider and election problems never fail it.
           livenessProbe:
             httpGet: {path: /healthz, port: http}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 3
-          # No limit of CPU: a member that is throttled loses its lease.
+          # No CPU limit: a throttled leader can lose its lease.
           resources:
             requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 512Mi}
@@ -140,7 +140,7 @@ spec:
             - {name: tls, mountPath: /etc/dnslb/tls, readOnly: true}
             - {name: provider, mountPath: /etc/dnslb/provider, readOnly: true}
       volumes:
-        # With the control socket, in a directory that only dnslb may enter.
+        # Holds the control socket, in a directory that only dnslb can access.
         - name: tmp
           emptyDir: {sizeLimit: 64Mi}
         - name: config
@@ -149,7 +149,7 @@ spec:
           secret: {secretName: dnslb-tls, defaultMode: 0440}
         - name: provider
           secret: {secretName: dnslb-provider, defaultMode: 0440}
-  # Kubernetes refuses to change anything below this line.
+  # Everything below this line is immutable.
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -21,7 +21,7 @@ chart's of the same name, because server-side apply (Helm 4) rejects duplicates.
 {{- end }}
 
 {{/* Names that the installed workload has twice, as chart 0.3.0 rendered them; the last one wins. They
-stay so, because a client-side patch that removes one of two entries removes both. */}}
+are kept, because a client-side patch that removes one of two entries removes both. */}}
 {{- define "dnslb.duplicatedEnv" -}}
 {{- $kind := eq .Values.election "raft" | ternary "StatefulSet" "Deployment" -}}
 {{- $installed := lookup "apps/v1" $kind .Release.Namespace (include "dnslb.name" .) -}}
@@ -38,8 +38,8 @@ stay so, because a client-side patch that removes one of two entries removes bot
 {{- toYaml $duplicated -}}
 {{- end }}
 
-{{/* Settings are variables, since `kubectl exec` has these too: so `dnslb plan` and others see what
-the daemon sees. */}}
+{{/* Settings are environment variables, so that `dnslb plan` and other commands run with
+`kubectl exec` see them too. */}}
 {{- define "dnslb.defaultEnv" -}}
 - name: POD_NAME
   valueFrom:

@@ -1,4 +1,4 @@
-{{/* The release's name, with that of the program where it lacks it; fullnameOverride instead. */}}
+{{/* The name of all objects: fullnameOverride, or the release name plus the chart name if missing. */}}
 {{- define "dnslb.name" -}}
 {{- $program := .Values.nameOverride | default .Chart.Name | lower -}}
 {{- if .Values.fullnameOverride -}}
@@ -52,7 +52,7 @@ app.kubernetes.io/component: {{ . | quote }}
 {{- end -}}
 {{- end -}}
 {{- if gt (len $given) 1 -}}
-{{- fail "replicas and replicaCount mean the same, and differ: set one of them" -}}
+{{- fail "replicas and replicaCount are aliases but have different values: set only one" -}}
 {{- end -}}
 {{- append $given (eq .Values.election "raft" | ternary 3 2) | first -}}
 {{- end }}
@@ -69,7 +69,7 @@ volume rules it out, and so does a lookup that cannot see the namespace (`helm t
 {{- if $new -}}
 {{- $selector := include "dnslb.selector" . | fromYaml -}}
 {{- range (lookup "v1" "PersistentVolumeClaim" $namespace "").items -}}
-{{- /* By its labels too, which stay the same when a name override changes. */ -}}
+{{- /* Also match by labels, which stay the same when a name override changes. */ -}}
 {{- $labels := pick (.metadata.labels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" -}}
 {{- if or (deepEqual $labels $selector) (regexMatch (printf "^data-%s-[0-9]+$" $name) .metadata.name) -}}
 {{- $new = false -}}
@@ -80,7 +80,7 @@ volume rules it out, and so does a lookup that cannot see the namespace (`helm t
 {{- if $new }}true{{ end -}}
 {{- end }}
 
-{{/* Of a size such as 1Gi, which Kubernetes may write as 1024Mi. */}}
+{{/* Converts a size to MiB for comparison, because Kubernetes may store 1Gi as 1024Mi. */}}
 {{- define "dnslb.mebibytes" -}}
 {{- $factors := dict "Mi" 1 "Gi" 1024 "Ti" 1048576 -}}
 {{- mul (regexFind "^[0-9]+" .) (get $factors (regexFind "[A-Z]i$" .) | default 0) -}}

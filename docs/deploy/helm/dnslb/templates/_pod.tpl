@@ -1,9 +1,9 @@
-{{/* What the pods of both elections have in common; the rest stands in the workloads. */}}
+{{/* Pod settings shared by the StatefulSet and the Deployment. */}}
 {{- define "dnslb.podMetadata" -}}
 labels:
   {{- merge (include "dnslb.selector" . | fromYaml) .Values.podLabels .Values.commonLabels | toYaml | nindent 2 }}
 annotations:
-  # A changed file is a rolling restart.
+  # A configuration change triggers a rolling restart.
   checksum/config: {{ .Values.config | sha256sum }}
   {{- with .Values.podAnnotations }}
   {{- toYaml . | nindent 2 }}
@@ -12,9 +12,9 @@ annotations:
 
 {{- define "dnslb.podSpec" -}}
 serviceAccountName: {{ include "dnslb.serviceAccount" . }}
-# A service may be called like a flag, and its variables would be taken for settings.
+# The variables that Kubernetes injects for Services could be mistaken for dnslb settings.
 enableServiceLinks: false
-# It ends within 5 s, having handed the lease over.
+# dnslb releases its lease and exits within 5 s.
 terminationGracePeriodSeconds: 15
 securityContext:
   {{- toYaml .Values.podSecurityContext | nindent 2 }}
@@ -73,12 +73,12 @@ startupProbe:
   httpGet: {path: /healthz, port: http}
   periodSeconds: 2
   failureThreshold: 60
-# Ready whatever its role: that another one leads is no reason to be taken away. With a mistake in
-# its configuration, dnslb runs and is not ready, so that a rollout stops.
+# Followers are ready too. With a configuration error, dnslb runs but is not ready, which stops a
+# rollout.
 readinessProbe:
   httpGet: {path: /readyz, port: http}
   periodSeconds: 5
-# The event loop turns. Trouble of a provider or of the others never fails it.
+# Checks only that the event loop responds; provider and election problems never fail it.
 livenessProbe:
   httpGet: {path: /healthz, port: http}
   periodSeconds: 10
@@ -105,7 +105,7 @@ securityContext:
 {{- end }}
 
 {{- define "dnslb.volumes" -}}
-# With the control socket, in a directory that only dnslb may enter.
+# Holds the control socket, in a directory that only dnslb can access.
 - name: tmp
   emptyDir: {sizeLimit: 64Mi}
 - name: config

@@ -15,8 +15,7 @@ automountServiceAccountToken: false
 {{- /* `helm upgrade --reuse-values` from a chart without `rbac` leaves it unset. */}}
 {{- if and (eq .Values.election "k8s") (dig "create" true (.Values.rbac | default dict)) }}
 ---
-# Just what is needed: one Lease and one ConfigMap. `create` cannot be bound to a name, since the
-# server decides before it reads one.
+# Least privilege: one Lease and one ConfigMap. RBAC cannot restrict `create` by resource name.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:

@@ -12,7 +12,7 @@ spec:
   strategy:
     type: RollingUpdate
     {{- if .Values.hostNetwork }}
-    # An additional pod would need a spare node, since its port is taken on the others.
+    # A surge pod would need a spare node, because its host port is in use on the others.
     rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
     {{- else }}
     rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
@@ -42,7 +42,7 @@ spec:
         {{- with .Values.extraContainers }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      # What must last is in the ConfigMap beside the Lease.
+      # Persistent state is stored in a ConfigMap next to the Lease.
       volumes:
         {{- include "dnslb.volumes" . | nindent 8 }}
 {{- end }}

@@ -14,7 +14,7 @@ spec:
     - port: http
       interval: {{ .Values.serviceMonitor.interval }}
       relabelings:
-        # The alerts take a job for one installation.
+        # The alerting rules expect one job per installation.
         - targetLabel: job
           replacement: dnslb/{{ .Release.Namespace }}/{{ .Release.Name }}{{ with .Values.component }}/{{ . }}{{ end }}
         - sourceLabels: [__meta_kubernetes_pod_name]

@@ -1,5 +1,6 @@
 {{- if .Values.networkPolicy.enabled }}
-# Who may come in. Out goes anywhere: to the endpoints, the provider, the name servers and the API.
+# Restricts ingress only. dnslb needs egress to the endpoints, the provider, the name servers and,
+# with a Lease, the API server.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -14,7 +15,7 @@ spec:
   policyTypes: [Ingress]
   ingress:
     {{- if eq .Values.election "raft" }}
-    # Members among themselves.
+    # Raft traffic between members.
     - from:
         - podSelector:
             matchLabels:
@@ -22,7 +23,7 @@ spec:
       ports:
         - port: raft
     {{- end }}
-    # Prometheus; the kubelet of the node is let in by itself.
+    # Prometheus. The kubelet's probes are always allowed.
     - from:
         - namespaceSelector:
             matchLabels:
@@ -31,7 +32,7 @@ spec:
         - port: http
 {{- if .Values.agents.enabled }}
 ---
-# Agents may come from anywhere: their certificates say who they are.
+# Agents may connect from anywhere; they authenticate with client certificates.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

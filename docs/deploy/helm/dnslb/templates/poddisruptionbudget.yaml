@@ -1,4 +1,4 @@
-# Of three voters two must stay; of two replicas one.
+# Keep two of three Raft voters, or one of two Lease replicas.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -8,7 +8,7 @@ metadata:
     {{- include "dnslb.labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  # A pod that is not ready does not keep a node from being drained.
+  # An unready pod does not block a node drain.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

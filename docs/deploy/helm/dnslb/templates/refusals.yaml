@@ -1,9 +1,9 @@
-{{- /* What would fail later and say less, told beforehand where Helm can see what is there. */}}
+{{- /* Fail early with a clear error, where Helm can look up the objects in the cluster. */}}
 {{- $namespace := .Release.Namespace }}
 {{- if and .Release.IsInstall .Values.checkSecrets (lookup "v1" "ConfigMap" $namespace "kube-root-ca.crt") }}
 {{- range compact (list .Values.providerSecret (eq .Values.election "raft" | ternary .Values.raft.tlsSecret "")) }}
 {{- if not (lookup "v1" "Secret" $namespace .) }}
-{{- fail (printf "there is no Secret %s in the namespace %s: make it first, as docs/deploy/helm/README.md says, or set checkSecrets=false" . $namespace) }}
+{{- fail (printf "Secret %s not found in namespace %s: create it first (see docs/deploy/helm/README.md), or set checkSecrets=false" . $namespace) }}
 {{- end }}
 {{- end }}
 {{- end }}
@@ -11,7 +11,7 @@
 {{- range dig "spec" "volumeClaimTemplates" list (lookup "apps/v1" "StatefulSet" $namespace (include "dnslb.name" .)) }}
 {{- $size := .spec.resources.requests.storage }}
 {{- if ne (include "dnslb.mebibytes" $size) (include "dnslb.mebibytes" $.Values.raft.storage.size) }}
-{{- fail (printf "raft.storage.size is %s there, and Kubernetes refuses to change it to %s: docs/deploy/helm/README.md (Change it) has the way around" $size $.Values.raft.storage.size) }}
+{{- fail (printf "cannot change raft.storage.size from %s to %s: the volume claim templates of a StatefulSet are immutable. To resize the volumes, see docs/deploy/helm/README.md" $size $.Values.raft.storage.size) }}
 {{- end }}
 {{- end }}
 {{- end }}

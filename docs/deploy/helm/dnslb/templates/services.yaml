@@ -1,5 +1,5 @@
 {{- if eq .Values.election "raft" }}
-# Gives each member a name of its own. Members must find each other before any of them is ready.
+# Gives each member a stable DNS name. Members must resolve each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -18,7 +18,7 @@ spec:
       targetPort: raft
 ---
 {{- end }}
-# For Prometheus, which asks each instance by itself.
+# Lets Prometheus discover and scrape each pod.
 apiVersion: v1
 kind: Service
 metadata:
@@ -36,7 +36,7 @@ spec:
       targetPort: http
 {{- if .Values.agents.enabled }}
 ---
-# Where agents report.
+# Receives agent reports.
 apiVersion: v1
 kind: Service
 metadata:

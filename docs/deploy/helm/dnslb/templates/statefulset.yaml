@@ -9,7 +9,7 @@ metadata:
 spec:
   serviceName: {{ include "dnslb.name" . }}-raft
   replicas: {{ include "dnslb.replicas" . }}
-  # After an outage of all no member waits for another one.
+  # Start all pods at once after a full outage.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
@@ -30,15 +30,15 @@ spec:
         - {{- include "dnslb.container" . | nindent 10 }}
           command: [/bin/sh, -c]
           args:
-            # Only the member that this ConfigMap names may found the cluster, only with an empty
-            # volume, and only until the time that stands there: else a member that lost its volume
-            # later would found a second cluster.
+            # Only the pod named in this ConfigMap may bootstrap the cluster, with an empty volume
+            # and before the deadline stored there. Otherwise, a member that later lost its volume
+            # would bootstrap a second cluster.
             - |
               if [ "$POD_NAME" = "$FOUNDER" ] && [ "$(date +%s)" -lt "${FOUNDER_UNTIL:-9999999999}" ]; then
                 set -- -raft-bootstrap "$@"
               fi
               exec dnslb "$@"
-            # What stands after this name are more flags.
+            # Arguments after this name are passed to dnslb as flags.
             - dnslb
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
@@ -62,7 +62,7 @@ spec:
         {{- end }}
       volumes:
         {{- include "dnslb.volumes" . | nindent 8 }}
-  # Kubernetes refuses to change anything below this line.
+  # Everything below this line is immutable.
   volumeClaimTemplates:
     - metadata:
         name: data
