@@ -69,7 +69,9 @@ _dnslbctl() {
     done
     _describe dnslbctl found
 }
-if whence compdef >/dev/null; then
+if [[ $funcstack[1] == _dnslbctl ]]; then
+    _dnslbctl "$@"
+elif whence compdef >/dev/null; then
     compdef _dnslbctl dnslbctl
 else
     print -u2 "dnslbctl: completion needs this line before it: autoload -Uz compinit && compinit"
