@@ -84,7 +84,7 @@ def test_the_guide_an_upgrade_that_is_refused_and_the_end(solo: Solo, package: P
 
     solo.run("sed -i '1i debug = true' /etc/dnslb/dnslb.toml")
     said = solo.add(later_release(package, "9.0.0"))
-    assert "9.0.0 refuses the configuration" in said
+    assert "9.0.0 rejects the configuration" in said
     assert solo.release == f"/usr/lib/dnslb/{__version__}"
     solo.run("systemctl kill --signal=KILL dnslb && systemctl restart dnslb")
     assert solo.release == f"/usr/lib/dnslb/{__version__}"

@@ -152,7 +152,7 @@ def test_scaling_up_from_zero_bootstraps_only_without_volumes(kube: Namespace) -
 def test_installation_without_a_secret_is_refused(kube: Namespace, secret: str) -> None:
     """The pods would wait for it, and report that only in their events."""
     kube.delete("Secret", secret)
-    assert f"there is no Secret {secret} in the namespace {kube.name}" in refusal(kube)
+    assert f"Secret {secret} not found in namespace {kube.name}" in refusal(kube)
 
 
 def test_bootstrap_configmap_created_by_hand_is_left_unchanged(kube: Namespace) -> None:
@@ -164,6 +164,6 @@ def test_bootstrap_configmap_created_by_hand_is_left_unchanged(kube: Namespace) 
 def test_upgrade_refuses_another_volume_size(kube: Namespace) -> None:
     deploy(kube)
     deploy(kube, "--set", "raft.storage.size=1024Mi")
-    assert "refuses to change it to 2Gi" in refusal(kube, "--set", "raft.storage.size=2Gi")
+    assert "from 1Gi to 2Gi" in refusal(kube, "--set", "raft.storage.size=2Gi")
     kube.delete("StatefulSet", "dnslb")
     deploy(kube, "--set", "raft.storage.size=2Gi")
