@@ -69,7 +69,9 @@ def solo(package: Path, boot: Boot, named: StartNamed, tmp_path: Path) -> Solo:
 
 
 @pytest.mark.timeout(550)  # everything in it starts from nothing
-def test_the_guide_an_upgrade_that_is_refused_and_the_end(solo: Solo, package: Path) -> None:
+def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
+    solo: Solo, package: Path
+) -> None:
     [block] = blocks_of(GUIDE)
     install, start = block.script.splitlines()
     assert install == f"apt install ./dnslb_{__version__}_amd64.deb"
