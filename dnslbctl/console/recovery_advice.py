@@ -151,7 +151,7 @@ class Remedies:
         dead = [word for one in voters if one != here for word in ("--dead", one)]
         what = (
             "only if the other members are stopped for good: recover the cluster from this "
-            "member (see docs/cluster.md)"
+            "member (see docs/operations/disaster-recovery.md)"
         )
         return [_step(what, "dnslb", "raft", "recover", "-cfg", _CONFIG, *dead)]
 
